@@ -1,11 +1,12 @@
 """``python -m tests.compat.record VERSION`` records what all later versions must keep. Run it for each release.
 
 It adds what is new to ``surface.txt``, and removes nothing. ``VERSION``, a name for a Python package, gets the
-directories of killed nodes, and copies of two examples.
+directories of killed nodes, a backup, and copies of the programs that use them.
 """
 
 import asyncio
 import shutil
+import subprocess
 import sys
 import tarfile
 from pathlib import Path
@@ -13,9 +14,12 @@ from tempfile import TemporaryDirectory
 
 from examples.kv_store import KeyValueStore
 from pyraft_lite import Replicated
+from pyraft_lite.locks import Locks
 from pyraft_lite.testing import LocalCluster
 from raftexample.pb.example_pb2 import AddWordRequest, AddWordResponse
-from scripts.example_cluster import ExampleCluster
+from scripts.example_cluster import ExampleCluster, program
+from tests.compat import reminders
+from tests.compat.reminders import Reminders
 from tests.compat.surface import surface
 from tests.e2e.harness import ALONE
 
@@ -27,7 +31,16 @@ IN_SNAPSHOT, IN_DATABASE, IN_JOURNAL = WORDS = ("s" * 50_000, "d" * 40_000, "j" 
 """Writes above 32 KiB go to the database at once, smaller ones to the journal."""
 
 ADDRESS = "127.77.0.1:20077"
-"""Of the node with the values: it is the node's id, so it must be free whenever a test runs."""
+"""Of the nodes of replicated classes: it is their id, so it must be free whenever a test runs."""
+
+FOREVER = 1e10
+"""Seconds that do not pass before any test runs."""
+
+SOON = 2.0
+"""Seconds that pass only after the recorded node was killed."""
+
+HOLDER, *WAITERS = 11, 12, 13, 14
+"""Clients of a lock, in the order of their arrival."""
 
 
 def object_cluster(kind: type[Replicated], directory: Path) -> LocalCluster:
@@ -63,6 +76,42 @@ async def record_values(cluster: LocalCluster) -> None:
     cluster.kill("a")
 
 
+def record_reminders(cluster: LocalCluster, backup: Path) -> None:
+    """Leaves runs of the timer in the snapshot, the backup and the log, and a reminder that is not yet due."""
+    with Reminders.connect(ADDRESS) as client:
+
+        def send(text: str) -> None:
+            client.add(text)
+            cluster.wait_for(lambda: text in client.outbox(), f"the timer has sent {text}")
+
+        client.add("never", FOREVER)
+        send("snapshot")
+        subprocess.run([*program("raftadmin"), ADDRESS, "backup", backup], check=True)  # Takes a snapshot.
+        send("log")
+        client.add("overdue", SOON)
+    cluster.kill("a")
+
+
+def record_restored(cluster: LocalCluster, backup: Path) -> None:
+    cluster.start("a", "--restore", str(backup), "--peers", ADDRESS)
+    with Reminders.connect(ADDRESS) as client:
+        client.add("restored")
+        cluster.wait_for(lambda: "restored" in client.outbox(), "the timer has run")
+    cluster.kill("a")
+
+
+def record_locks(cluster: LocalCluster) -> None:
+    """Leaves a lock with waiters in the snapshot and in the log, and a lock whose holder has crashed."""
+    with Locks.connect(ADDRESS) as locks:
+        for client in (HOLDER, *WAITERS[:-1]):
+            locks.enter("stock", client, FOREVER)
+        cluster.operate("a", "Snapshot")
+        locks.enter("stock", WAITERS[-1], FOREVER)
+        locks.enter("abandoned", HOLDER, SOON)
+        locks.enter("abandoned", WAITERS[0], FOREVER)
+    cluster.kill("a")
+
+
 def pack(directory: Path, archive: Path) -> None:
     with tarfile.open(archive, "w:xz") as packed:
         packed.add(directory / "a", "a")
@@ -75,12 +124,22 @@ def main(version: str) -> None:
     release.mkdir(parents=True)
     for name in ("kv_store.py", "grpc_kv_store.py"):
         shutil.copy(EXAMPLES / name, release)
+    shutil.copy(reminders.__file__, release)
     with TemporaryDirectory() as directory, ExampleCluster(Path(directory), ["a", "b"]) as cluster:
         record_words(cluster)
         pack(cluster.directory, release / "words.tar.xz")
     with TemporaryDirectory() as directory, object_cluster(KeyValueStore, Path(directory)) as values:
         asyncio.run(record_values(values))
         pack(values.directory, release / "values.tar.xz")
+    with TemporaryDirectory() as directory, object_cluster(Reminders, Path(directory)) as cluster:
+        record_reminders(cluster, release / "backup.tar")
+        pack(cluster.directory, release / "reminders.tar.xz")
+        shutil.rmtree(cluster.directory / "a")
+        record_restored(cluster, release / "backup.tar")
+        pack(cluster.directory, release / "restored.tar.xz")
+    with TemporaryDirectory() as directory, object_cluster(Locks, Path(directory)) as cluster:
+        record_locks(cluster)
+        pack(cluster.directory, release / "locks.tar.xz")
 
 
 if __name__ == "__main__":
