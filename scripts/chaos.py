@@ -1,4 +1,4 @@
-"""Real nodes with faults: the clients and checks are those of the simulator of whole nodes, only the faults are new."""
+"""Injects the faults of the simulator into real nodes under load."""
 
 import asyncio
 import json
@@ -17,11 +17,9 @@ from pyraft_lite.core import Settings
 from pyraft_lite.sim import Profile
 from pyraft_lite.sim.faults import Fault, Kind, draw_plan
 from pyraft_lite.testing import check_linearizability
+from scripts.chaos_bank import Bank
 from scripts.chaos_clients import Load, Payments, Words
 from scripts.chaos_machines import NODES, Cluster
-from tests.sim.payments import Ledger
-
-CLIENTS = 8
 
 KINDS = {
     Kind.CRASH: 10,
@@ -42,14 +40,18 @@ WITHOUT_GO = Kind.FULL_DISK, Kind.STALLED_DISK, Kind.LOST_DISK
 """Not with nodes of hashicorp/raft: they end if they cannot save a term, and a lost disk is a matter of operators."""
 
 
-async def play(cluster: Cluster, plan: Sequence[Fault], random: Random, load: Load, end: float) -> Counter[str]:
-    """Injects one fault after the other under load, until a time. After each, the cluster must recover."""
+async def play(cluster: Cluster, plan: Sequence[Fault], random: Random, load: Load, seconds: float) -> Counter[str]:
+    """Injects one fault after the other under load. After each, the cluster must recover.
+
+    The ``seconds`` count from the last upgrade, so that a short run has other faults, too.
+    """
     counts = Counter[str]()
     async with asyncio.TaskGroup() as tasks:
-        clients = [tasks.create_task(load.use(cluster.target, Random(random.random()))) for _ in range(CLIENTS)]
-        await load.wait_for_writes(CLIENTS)
+        clients = [tasks.create_task(client) for client in load.clients(cluster, random)]
+        await load.wait_for_progress()
+        end = time.monotonic() + seconds
         for fault in plan:
-            if time.monotonic() > end:
+            if time.monotonic() > end and fault.kind is not Kind.UPGRADE:
                 break
             counts[fault.kind.label] += 1
             load.gaps.append(0)
@@ -58,7 +60,9 @@ async def play(cluster: Cluster, plan: Sequence[Fault], random: Random, load: Lo
             await asyncio.sleep(fault.lasts)
             await asyncio.to_thread(injected.__exit__, None, None, None)
             await asyncio.to_thread(cluster.wait_healthy)
-            await load.wait_for_writes(CLIENTS)
+            await load.wait_for_progress()
+            if fault.kind is Kind.UPGRADE:
+                end = time.monotonic() + seconds
             nodes = ", ".join(cluster.machines[number].host for number in fault.nodes)
             print(
                 f"{load.written:7} writes; {load.gaps[-1]:5.2f} s without: {fault.kind.label} of {nodes}",
@@ -70,14 +74,19 @@ async def play(cluster: Cluster, plan: Sequence[Fault], random: Random, load: Lo
 
 
 @click.command(context_settings={"show_default": True})
-@click.option("--seconds", type=click.FloatRange(min=1), default=60.0, help="How long faults are injected.")
+@click.option(
+    "--seconds", type=click.FloatRange(min=1), default=60.0, help="How long faults are injected, after the upgrade."
+)
 @click.option("--seed", type=click.IntRange(min=0), help="Chooses the faults; random by default.")
 @click.option("--go", type=click.IntRange(0, NODES), default=0, help="So many of the nodes run hashicorp/raft.")
 @click.option("--keep", is_flag=True, help="Keep the logs of the nodes after a success, too.")
 def main(seconds: float, seed: int | None, go: int, keep: bool) -> None:
     """Runs five nodes in network namespaces, and clients that write all the time. Kills, stops, cuts off, removes and
     wipes nodes, fills their disks, and shifts their clocks. Fails if a write is lost or counted twice, if a call has a
-    wrong result, or if the cluster does not recover."""
+    wrong result, or if the cluster does not recover.
+
+    Without --go, clients also take backups and hold a lock. Each backup must have all writes that were acknowledged
+    before it started, and fencing tokens must only rise."""
     seed = secrets.randbelow(2**32) if seed is None else seed
     random = Random(seed)
     kinds = {kind: weight for kind, weight in KINDS.items() if not (go and kind in WITHOUT_GO)}
@@ -89,14 +98,13 @@ def main(seconds: float, seed: int | None, go: int, keep: bool) -> None:
     print(f"scripts/chaos --seconds {seconds:g} --seed {seed} --go {go}; logs are in {directory}", flush=True)
     cluster, load, began = Cluster(directory, go), Words() if go else Payments(), time.monotonic()
     cluster.form()
-    with check_linearizability(Ledger):
-        counts = asyncio.run(play(cluster, plan, random, load, began + seconds))
+    with check_linearizability(Bank):
+        counts = asyncio.run(play(cluster, plan, random, load, seconds))
     asyncio.run(load.check_nodes([each.address for each in cluster.machines]))
     summary = {
         "seed": seed,
         "seconds": round(time.monotonic() - began),
-        "writes": load.written,
-        "unknown outcomes": load.unknown,
+        **load.counts(),
         "longest time without a write": round(max(load.gaps), 2),
         "faults": dict(sorted(counts.items())),
     }

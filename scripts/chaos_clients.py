@@ -4,9 +4,10 @@ import asyncio
 import time
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from itertools import count
 from math import inf
+from pathlib import Path
 from random import Random
 from typing import Any
 
@@ -18,17 +19,34 @@ from pyraft_lite import LeaderChannel, OutcomeUnknownError
 from pyraft_lite.objects.messages import Command, Response
 from pyraft_lite.objects.object_machine import ObjectMachine
 from pyraft_lite.sim import Violation
+from pyraft_lite.storage.backups import open_backup
 from raftexample.pb.example_pb2 import AddWordRequest, GetWordsRequest
 from raftexample.pb.example_pb2_grpc import ExampleStub
-from scripts.chaos_machines import RECOVERY
-from tests.sim.ledger import ACCOUNTS
-from tests.sim.payments import Ledger
+from scripts.chaos_bank import Bank
+from scripts.chaos_locks import Contenders
+from scripts.chaos_machines import RECOVERY, Cluster
+
+ACCOUNTS = ("ada", "bob", "cleo")
+CLIENTS = 8
+CONTENDERS = 3
 
 PAUSE = 0.03
 """Seconds between two calls of a client, since all calls are checked at the end."""
 
 CALL_TIMEOUT = 5.0
 """Seconds that a call may take that is not repeated."""
+
+BACKUP_INTERVAL = 3.0
+"""The longest time between two backups, in seconds."""
+
+
+async def wait_until(condition: Callable[[], bool], event: str) -> None:
+    """Polls a condition, and fails if the cluster needs longer than a recovery may take."""
+    deadline = time.monotonic() + RECOVERY
+    while not condition():
+        if time.monotonic() > deadline:
+            raise Violation("Recovery", f"no {event} within {RECOVERY:g} s")
+        await asyncio.sleep(0.05)
 
 
 class Load(ABC):
@@ -44,6 +62,14 @@ class Load(ABC):
         self.gaps = list[float]()
         self.has_ended = False
         self._last = time.monotonic()
+
+    def clients(self, cluster: Cluster, random: Random) -> list[Coroutine[Any, Any, None]]:
+        """Returns the clients, which run until the load has ended."""
+        return [self.use(cluster.target, Random(random.random())) for _ in range(CLIENTS)]
+
+    def counts(self) -> dict[str, int]:
+        """Returns the figures for the summary."""
+        return {"writes": self.written, "unknown outcomes": self.unknown}
 
     @abstractmethod
     async def use(self, target: str, random: Random) -> None:
@@ -64,12 +90,10 @@ class Load(ABC):
         self.gaps[-1:] = [max(gap, now - self._last) for gap in self.gaps[-1:]]
         self._last = now
 
-    async def wait_for_writes(self, number: int) -> None:
-        """Returns when there are so many new ones."""
-        wanted = self.written + number
-        async with asyncio.timeout(RECOVERY):
-            while self.written < wanted:  # noqa: ASYNC110  # The clients tell nobody.
-                await asyncio.sleep(0.05)
+    async def wait_for_progress(self) -> None:
+        """Returns when the clients succeed again."""
+        wanted = self.written + CLIENTS
+        await wait_until(lambda: self.written >= wanted, "writes")
 
     async def check_nodes(self, addresses: Sequence[str]) -> None:
         """Checks the state of all nodes, which must soon be the same."""
@@ -86,22 +110,45 @@ class Load(ABC):
 
 
 class Payments(Load):
-    """Clients of a replicated class that pay and read. Each payment must count once."""
+    """Clients of a replicated class that pay, read, hold a lock and take backups.
+
+    Each payment must count once, and be in every backup that starts after its acknowledgement.
+    """
 
     def __init__(self) -> None:
         super().__init__()
-        self._paid, self._unknown = Counter[str](), Counter[str]()
+        self._sent, self._paid, self._unknown = Counter[str](), Counter[str](), Counter[str]()
+        self._contenders = Contenders()
+        self._backups = self._failed_backups = 0
+
+    def clients(self, cluster: Cluster, random: Random) -> list[Coroutine[Any, Any, None]]:
+        contenders = [self._contend(cluster.target, Random(random.random())) for _ in range(CONTENDERS)]
+        return [*super().clients(cluster, random), *contenders, self._take_backups(cluster, Random(random.random()))]
+
+    def counts(self) -> dict[str, int]:
+        return super().counts() | {
+            "backups": self._backups,
+            "failed backups": self._failed_backups,
+            "locks": len(self._contenders.tokens),
+            "lost locks": self._contenders.lost,
+        }
+
+    async def wait_for_progress(self) -> None:
+        highest = self._contenders.highest
+        await super().wait_for_progress()
+        await wait_until(lambda: self._contenders.highest > highest, "new holder of the lock")
 
     async def use(self, target: str, random: Random) -> None:
-        async with Ledger.connect(target, timeout=2 * RECOVERY) as ledger:
+        async with Bank.connect(target, timeout=2 * RECOVERY) as bank:
             while not self.has_ended:
                 await asyncio.sleep(PAUSE)
                 name = random.choice(ACCOUNTS)
                 if random.random() < 0.1:
-                    await ledger.total(name)
+                    await bank.total(name)
                     continue
+                self._sent[name] += 1
                 try:
-                    await ledger.pay(name)
+                    await bank.pay(name)
                 except OutcomeUnknownError:
                     self._unknown[name] += 1
                     self.unknown += 1
@@ -109,13 +156,47 @@ class Payments(Load):
                     self._paid[name] += 1
                     self.acknowledge()
 
-    async def state(self, node: Channel) -> tuple[dict[str, int], list[str]]:
+    async def _contend(self, target: str, random: Random) -> None:
+        async with self._contenders.connect(target) as bank:
+            while not self.has_ended:
+                await self._contenders.take_turn(bank, random)
+
+    async def _take_backups(self, cluster: Cluster, random: Random) -> None:
+        """Takes backups regardless of faults. A backup may fail, but not crash, hang or leave a file."""
+        file = cluster.directory / "backup.tar"
+        while not self.has_ended:
+            paid, token = self._paid.copy(), self._contenders.highest
+            result = await asyncio.to_thread(cluster.raftadmin, "--timeout", "5", cluster.target, "backup", str(file))
+            if result.returncode == 0:
+                self._check_backup(file, paid, token)
+                self._backups += 1
+                file.unlink()
+            elif "Traceback" in result.stderr or file.exists():
+                raise Violation("Backup", f"raftadmin crashed, or left a file after it failed:\n{result.stderr}")
+            else:
+                self._failed_backups += 1
+            await asyncio.sleep(random.uniform(0, BACKUP_INTERVAL))
+
+    def _check_backup(self, file: Path, paid: Counter[str], token: int) -> None:
+        """Checks a backup against the payments and the fencing token that were acknowledged before it started."""
+        machine = ObjectMachine(Bank)
+        with open_backup(file) as (meta, state):
+            machine.restore(state)
+        saved = Counter[str](machine.state.paid)
+        if not paid <= saved <= self._sent:
+            raise Violation("Backup", f"{file} has the payments {saved}; acknowledged: {paid}; sent: {self._sent}")
+        if meta.index < token:
+            raise Violation("Backup", f"{file} stops at entry {meta.index}, before the grant of token {token}")
+
+    async def state(self, node: Channel) -> tuple[dict[str, int], str]:
         query = msgspec.msgpack.encode(Command(0, 0, 0, "state", msgspec.Raw(b"\x90")))  # From this very node.
-        response = msgspec.msgpack.decode(await node.unary_unary("/Ledger/Query")(query), type=Response)
-        state: tuple[dict[str, int], list[str]] = ObjectMachine(Ledger).methods["state"].result_of(Ledger, response)
+        response = msgspec.msgpack.decode(await node.unary_unary("/Bank/Query")(query), type=Response)
+        state: tuple[dict[str, int], str] = ObjectMachine(Bank).methods["state"].result_of(Bank, response)
         return state
 
-    def check(self, state: tuple[dict[str, int], list[str]]) -> None:
+    def check(self, state: tuple[dict[str, int], str]) -> None:
+        if not self._backups:
+            raise Violation("Backup", f"all {self._failed_backups} backups failed")
         for name in ACCOUNTS:
             total, paid = state[0].get(name, 0), self._paid[name]
             if not paid <= total <= paid + self._unknown[name]:

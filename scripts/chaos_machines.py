@@ -24,7 +24,7 @@ DISK_MIB = 256
 RECOVERY = 20.0
 """Seconds in which clients must succeed again after a fault, and the cluster must be healthy."""
 
-EARLIER = "ecb1cbf"
+EARLIER = "1a09c4d"
 """The last release, from which all nodes are upgraded at first."""
 
 SITE = """
@@ -99,7 +99,7 @@ class Machine:
 
 def class_node(address: str, data: Path) -> list[str]:
     """Returns the command of a node of a replicated class."""
-    program = "from pyraft_lite import serve; from tests.sim.payments import Ledger; serve(Ledger)"
+    program = "from pyraft_lite import serve; from scripts.chaos_bank import Bank; serve(Bank)"
     return [sys.executable, "-c", program, address, "--data", str(data)]
 
 
@@ -117,6 +117,7 @@ class Cluster:
     """
 
     def __init__(self, directory: Path, go: int) -> None:
+        self.directory = directory
         self._go = go
         run("ip", "link", "set", "lo", "up")
         run("ip", "link", "add", "hub", "type", "bridge")
