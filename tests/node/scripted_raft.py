@@ -63,6 +63,7 @@ class ScriptedRaft(RaftInterface):
     waits_for: str = ""
     awaited_leader: str = ""
     is_removed: bool = False
+    is_about_to_lead: bool = False
     watched: asyncio.Event = field(default_factory=asyncio.Event)
 
     def _begin(self, name: str, *arguments: object) -> Any:

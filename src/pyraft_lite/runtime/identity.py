@@ -10,7 +10,7 @@ from pyraft_lite.core.messages import Peer
 from pyraft_lite.runtime.node_log import NodeLog
 from pyraft_lite.runtime.transport import Transport, TransportError
 
-START_TIME = 3.0
+START_TIME = 10.0
 """Seconds that a new member may need until it answers."""
 
 

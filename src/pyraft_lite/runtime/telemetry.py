@@ -167,6 +167,16 @@ class Telemetry:
         return formation.state if formation and not self.configuration.names(self.id, self.me.disk_id) else ""
 
     @property
+    def is_about_to_lead(self) -> bool:
+        """Whether this node will elect itself: it is bootstrapping a cluster alone (R24), or is the only voter."""
+        if self.state in (State.LEADER, State.SHUTDOWN) or self.leader.address:
+            return False
+        membership, latest = self._core.own_membership, self.configuration
+        if not latest:
+            return membership.formation is not None and membership.formation.nodes == (self.me.address,)
+        return len(latest.voters) == 1 and membership.may_vote_in(latest)
+
+    @property
     def is_removed(self) -> bool:
         """Whether this node was removed from its cluster, and has not been added again."""
         return self._core.own_membership.is_removed

@@ -6,6 +6,7 @@ times, until ``Forget`` drops it.
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 
 import grpc
 
@@ -20,6 +21,9 @@ from pyraft_lite.runtime import Raft
 
 MAX_OPERATIONS = 1000
 """Operations that are in flight, or whose outcome is kept. Beyond, the oldest outcome is dropped."""
+
+ELECTION_WAIT = 30.0
+"""Seconds that an operation waits for its node to elect itself, which a failing disk can prevent."""
 
 
 class AdminService(raft_admin_pb2_grpc.RaftAdminServicer):
@@ -121,8 +125,21 @@ class AdminService(raft_admin_pb2_grpc.RaftAdminServicer):
                 await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, text)
             del self._operations[oldest]
         token = system.token_hex(20)  # Random, so that only the caller can ask for the outcome.
-        self._operations[token] = asyncio.create_task(_outcome(operation, *arguments))
+        self._operations[token] = asyncio.create_task(self._outcome(operation, *arguments))
         return pb.Future(operation_token=token)
+
+    async def _outcome(self, operation: Callable[..., Awaitable[object]], *arguments: object) -> pb.AwaitResponse:
+        """Returns the error of an operation, or the index of its entry if it has one."""
+        if operation not in (self._raft.shutdown, self._raft.snapshot):  # All others need the leader.
+            with suppress(TimeoutError):
+                async with asyncio.timeout(ELECTION_WAIT):
+                    while self._raft.is_about_to_lead:  # noqa: ASYNC110  # No single event covers all its causes.
+                        await asyncio.sleep(0.05)
+        try:
+            index = await operation(*arguments)
+        except (RaftError, ValueError) as error:
+            return pb.AwaitResponse(error=str(error))
+        return pb.AwaitResponse(index=index if isinstance(index, int) else 0)
 
     async def _add(
         self, add: Callable[[str, str, int], Awaitable[int]], request: pb.AddVoterRequest | pb.AddNonvoterRequest
@@ -140,12 +157,3 @@ class AdminService(raft_admin_pb2_grpc.RaftAdminServicer):
         if not server_id:  # Raft would choose any voter.
             raise TransferError("cannot transfer leadership to a server without an id")
         await self._raft.leadership_transfer(server_id, address)
-
-
-async def _outcome(operation: Callable[..., Awaitable[object]], *arguments: object) -> pb.AwaitResponse:
-    """Returns the error of an operation, or the index of its entry if it has one."""
-    try:
-        index = await operation(*arguments)
-    except (RaftError, ValueError) as error:
-        return pb.AwaitResponse(error=str(error))
-    return pb.AwaitResponse(index=index if isinstance(index, int) else 0)
