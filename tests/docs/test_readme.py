@@ -1,13 +1,40 @@
 """The commands in the README run as a reader would type them."""
 
+import re
 from pathlib import Path
 
 import pytest
 
-from tests.docs.walk_through import ROOT, commands, kept_ports, run, save_files
+from tests.docs.walk_through import ROOT, blocks, commands, kept_ports, run, save_files
 
 RUN_ELSEWHERE = ["scripts/demo", "scripts/test"]
 """``tests/e2e/test_demo.py`` runs the first; the second runs the tests."""
+
+SLOW_START = """
+source {root}/.venv/bin/activate
+raft-example() {{
+    case $1 in *nodeA) sleep 3 ;; *nodeB) sleep 11 ;; esac
+    exec {root}/.venv/bin/raft-example "$@"
+}}
+"""
+"""Replaces ``activate``: raftadmin runs before nodeA listens, and nodeA leads for seconds before nodeB listens."""
+
+
+@pytest.mark.timeout(400)
+@pytest.mark.xdist_group("documented ports")
+@pytest.mark.parametrize("activate", ["source {root}/.venv/bin/activate", SLOW_START], ids=["as usual", "slow start"])
+def test_the_failover_of_the_readme_works_as_one_block(tmp_path, monkeypatch, activate):
+    (block,) = blocks("README.md", "bash")
+    for directory in (".venv/bin", "tmp"):
+        (tmp_path / directory).mkdir(parents=True)
+    (tmp_path / ".venv/bin/activate").write_text(activate.format(root=ROOT))
+    monkeypatch.setenv("TMPDIR", str(tmp_path / "tmp"))
+    with kept_ports((50051, 50052, 50053)):
+        output, errors = run([block, 'test -z "$(jobs -pr)"'], tmp_path, patience=240)
+    assert 'best_words:"éénduizend negenhonderdnegenennegentig"' in output
+    assert re.search(r"^acknowledged:[1-9].* errors:0$", output, re.MULTILINE)
+    assert re.search(r"^leader: .*localhost:5005[23]", errors, re.MULTILINE)
+    assert not [*(tmp_path / "tmp").iterdir()]
 
 
 @pytest.mark.xdist_group("documented ports")

@@ -13,7 +13,7 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
 
-BLOCK = re.compile(r"^```(console|python)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+BLOCK = re.compile(r"^```(bash|console|python)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 COMMAND = re.compile(r"^\$ (.+)$", re.MULTILINE)
 
 SAVED = re.compile(r"^Save this as `(.+?)`.*?^```python\n(.*?)^```$", re.MULTILINE | re.DOTALL)
@@ -23,7 +23,7 @@ TIME_WAIT = 60
 
 
 def blocks(document: str, kind: str) -> list[str]:
-    """Returns the document's code blocks of one kind, ``console`` or ``python``."""
+    """Returns the document's code blocks of one kind, ``bash``, ``console`` or ``python``."""
     return [block for found, block in BLOCK.findall((ROOT / document).read_text()) if found == kind]
 
 
