@@ -16,6 +16,9 @@ LOCK = "vault"
 LEASE = 1.5
 """Seconds until a lock expires: less than many faults last."""
 
+CRASH_EVERY = 25
+"""One in so many clients crashes, so even a short run needs the timer that expires locks."""
+
 
 class UnrecordedClient(ObjectClient):
     """Keeps its calls out of ``check_linearizability``, which cannot check commands that use ``self.log``."""
@@ -34,7 +37,7 @@ class Contenders:
 
     def __init__(self) -> None:
         self.tokens = set[int]()
-        self.highest = self.lost = 0
+        self.highest = self.lost = self._turns = 0
 
     @staticmethod
     def connect(target: str) -> Connection[Bank]:
@@ -42,7 +45,8 @@ class Contenders:
 
     async def take_turn(self, bank: Bank, random: Random) -> None:
         """Holds the lock once, or acts as a client that crashes, whose lock only the timer can free."""
-        if random.random() < 0.02:
+        self._turns += 1
+        if self._turns % CRASH_EVERY == 0:
             await bank.enter(LOCK, random.getrandbits(63), LEASE)
             return
         highest_before = self.highest
