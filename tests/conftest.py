@@ -5,11 +5,12 @@ from collections.abc import Callable
 
 import pytest
 import uvloop
-from hypothesis import settings
+from hypothesis import HealthCheck, settings
 
 from grpc_lite.server.engines import ENGINES
 from pyraft_lite.testing.processes import ProcessCluster
 from tests import engines, forks
+from tests.timing import VirtualTimeLoop
 
 ProcessCluster._run = staticmethod(forks.start)
 
@@ -18,16 +19,19 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--grpc-engine", choices=ENGINES, default=ENGINES[0], help="what serves the ports (%(default)s)")
 
 
-def pytest_asyncio_loop_factories() -> dict[str, Callable[[], asyncio.AbstractEventLoop]]:
-    """Tests run on the event loop that nodes run on."""
+def pytest_asyncio_loop_factories(item: pytest.Item) -> dict[str, Callable[[], asyncio.AbstractEventLoop]]:
+    """Tests run on the event loop that nodes run on, unless they need virtual time."""
+    if item.get_closest_marker("virtual_time"):
+        return {"virtual time": VirtualTimeLoop}
     return {"uvloop": uvloop.new_event_loop}
 
 
 def pytest_configure(config: pytest.Config) -> None:
     engines.chosen = config.getoption("--grpc-engine")
+    config.addinivalue_line("markers", "virtual_time: time passes only while the event loop is idle")
 
 
 # How long an example takes says more of the machine than of what is tested.
-settings.register_profile("quick", deadline=None, max_examples=30)
-settings.register_profile("thorough", deadline=None, max_examples=300)
+settings.register_profile("quick", deadline=None, suppress_health_check=[HealthCheck.too_slow], max_examples=30)
+settings.register_profile("thorough", deadline=None, suppress_health_check=[HealthCheck.too_slow], max_examples=300)
 settings.load_profile("quick")
