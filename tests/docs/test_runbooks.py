@@ -73,7 +73,9 @@ FAULTS = {
     "Expired certificate": """
         cp short.pem node2/etc/node2.pem
         cp short.key node2/etc/node2.key
-        until grep 'using the new' node2/log; do raftadmin node2:50051 state; done
+        until grep 'using the new' node2/log; do # raftadmin might start only after the certificate has expired.
+            openssl s_client -connect node2:50051 -cert admin.pem -key admin.key &>/dev/null </dev/null || true
+        done
         until grep 'has expired' node1/log; do
             openssl s_client -connect node1:50051 -cert short.pem -key short.key &>/dev/null </dev/null || true
         done""",
@@ -166,8 +168,9 @@ def test_a_runbook_repairs_a_cluster(
     logs = refusal() + "".join(file.read_text() for file in cluster.directory.glob("node?/log"))
     assert [line for line in blocks(heading, "text") if not is_alert(line) and line not in logs] == []
     _, status = commands("Runbooks")
-    is_broken = f"if {status}; then exit 9; fi" if FAULTS[heading] else status
-    is_repaired = f"{status} | grep 'healthy, tolerates 1 failure'"
+    # With these short timeouts, a busy machine may cause an election at any time.
+    is_repaired = f"until {status} | grep 'healthy, tolerates 1 failure'; do sleep 0.1; done"
+    is_broken = f"if {status}; then exit 9; fi" if FAULTS[heading] else is_repaired
     *_, words = cluster.operate(is_broken, *commands(heading), is_repaired, "hammer --target $NODES").splitlines()
     assert WORD in words
     assert LATER not in words

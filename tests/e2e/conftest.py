@@ -5,12 +5,12 @@ from collections.abc import Iterator
 import pytest
 
 from scripts.example_cluster import ExampleCluster
-from tests.e2e.harness import FLAGS, Cluster
+from tests.e2e.harness import STEADY, Cluster
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ExampleCluster]:
     """Three voters, shared by tests that do not change the membership."""
-    with Cluster(tmp_path_factory.mktemp("cluster"), flags=FLAGS) as cluster:
+    with Cluster(tmp_path_factory.mktemp("cluster"), flags=STEADY) as cluster:
         cluster.form()
         yield cluster

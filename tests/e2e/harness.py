@@ -32,6 +32,13 @@ FLAGS = (
 )
 """The default timeouts, with a longer lease timeout, so that a leader keeps its leadership on a busy machine."""
 
+STEADY = (
+    *("--heartbeat_timeout", "10s"),
+    *("--election_timeout", "10s"),
+    *("--leader_lease_timeout", "10s"),
+)
+"""For a :class:`Cluster` whose leader must not change unless the test transfers the leadership."""
+
 ALONE = (
     *("--heartbeat_timeout", "100ms"),
     *("--election_timeout", "100ms"),

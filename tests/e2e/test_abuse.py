@@ -21,18 +21,20 @@ from grpc_lite.http2.headers import Headers, encode_literally
 from grpc_lite.messages import MAX_MESSAGE_BYTES
 from grpc_lite.messages import frame as message
 from pyraft_lite.pb import raft_admin_pb2
-from pyraft_lite.testing.processes import PATIENCE
+from pyraft_lite.testing.processes import PATIENCE, LocalNode
 from raftexample.pb.example_pb2 import AddWordRequest
 from raftexample.pb.example_pb2_grpc import ExampleStub
 from scripts.example_cluster import ExampleCluster
-from tests.e2e.harness import FLAGS
+from tests.e2e.harness import STEADY, Cluster, after
 from tests.grpc_lite.http2.peers import frame, number, settings
 
 ATTACK = 1.0
 """Seconds that an attack lasts."""
-LONGEST_WAIT = 0.15
-"""Seconds of CPU time that the event loop of the leader may use while a call waits. Real time would also depend on the
-other programs of the machine."""
+ROUNDS = 20
+"""Most repetitions of an abuse: enough to exceed the server's limits, but a slow server must not fall far behind."""
+MOST_LINES = 2_000_000
+"""Lines of Python that the leader may run in one turn of its event loop, during which all other clients wait.
+The costliest abuse causes about 900,000."""
 MOST_MEMORY = 400
 """MiB that a node may use during an attack."""
 MOST_AMPLIFIED = 20
@@ -63,11 +65,12 @@ class Attacker:
     def run(self, abuse: "Callable[[Attacker], None]") -> None:
         """Repeats an abuse, each time on a new connection."""
         with suppress(TimeoutError):
-            while True:
+            for _ in range(ROUNDS):
                 self.connect()
                 with suppress(ConnectionError):
                     self.send(PREFACE + settings((INITIAL_WINDOW_SIZE, 0)))
                     abuse(self)
+            sleep(max(self._until - monotonic(), 0))  # The connections stay open.
 
     def connect(self) -> None:
         """Sends on a new connection from now on. Earlier ones stay open, unless there are too many."""
@@ -179,16 +182,25 @@ def attack(abuse: Callable[[Attacker], None], address: str) -> tuple[int, int]:
     return attacker.sent, attacker.received
 
 
+class MeteredCluster(Cluster):
+    """Its first node, which leads, reports its work to the file ``turns``."""
+
+    def command(self, node: LocalNode) -> list[str]:
+        command = [*super().command(node), "--grpc_engine", "asyncio"]
+        meter = f"from tests.e2e import turn_meter; turn_meter.install({str(self.directory / 'turns')!r})"
+        return after(meter, command) if node.name == "nodeA" else command
+
+
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ExampleCluster]:
-    with ExampleCluster(tmp_path_factory.mktemp("cluster"), flags=FLAGS) as cluster:
+    with MeteredCluster(tmp_path_factory.mktemp("cluster"), flags=STEADY) as cluster:
         cluster.form()
         yield cluster
 
 
 @pytest.fixture(scope="module")
 def attackers() -> Iterator[Executor]:
-    """A process of its own, which does not delay the calls that are measured."""
+    """A process of its own, which does not delay the calls of the test."""
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as executor:
         yield executor
 
@@ -196,7 +208,8 @@ def attackers() -> Iterator[Executor]:
 def leadership(cluster: ExampleCluster) -> tuple[str, str]:
     """The leader and its term."""
     leader = cluster.leader()
-    stats = cluster.ask(leader, "/RaftAdmin/Stats", raft_admin_pb2.StatsRequest(), raft_admin_pb2.StatsResponse)
+    request = raft_admin_pb2.StatsRequest()
+    stats = cluster.ask(leader, "/RaftAdmin/Stats", request, raft_admin_pb2.StatsResponse, PATIENCE)
     return leader, dict(stats.stats)["term"]
 
 
@@ -206,22 +219,13 @@ def process_file(cluster: ExampleCluster, node: str, name: str) -> Path:
     return Path(f"/proc/{process.pid}/{name}")
 
 
-def work(cluster: ExampleCluster, node: str) -> float:
-    """Seconds of CPU time that the event loop of a node has used."""
-    return int(process_file(cluster, node, "schedstat").read_text().split()[0]) / 1e9
-
-
-def waits_during(attack: "Future[tuple[int, int]]", cluster: ExampleCluster, leader: str) -> list[float]:
-    """Adds words until an attack has ended; returns how much the leader worked during each call."""
-    waits = []
+def add_words_during(attack: "Future[tuple[int, int]]", cluster: ExampleCluster, leader: str) -> None:
+    """Adds words until an attack has ended. Each call must succeed."""
     with cluster.channel(leader) as channel:
         add_word = ExampleStub(channel).AddWord
         while not attack.done():
-            start = work(cluster, leader)
             add_word(AddWordRequest(word="word"), timeout=PATIENCE)
-            waits.append(work(cluster, leader) - start)
             sleep(0.002)
-    return waits
 
 
 @pytest.mark.parametrize(
@@ -236,11 +240,13 @@ def test_an_abuse_does_not_hurt_others(
 ) -> None:
     before = leader, _ = leadership(cluster)
     process_file(cluster, leader, "clear_refs").write_text("5")  # Forgets the peak of earlier attacks.
+    turns = cluster.directory / "turns"
+    turns.write_text("")
     attacking = attackers.submit(attack, abuse, cluster.nodes[leader].address)
-    waits = waits_during(attacking, cluster, leader)
+    add_words_during(attacking, cluster, leader)
     sent, received = attacking.result()
     assert received < MOST_AMPLIFIED * sent
     assert leadership(cluster) == before
     peak = re.findall(r"VmHWM:\s*(\d+) kB", process_file(cluster, leader, "status").read_text())
     assert int(peak[0]) >> 10 < MOST_MEMORY
-    assert max(waits) < LONGEST_WAIT
+    assert 0 < max(map(int, turns.read_text().split())) < MOST_LINES

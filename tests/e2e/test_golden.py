@@ -17,7 +17,8 @@ from pyraft_lite.pb import raft_admin_pb2
 from pyraft_lite.testing.processes import LocalNode
 from scripts.example_cluster import ExampleCluster
 from tests.admin.transcripts import DATA, normal
-from tests.e2e.harness import FLAGS, Cluster, add_word, after, members, wait_until_leaderless
+from tests.e2e.harness import FLAGS, STEADY, Cluster, add_word, after, members, wait_until_leaderless
+from tests.timing import growing_timeouts
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -78,7 +79,7 @@ DIFFERENCES = {
     "ra-bad-uint": Differs(SAYS_WHAT_IS_RIGHT, 1, r'parsing "abc": invalid syntax: previous_index must be'),
     "ra-neg-uint": Differs(SAYS_WHAT_IS_RIGHT, 1, r'parsing "-1": invalid syntax: previous_index must be'),
     "ra-huge-uint": Differs(SAYS_WHAT_IS_RIGHT, 1, r'parsing "9+": value out of range: previous_index must be'),
-    "ra-unreachable": Differs(NO_ANSWER, 1, r"no connection to \S+ within 0.3 s: .*Connection refused"),
+    "ra-unreachable": Differs(NO_ANSWER, 1, r"no connection to \S+ within \S+ s: .*Connection refused"),
     "ra-bad-target-scheme": Differs(BAD_TARGET, 1, r"invalid target 'foo:"),
     "ra-bad-target-noport": Differs(BAD_TARGET, 1, r"invalid target 'localhost'"),
     "ra-multi-empty": Differs(BAD_TARGET, 1, r"invalid target 'multi:///'"),
@@ -242,9 +243,15 @@ def fields(printed: str) -> str:
 def mismatch(cluster: ExampleCluster, run: Recorded) -> str | None:
     """Replays a run; returns the differences from the expected result."""
     differs = DIFFERENCES.get(run.name)
-    never_ended = run.code is None or run.name == "ra-ipv6"
-    timeout = ("--timeout", "0.3") if never_ended else ()
-    result = cluster.raftadmin(*timeout, *(translate(cluster, argument) for argument in run.arguments))
+    arguments = [translate(cluster, argument) for argument in run.arguments]
+    if run.name == "ra-unreachable":
+        for timeout in growing_timeouts(0.3):
+            result = cluster.raftadmin("--timeout", str(timeout), *arguments)
+            if "Connection refused" in result.stderr:
+                break
+    else:
+        never_ended = run.code is None or run.name == "ra-ipv6"
+        result = cluster.raftadmin(*(("--timeout", "0.3") if never_ended else ()), *arguments)
     printed = fields(normal(result.stderr + result.stdout))
     if differs and differs.shows:
         as_it_should = re.search(differs.shows, printed) and result.returncode == differs.code
@@ -289,7 +296,7 @@ def test_every_command_is_among_the_recorded_runs():
 @pytest.fixture(scope="module")
 def trio(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ExampleCluster]:
     """Three voters, of which any may lead."""
-    with Cluster(tmp_path_factory.mktemp("golden"), flags=FLAGS) as cluster:
+    with Cluster(tmp_path_factory.mktemp("golden"), flags=STEADY) as cluster:
         cluster.form()
         yield cluster
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from pyraft_lite.testing.processes import free_ports
 from tests.certificates import Authority
 from tests.docs.walk_through import ROOT
-from tests.e2e.harness import FLAGS, Cluster, get_words
+from tests.e2e.harness import STEADY, Cluster, get_words
 
 EXPIRY = datetime(2100, 1, 1, tzinfo=UTC)
 
@@ -48,7 +48,7 @@ def test_metrics_are_documented_and_change_and_probes_follow_the_node(tmp_path: 
     asyncio_server = ("--grpc_engine", "asyncio")  # The other one has no TLS, and does not count calls.
     (port,) = free_ports(1)
     address = f"127.0.0.1:{port}"
-    with Cluster(tmp_path, ["a", "b"], (*FLAGS, "--trailing_logs", "1")) as cluster:
+    with Cluster(tmp_path, ["a", "b"], (*STEADY, "--trailing_logs", "1")) as cluster:
         cluster.start("a", "--raft_bootstrap", "--http_address", address, *tls, *asyncio_server)
         cluster.leader()
         idle = get_metrics(address)

@@ -16,7 +16,7 @@ from pyraft_lite.testing.processes import LocalNode
 from raftexample.pb.example_pb2 import AddWordRequest
 from raftexample.pb.example_pb2_grpc import ExampleStub
 from tests import engines
-from tests.e2e.harness import Cluster, term
+from tests.e2e.harness import STEADY, Cluster, term
 
 ROOM = 48
 """Clients of a node that may open 128 files."""
@@ -37,7 +37,7 @@ class SmallCluster(Cluster):
 
 @pytest.mark.skipif(engines.chosen == "grpcio", reason="It does not know which connections are clients'.")
 async def test_idle_clients_lock_out_neither_nodes_nor_the_operator(tmp_path: Path) -> None:
-    with SmallCluster(tmp_path) as cluster:
+    with SmallCluster(tmp_path, flags=STEADY) as cluster:
         await asyncio.to_thread(cluster.form)
         leader = await asyncio.to_thread(cluster.leader)
         follower = next(name for name in cluster.nodes if name != leader)

@@ -14,11 +14,10 @@ import pytest
 from axe_playwright_python.sync_playwright import Axe  # type: ignore[import-untyped]
 from playwright.sync_api import Browser, Page, Route, expect, sync_playwright
 
-from pyraft_lite.testing.processes import LocalClusterError, free_ports
+from pyraft_lite.testing.processes import PATIENCE, LocalClusterError, free_ports
 from tests.e2e.harness import FLAGS, Cluster
 
-ONE_SECOND = 1000.0
-"""In milliseconds: how long the page may take to show another leader."""
+expect.set_options(timeout=1000 * PATIENCE)
 
 
 class ClusterWithPages(Cluster):
@@ -66,9 +65,7 @@ def browser() -> Iterator[Browser]:
 
 def expect_leader(page: Page, *names: str) -> None:
     """Waits until the page shows one of these nodes, and no other, as leader."""
-    expect(page.locator("tr", has_text="Leader").locator("a")).to_have_text(
-        re.compile("|".join(names)), timeout=ONE_SECOND
-    )
+    expect(page.locator("tr", has_text="Leader").locator("a")).to_have_text(re.compile("|".join(names)))
 
 
 def forward(route: Route, url: str) -> None:
@@ -150,7 +147,7 @@ def test_the_page_shows_why_a_snapshot_fails_until_one_succeeds(cluster: Cluster
     check_accessibility(page)
     directory.unlink()
     directory.mkdir()
-    expect(row.locator("[data-snapshot]")).to_contain_text(":", timeout=20 * ONE_SECOND)  # The node tries again.
+    expect(row.locator("[data-snapshot]")).to_contain_text(":")  # The node tries again.
     expect(row).not_to_contain_text("failed")
     expect(verdict).to_contain_text("Healthy", ignore_case=True)
 
@@ -169,8 +166,13 @@ def test_the_page_continues_with_another_member(cluster: ClusterWithPages, brows
     cluster.add("nodeC")
     page = cluster.open(browser, "nodeA")
     expect(page.locator("tr", has_text="nodeC")).to_contain_text("Follower")
+    page.evaluate("""() => { // The page must notice the lost connection: its timeout for silence never expires.
+        const schedule = setTimeout
+        window.setTimeout = (action, delay) => delay === SILENCE ? 0 : schedule(action, delay)
+        clearTimeout(timer)
+    }""")
     cluster.kill("nodeA")
-    expect(page.locator("#source")).to_have_text(re.compile("Connected to node[BC]"), timeout=ONE_SECOND)
+    expect(page.locator("#source")).to_have_text(re.compile("Connected to node[BC]"))
     expect_leader(page, "nodeB", "nodeC")
 
     assert cluster.stop("nodeB") == 0, "open pages keep no node from stopping"

@@ -1,13 +1,19 @@
 """Nodes die, hang, and come back: no acknowledged word is lost."""
 
+from functools import partial
+
 import grpc
 import pytest
 
 from grpc_lite.status import CallError
+from pyraft_lite.clients.leader_channel import LeaderChannel
+from pyraft_lite.clients.leader_stream import LeaderStream
 from pyraft_lite.core import State
 from pyraft_lite.core.effects import Cause
 from pyraft_lite.testing.world.cluster import World
 from pyraft_lite.testing.world.machines import Machine
+from raftexample.pb.example_pb2 import AddWordRequest, AddWordsRequest
+from raftexample.pb.example_pb2_grpc import ExampleStub
 from tests.sim.stories.harness import (
     add_voter,
     add_word,
@@ -49,6 +55,32 @@ def test_a_leader_that_hung_rejoins() -> None:
         await check_words(world, acknowledged)
 
     play_tracker(story)
+
+
+@pytest.mark.parametrize("path", ["LeaderChannel", "LeaderStream", "forwarded"])
+def test_a_call_leaves_a_hung_leader_within_seconds(path: str) -> None:
+    async def story(world: World) -> None:
+        await world.form()
+        async with (
+            LeaderChannel(world.target) as channel,
+            LeaderStream(channel, ExampleStub(channel).AddWords) as stream,
+        ):
+            call = {
+                "LeaderChannel": partial(ExampleStub(channel).AddWord, AddWordRequest(word="word"), timeout=60),
+                "LeaderStream": partial(stream.send, AddWordsRequest(words=["word"])),
+                "forwarded": partial(add_word, world.followers[0], "word", timeout=60),
+            }[path]
+            await call()
+            world.leader.process.pause()
+            began = world.loop.now
+            if path == "forwarded":  # The follower cannot know the outcome, so the client must retry.
+                with pytest.raises(CallError, match="UNAVAILABLE"):
+                    await call()
+            else:
+                await call()
+            assert world.loop.now - began < 3
+
+    play_tracker(story, forward=True)
 
 
 def test_writes_need_a_quorum() -> None:
