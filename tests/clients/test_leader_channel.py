@@ -127,6 +127,7 @@ async def test_a_call_waits_while_nobody_leads() -> None:
         assert await waiting == 1
 
 
+@pytest.mark.virtual_time
 async def test_a_node_that_comes_back_where_it_was_is_found_again() -> None:
     async with AsyncExitStack() as stack:
         async with serving(ScriptedRaft(), Words()) as address:
@@ -151,6 +152,7 @@ async def test_nodes_of_both_ip_families_are_followed() -> None:
     assert (here.words, there.words) == (["over IPv4"], ["over IPv6"])
 
 
+@pytest.mark.virtual_time
 async def test_a_search_for_the_leader_ends_in_time() -> None:
     raft = ScriptedRaft(State.FOLLOWER)
     async with serving(raft) as address, following(address) as channel:
@@ -162,6 +164,7 @@ async def test_a_search_for_the_leader_ends_in_time() -> None:
         assert await channel.wait_ready() is channel.connection()
 
 
+@pytest.mark.virtual_time
 async def test_calls_to_a_node_that_hangs_are_repeated_elsewhere(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("grpc_lite.client.connection.PROBE_INTERVAL", 0.05)
     raft, words, begun = ScriptedRaft(State.FOLLOWER), Words(), asyncio.Event()

@@ -2,13 +2,14 @@
 
 import asyncio
 import pickle
-from time import monotonic
 
 import grpc
 import pytest
 
 from grpc_lite.status import CallError
 from pyraft_lite.clients.load import Load, LoadError, Responses
+
+pytestmark = pytest.mark.virtual_time
 
 
 async def test_every_item_is_sent_once() -> None:
@@ -74,9 +75,8 @@ def test_programs_may_still_read_each_time_and_latency() -> None:
 
 @pytest.mark.parametrize("rate", [60, 1_000_000])
 async def test_a_load_ends_in_time_though_the_service_does_not_respond(rate: int) -> None:
-    began = monotonic()
     result = await Load(lambda _: asyncio.Event().wait(), timeout=0.2, callers=4, duration=0.5, rate=rate).run()
-    assert monotonic() - began < 1.5
+    assert result.seconds < 0.5 + 0.2 + 0.05
     assert (result.acknowledged, result.errors) == (0, rate // 2)
     assert result.first_error == "no response within 0.2 s"
 

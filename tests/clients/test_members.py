@@ -182,6 +182,7 @@ async def test_nodes_without_the_rpc_are_followed_by_their_health():
     assert len(b.words) == 2
 
 
+@pytest.mark.virtual_time
 async def test_nodes_that_name_no_leader_are_all_watched():
     a, b, c = nodes = [Node(name) for name in "abc"]
     form("ours", nodes, a)
@@ -241,6 +242,7 @@ async def test_an_address_of_no_machine_is_ignored(address):
             assert connected(client) == [a.address]
 
 
+@pytest.mark.virtual_time
 async def test_a_learned_address_brings_no_second_connection():
     """The given address leads through a proxy."""
     silent = await asyncio.start_server(lambda *_: None, "127.0.0.9", 0)
@@ -255,6 +257,7 @@ async def test_a_learned_address_brings_no_second_connection():
             assert connected(client) == sorted([a.address, b.address])
 
 
+@pytest.mark.virtual_time
 async def test_a_learned_node_must_prove_who_it_is(tmp_path):
     authority = Authority(tmp_path)
     a, b = nodes = Node("a"), Node("b")
@@ -293,6 +296,7 @@ def unlimited_log(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("unlimited_log")
 @pytest.mark.parametrize("order", list(permutations(range(3))))
+@pytest.mark.virtual_time
 async def test_no_call_goes_to_the_leader_of_a_smaller_cluster(order, caplog, monkeypatch):
     monkeypatch.setattr("pyraft_lite.clients.nodes.PATIENCE", 0.2)
     async with running("a", "b", "c") as nodes:
@@ -334,6 +338,7 @@ async def test_new_clients_wait_for_the_nodes_that_decide():
     assert (len(a.words), len(c.words)) == (0, 40)
 
 
+@pytest.mark.virtual_time
 async def test_a_cluster_with_few_given_nodes_is_used():
     async with running("a", "b") as (a, b):
         form("ours", [a], a)
@@ -369,6 +374,7 @@ async def test_after_a_recovery_the_client_forgets_what_it_learned():
     assert (len(a.words), c.words) == (2, ["before"])
 
 
+@pytest.mark.virtual_time
 async def test_another_cluster_at_a_known_address_is_ignored():
     async with running("a", "b") as (a, b):
         form("ours", [a, b], b)
@@ -403,6 +409,7 @@ async def test_a_cluster_that_gets_its_id_later_is_the_same(caplog):
 # -- an unreachable leader --------------------------------------------------------------------------------------------
 
 
+@pytest.mark.virtual_time
 async def test_an_error_names_an_unreachable_leader():
     async with running("a", "b") as (a, b):
         leader = Node("c")

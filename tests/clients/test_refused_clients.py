@@ -46,6 +46,7 @@ async def refused(client: LeaderChannel) -> str:
     return failed.value.details()
 
 
+@pytest.mark.virtual_time
 async def test_calls_of_a_refused_client_fail_soon_and_say_why() -> None:
     async with refusing() as one, refusing() as other, following(one.address, other.address) as client:
         for _ in range(5):
@@ -59,6 +60,7 @@ async def test_calls_of_a_refused_client_fail_soon_and_say_why() -> None:
         assert (one.connections, other.connections) == (2, 1)
 
 
+@pytest.mark.virtual_time
 async def test_a_leader_that_refuses_the_client_is_named() -> None:
     follower, leader = Node("a"), Node("b")
     form("ours", [follower, leader], leader)

@@ -126,7 +126,8 @@ class EchoService:
                 yield request
                 await asyncio.Event().wait()
         finally:
-            self.ended.set_result("cancelled")
+            if not self.ended.done():
+                self.ended.set_result("cancelled")
 
     async def flood(self, request: bytes, context: CallContext) -> AsyncIterator[bytes]:
         for _ in range(int(request)):

@@ -39,6 +39,7 @@ from grpc_lite.status import CallError
 from grpc_lite.tls import RETRY_INTERVAL, Tls, names_of
 from pyraft_lite import LeaderChannel
 from tests.certificates import Authority
+from tests.timing import growing_timeouts
 
 ECHO = "/Echo/Echo"
 
@@ -302,7 +303,6 @@ async def test_old_connections_end_without_a_failed_call(
 ) -> None:
     monkeypatch.setattr(server, "_CHECK_INTERVAL", 0.01)
     monkeypatch.setattr(server, "MAX_TLS_AGE", 0.05)
-    monkeypatch.setattr(server, "TLS_GRACE", 0.2)
     accepted = []
 
     class Counted(server.AcceptedConnection):
@@ -491,11 +491,14 @@ def test_files_in_each_others_place_are_named(authority: Authority) -> None:
 
 
 def test_a_certificate_is_used_as_soon_as_it_is_valid(authority: Authority) -> None:
-    files = authority.issue("localhost", file="server")
-    tls = Tls(*files, authority.file)
-    old, valid_from = tls.expires_at, datetime.now(UTC) + timedelta(seconds=3)
-    authority.issue("localhost", file="server", not_before=valid_from, not_after=valid_from + timedelta(days=9))
-    assert tls.expires_at == old
+    for delay in growing_timeouts(2):
+        tls = Tls(*authority.issue("localhost", file="server"), authority.file)
+        old, valid_from = tls.expires_at, datetime.now(UTC).replace(microsecond=0) + timedelta(seconds=delay)
+        authority.issue("localhost", file="server", not_before=valid_from, not_after=valid_from + timedelta(days=9))
+        early = tls.expires_at
+        if datetime.now(UTC) < valid_from:
+            break
+    assert early == old
     while datetime.now(UTC) < valid_from + timedelta(seconds=RETRY_INTERVAL + 0.1):
         time.sleep(0.1)
     assert tls.expires_at != old

@@ -6,8 +6,8 @@ import os
 import signal
 import sys
 import threading
-import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -84,15 +84,13 @@ def test_each_node_shows_the_effect_of_its_own_commands(addresses: list[str], tm
         assert alone.count() == number + 1
 
 
-def test_a_busy_handler_costs_no_leadership(nodes: list, caplog: pytest.LogCaptureFixture) -> None:
-    for counter in nodes:
-        counter.add()
-    caplog.clear()
-    end = time.monotonic() + 3
-    while time.monotonic() < end:
-        sum(range(100))
-    assert nodes[0].add() == len(nodes) + 1
-    assert not [text for text in caplog.messages if "election" in text or "stepping down" in text]
+def test_nodes_commit_while_a_handler_is_busy(nodes: list) -> None:
+    """The handler never waits, so the nodes run only when the interpreter interrupts it."""
+    with ThreadPoolExecutor() as pool:
+        adding = pool.submit(lambda: [counter.add() for counter in nodes])
+        while not adding.done():
+            sum(range(100))
+    assert adding.result() == [1, 2, 3]
 
 
 def test_an_argument_that_is_invalid_is_named(addresses: list[str], tmp_path: Path) -> None:

@@ -44,6 +44,7 @@ class BusyLeader:
         return call
 
 
+@pytest.mark.virtual_time
 async def test_a_call_that_waits_until_its_timeout_is_not_sent():
     tally = await connected(ObjectMachine(Tally))
     tally._client._channel = leader = BusyLeader()

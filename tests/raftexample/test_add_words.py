@@ -21,6 +21,7 @@ from raftexample.pb.example_pb2 import AddWordsRequest, AddWordsResponse
 from raftexample.pb.example_pb2_grpc import ExampleStub
 from tests.node.scripted_raft import ScriptedRaft, serving
 from tests.raftexample.test_example_service import ERRORS, Node, pair
+from tests.timing import growing_timeouts
 
 NOT_LEADER = (grpc.StatusCode.UNAVAILABLE, "node is not the leader")
 
@@ -252,6 +253,7 @@ async def test_no_more_is_taken_in_than_the_window_holds(words: list[str], fit: 
     async with held.stub() as example:
         call = example.AddWords()
         writing = asyncio.create_task(write_all(call, [request(*words)] * 100))
+        await held.until_taken(fit)
         assert await held.until_quiet() == fit
         for index in range(len(words)):
             held.commits[index].set_result(index)
@@ -270,8 +272,8 @@ async def test_answers_that_the_client_does_not_read_stop_the_server_from_taking
         node.raft.applied_index = 1 << 62
         requests = (request(*[""] * MAX_COMMANDS) for _ in range(10_000))
         writing = asyncio.create_task(write_all(call, requests))
-        taken = -1
-        while taken != (taken := len(node.raft.calls)):  # noqa: ASYNC110 (nothing tells that nothing happens)
+        taken = 0
+        while taken != (taken := len(node.raft.calls)) or not taken:  # noqa: ASYNC110 (no event reports it)
             await asyncio.sleep(0.5)
         assert 0 < taken < 1_000 * MAX_COMMANDS
         assert not writing.done()
@@ -296,9 +298,11 @@ async def test_a_stream_ends_with_its_client() -> None:
 async def test_a_stream_ends_with_its_deadline() -> None:
     held = Held()
     async with held.stub() as example:
-        call = example.AddWords([request("under way")], timeout=0.2)
-        received, code, _ = await answers(call)
-        assert (received, code) == ([], grpc.StatusCode.DEADLINE_EXCEEDED)
+        for timeout in growing_timeouts(0.2):
+            received, code, _ = await answers(example.AddWords([request("under way")], timeout=timeout))
+            assert (received, code) == ([], grpc.StatusCode.DEADLINE_EXCEEDED)
+            if held.commits:
+                break
         ended = asyncio.Event()
         held.commits[0].add_done_callback(lambda _: ended.set())
         await ended.wait()

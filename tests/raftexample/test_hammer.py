@@ -25,6 +25,7 @@ from scripts.example_cluster import program
 from tests.certificates import Authority
 from tests.node.scripted_raft import ScriptedRaft, run, serving
 from tests.programs import run_here
+from tests.timing import growing_timeouts
 
 LINE = (
     'read_at_index:{} best_words:"éénduizend negenhonderdnegenennegentig" '
@@ -149,10 +150,13 @@ async def test_get_words_that_fails_ends_it_with_the_reason():
 
 async def test_it_gives_up_without_a_leader_or_node():
     async with serving(ScriptedRaft(State.FOLLOWER)) as address:
-        results = [await hammer("--target", address, "--timeout", "0.3")]
-    results.append(await hammer("--target", address, "--timeout", "0.3"))
-    expected = "hammer: no response within 0.3 s"
-    assert results == [(1, "", f"{expected}{why}\n") for why in ("", ": failed to connect: Connection refused")]
+        assert await hammer("--target", address, "--timeout", "0.3") == (1, "", "hammer: no response within 0.3 s\n")
+    for timeout in growing_timeouts(0.3):
+        code, output, errors = await hammer("--target", address, "--timeout", str(timeout))
+        if "failed to connect" in errors:
+            break
+    assert (code, output) == (1, "")
+    assert errors == f"hammer: no response within {timeout:g} s: failed to connect: Connection refused\n"
 
 
 @pytest.mark.parametrize("target", ["", "localhost", "multi:///", "foo:///localhost:1"])
@@ -332,7 +336,10 @@ async def test_a_terminal_shows_the_progress():
 
 
 async def test_a_terminal_shows_why_there_is_no_leader():
-    _, _, shown = await hammer_on_a_terminal("--target", "127.0.0.1:1", "--timeout", "0.5")
+    for timeout in growing_timeouts(0.5):
+        _, _, shown = await hammer_on_a_terminal("--target", "127.0.0.1:1", "--timeout", str(timeout))
+        if "no leader: failed" in shown:
+            break
     assert "no leader: failed to connect: Connection refused" in shown
 
 
@@ -411,7 +418,10 @@ async def test_results_are_printed_where_the_terminal_lacks_their_characters(loc
 @pytest.mark.parametrize("flags", [[], ["--duration", "0.2"]])
 async def test_a_node_that_requires_tls_is_named_as_the_reason(flags, tmp_path):
     async with serving(ScriptedRaft(), tls=Authority(tmp_path).tls("127.0.0.1")) as address:
-        code, _, errors = await hammer("--target", address, "--timeout", "0.5", *flags)
+        for timeout in growing_timeouts(0.5):
+            code, _, errors = await hammer("--target", address, "--timeout", str(timeout), *flags)
+            if "the server closed" in errors:
+                break
     assert code == 1
     assert errors.endswith("the server closed the connection at once: it may require TLS, or refuse the certificate\n")
 

@@ -23,7 +23,7 @@ from pyraft_lite.transport.grpc_transport import GrpcTransport
 from tests.engines import chosen_engine
 
 QUICK = Settings(heartbeat_timeout=0.5, election_timeout=0.5, leader_lease_timeout=0.4, commit_timeout=0.01)
-"""For tests that wait until a timeout passes. On a busy machine, a leader may lose its leadership."""
+"""For tests that wait until a timeout passes. A cluster of several nodes needs the marker ``virtual_time``."""
 
 SHORT = Settings(leader_lease_timeout=1, commit_timeout=0.01)
 """For tests that wait for longer than the timeouts, to show that the leader keeps its leadership."""

@@ -76,6 +76,7 @@ async def test_a_node_recovers_alone_with_all_its_data(tmp_path: Path) -> None:
         assert [(server.id, server.address) for server in leader.raft.configuration] == [(leader.id, leader.address)]
 
 
+@pytest.mark.virtual_time
 async def test_nodes_whose_last_entries_differ_recover_together(tmp_path: Path) -> None:
     """Entries that no quorum has may be lost. All nodes agree which."""
     async with cluster(tmp_path, settings=QUICK) as members:

@@ -184,6 +184,7 @@ class GoVoter(RaftTransportServicer):
 
 
 @pytest.mark.parametrize("handover", [False, True], ids=["after its leader fell silent", "on TimeoutNow"])
+@pytest.mark.virtual_time
 async def test_our_candidate_is_elected_by_such_a_voter_and_leads_it(tmp_path: Path, handover: bool) -> None:
     voter = GoVoter()
     server = chosen_engine()

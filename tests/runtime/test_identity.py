@@ -92,6 +92,7 @@ async def test_an_empty_node_takes_the_place_of_a_voter_as_a_nonvoter_first(
         await members.until_equal((await leader.raft.apply(b"x")).index)
 
 
+@pytest.mark.virtual_time
 async def test_an_empty_node_does_not_replace_a_voter_that_the_quorum_needs(tmp_path: Path) -> None:
     async with cluster(tmp_path, settings=SHORT) as members:
         leader, (needed, dead) = await members.leader(), members.followers()

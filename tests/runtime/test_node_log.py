@@ -16,6 +16,7 @@ async def test_plain_logging_shows_the_fields(caplog: pytest.LogCaptureFixture) 
     assert caplog.messages == ['failed to replicate to: peer=b last-error="no route"']
 
 
+@pytest.mark.virtual_time
 async def test_lines_that_differ_only_in_the_error_are_counted(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:

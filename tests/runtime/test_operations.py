@@ -125,6 +125,7 @@ async def test_a_proposal_that_fails_at_once_no_longer_counts(tmp_path: Path) ->
         await takes_exactly_as_many_again(leader)
 
 
+@pytest.mark.virtual_time
 async def test_a_proposal_lost_with_the_leadership_no_longer_counts(tmp_path: Path) -> None:
     async with cluster(tmp_path, settings=QUICK, max_proposals=PROPOSALS) as members:
         leader = await members.leader()

@@ -97,6 +97,7 @@ async def test_a_lease_read_asks_no_other_node(tmp_path: Path, monkeypatch: pyte
             assert await leader.raft.read_index() >= index
 
 
+@pytest.mark.virtual_time
 async def test_reads_fail_on_a_leader_that_lost_its_quorum(tmp_path: Path) -> None:
     async with cluster(tmp_path, settings=QUICK) as members:
         leader = await members.leader()
@@ -320,6 +321,7 @@ async def test_the_times_in_the_log_follow_a_corrected_clock(tmp_path: Path, mon
             monkeypatch.setattr(system, "unix_time", lambda: corrected)
 
 
+@pytest.mark.virtual_time
 async def test_a_slow_state_machine_does_not_cost_leadership(tmp_path: Path) -> None:
     async with cluster(tmp_path, settings=SHORT) as members:
         leader = await members.leader()

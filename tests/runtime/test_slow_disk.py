@@ -17,6 +17,7 @@ def disk(member: Member) -> WatchedStore:
     return cast(WatchedStore, member.store)
 
 
+@pytest.mark.virtual_time
 async def test_a_follower_whose_disk_stalls_still_answers_heartbeats(tmp_path: Path) -> None:
     async with cluster(tmp_path, settings=SHORT, make_store=WatchedStore) as members:
         leader = await members.leader()
@@ -57,6 +58,7 @@ async def test_the_metrics_of_the_leader_count_a_follower_whose_disk_hangs_as_fa
         collector.close()
 
 
+@pytest.mark.virtual_time
 async def test_a_leader_whose_disk_stalls_gives_up_its_leadership_and_another_commits(tmp_path: Path) -> None:
     async with cluster(tmp_path, settings=QUICK, make_store=WatchedStore) as members:
         leader = await members.leader()

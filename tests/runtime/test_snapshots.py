@@ -164,6 +164,7 @@ async def test_a_failed_snapshot_frees_the_frozen_state_at_once(tmp_path, monkey
             gc.enable()
 
 
+@pytest.mark.virtual_time
 async def test_the_leader_knows_why_a_member_receives_no_snapshot(tmp_path):
     async with cluster(tmp_path, 3, replace(SHORT, trailing_logs=0), **NEVER) as members:
         leader = await members.leader()

@@ -165,10 +165,17 @@ async def test_compaction_has_bounded_steps_with_writes_between(reports: Reports
     last = 3 * COMPACTION_STEP
     reports.writer.submit(StoreWrite(1, entries=tuple(entry(index) for index in range(1, last + 1))))
     await reports.written.get()
+    commits: list[tuple[int, int]] = []
+
+    def submit_during_the_first_step() -> None:
+        commits.append((reports.store.log_start().index, reports.store.last_index()))
+        if len(commits) == 1:
+            reports.writer.submit(StoreWrite(2, entries=(entry(last + 1),)))
+
+    reports.store.meanwhile = submit_during_the_first_step
     reports.writer.compact(last - 1)
-    reports.writer.submit(StoreWrite(2, entries=(entry(last + 1),)))
     await reports.written.get()
-    assert reports.store.log_start().index <= COMPACTION_STEP, "the write did not wait for the whole compaction"
+    assert commits[:2] == [(COMPACTION_STEP, last), (COMPACTION_STEP, last + 1)], "the write waited for one step only"
     while reports.store.log_start().index < last - 1:  # noqa: ASYNC110 - no event reports it
         await asyncio.sleep(0.001)
     await reports.writer.close()

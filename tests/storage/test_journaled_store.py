@@ -1,5 +1,6 @@
 """The contract of JournaledStore."""
 
+import itertools
 import shutil
 import threading
 from collections.abc import Iterator
@@ -82,19 +83,22 @@ def test_a_reader_sees_all_entries_during_writes(store: JournaledStore) -> None:
     store.write(StoreWrite(entries=commands(1, 10)))
     stop = threading.Event()
 
-    def read() -> int:
-        rounds = 0
+    rounds = 0
+
+    def read() -> None:
+        nonlocal rounds
         while not stop.is_set():
             last = store.last_index()
             assert [store.term(index) for index in (5, last)] == [1, 1]
             assert store.entries(last - 5, last, 1 << 30)[0] == commands(last - 5, last)[0]
             rounds += 1
-        return rounds
 
     with ThreadPoolExecutor() as pool:
         reader = pool.submit(read)
         try:
-            for last in range(10, 300):
+            for last in itertools.count(10):
+                if reader.done() or (last >= 300 and rounds > 10):
+                    break
                 store.write(
                     StoreWrite(
                         log_start=Position(4, 1) if last % 10 == 0 else None, entries=commands(last + 1, last + 1)
@@ -102,7 +106,7 @@ def test_a_reader_sees_all_entries_during_writes(store: JournaledStore) -> None:
                 )
         finally:
             stop.set()
-        assert reader.result() > 10
+        reader.result()
 
 
 class StoreAgainstModel(RuleBasedStateMachine):

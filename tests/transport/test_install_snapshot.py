@@ -186,6 +186,7 @@ async def test_a_peer_that_never_answers_is_a_timeout() -> None:
             await transport.install_snapshot(bob, snapshot(3), stream([b"abc"]))
 
 
+@pytest.mark.virtual_time
 async def test_slow_but_steady_progress_is_no_timeout() -> None:
     async def slowly() -> AsyncIterator[bytes]:
         for _ in range(8):

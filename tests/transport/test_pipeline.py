@@ -138,6 +138,7 @@ async def test_a_pipeline_to_a_peer_that_is_gone_fails_its_requests() -> None:
             await send(transport.pipeline(bob), append(1))
 
 
+@pytest.mark.virtual_time
 async def test_an_overdue_response_breaks_the_stream() -> None:
     slow = Slow()
     slow.gate(0).set()
@@ -153,6 +154,7 @@ async def test_an_overdue_response_breaks_the_stream() -> None:
     assert answered == yes(append(0))
 
 
+@pytest.mark.virtual_time
 async def test_a_stream_that_is_idle_is_not_stalled() -> None:
     async with serving(Handler()) as bob, calling(Deadlines(append=0.05)) as transport:
         pipeline = transport.pipeline(bob)

@@ -268,6 +268,7 @@ async def test_a_unary_call_without_a_response_says_why(script, code, details):
     assert failure.value.status == (code, details)
 
 
+@pytest.mark.virtual_time
 async def test_a_late_unary_call_ends_on_both_sides():
     async with running(ignore) as peer, connected(peer.address) as connection:
         with pytest.raises(CallError) as failure:
@@ -308,6 +309,7 @@ async def test_a_cancelled_unary_call_ends_on_both_sides():
         assert await peer.resets.get() == (1, 8)
 
 
+@pytest.mark.virtual_time
 async def test_a_cancelled_unary_call_keeps_the_connection():
     async with running(ignore) as peer:
         connection, other = GrpcConnection(peer.address), GrpcConnection(peer.address)

@@ -196,23 +196,38 @@ async def test_a_closed_connection_refuses_calls():
 
 async def test_a_busy_client_takes_no_server_for_dead(monkeypatch):
     monkeypatch.setattr("grpc_lite.client.connection.PROBE_INTERVAL", 0.05)
-    addresses: queue.Queue[str] = queue.Queue()
+    servers: queue.Queue[tuple[str, asyncio.AbstractEventLoop]] = queue.Queue()
     ended = threading.Event()
 
     async def serve() -> None:
         async with running(ignore) as peer:
-            addresses.put(peer.address)
+            servers.put((peer.address, asyncio.get_running_loop()))
             await asyncio.to_thread(ended.wait)
+
+    turn = threading.Barrier(2, timeout=PATIENCE)
+
+    async def take_turns() -> None:
+        """Lets the server answer only while the client is busy, and makes the client wait until it has."""
+        for _ in range(21):
+            await asyncio.sleep(0.01)
+            turn.wait()
+            turn.wait()
 
     thread = threading.Thread(target=asyncio.run, args=(serve(),))
     thread.start()
     try:
-        connection = GrpcConnection(await asyncio.to_thread(addresses.get))
+        address, server_loop = servers.get()
+        connection = GrpcConnection(address)
         await established(connection)
         call = asyncio.ensure_future(connection.unary_unary("/Echo/Unary")(b"", timeout=PATIENCE))
+        asyncio.run_coroutine_threadsafe(take_turns(), server_loop)
+        turn.wait()
         for _ in range(20):
+            turn.wait()
             time.sleep(0.1)  # noqa: ASYNC251  # The client is busy, and the server is not.
+            turn.wait()
             await asyncio.sleep(0)
+        turn.wait()
         assert not call.done()
         call.cancel()
         connection.disconnect()
@@ -235,12 +250,13 @@ async def test_an_attempt_to_connect_times_out(monkeypatch):
             assert not connection.is_connected
 
 
+@pytest.mark.virtual_time
 async def test_a_busy_client_has_time_to_connect(monkeypatch):
     monkeypatch.setattr("grpc_lite.client.connection.CONNECT_TIMEOUT", 0.1)
     async with running(respond(b"pong")) as peer, connected(peer.address) as connection:
         call = asyncio.ensure_future(connection.unary_unary("/Echo/Unary")(b"", timeout=PATIENCE))
         await asyncio.sleep(0)
-        time.sleep(0.2)  # noqa: ASYNC251  # As long as thousands of further calls take.
+        asyncio.get_running_loop().clock.now += 0.2  # As long as thousands of further calls take.
         assert await call == b"pong"
 
 
@@ -268,6 +284,7 @@ async def test_a_silent_connection_is_given_up():
         await connection.closed
 
 
+@pytest.mark.virtual_time
 async def test_a_connection_that_brings_anything_is_kept():
     def ping(http: Http, stream: int) -> None:
         http.ping(b"anything")
@@ -329,6 +346,7 @@ async def test_a_connection_closed_during_the_attempt_leaves_nothing(monkeypatch
             await peer.until(lambda: peer.connections == peer.closed == 1)
 
 
+@pytest.mark.virtual_time
 async def test_a_server_that_answers_probes_keeps_its_connection(monkeypatch):
     probes = note_probes(monkeypatch)
     async with running(ignore) as peer:

@@ -25,6 +25,8 @@ from tests.grpc_lite.h2_peer import Peer, ignore, respond, running
 from tests.transport.peers import ALICE, Handler, calling, send, serving, stream, yes
 from tests.transport.test_install_snapshot import snapshot
 
+pytestmark = pytest.mark.virtual_time
+
 RATE = 400_000
 """Bytes per second from clients to servers."""
 

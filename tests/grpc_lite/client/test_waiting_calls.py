@@ -133,6 +133,7 @@ async def test_the_server_may_change_its_limit():
 # -- how calls end that have not begun ---------------------------------------------------------------------------------
 
 
+@pytest.mark.virtual_time
 async def test_a_cancelled_or_late_call_is_never_sent():
     async with running(ignore, streams=1) as peer, connected(peer.address) as connection:
         first = call(connection)

@@ -104,6 +104,7 @@ async def test_the_longest_idle_client_makes_room():
 
 
 @pytest.mark.parametrize("path", [b"/App/Hold", b"/Status/Watch"])
+@pytest.mark.virtual_time
 async def test_a_client_learns_why_it_is_refused(path, monkeypatch):
     monkeypatch.setattr("grpc_lite.server.server.IDENTIFY_TIMEOUT", 0.05)
     async with serving() as server:
@@ -123,6 +124,7 @@ async def test_a_client_learns_why_it_is_refused(path, monkeypatch):
             pass
 
 
+@pytest.mark.virtual_time
 async def test_a_probe_that_is_answered_late_needs_no_place(monkeypatch):
     monkeypatch.setattr("grpc_lite.server.server.IDENTIFY_TIMEOUT", 0.05)
     async with serving() as server:

@@ -15,6 +15,7 @@ from grpc_lite.client.channel import Channel
 from grpc_lite.server.engines import ENGINES, new_server
 from grpc_lite.status import CallError
 from tests.grpc_lite.echo_service import EchoService, echoing
+from tests.timing import growing_timeouts
 
 OK = grpc.StatusCode.OK
 COMPRESSIONS = [grpc.Compression.NoCompression, grpc.Compression.Deflate, grpc.Compression.Gzip]
@@ -56,6 +57,12 @@ async def client(request: pytest.FixtureRequest) -> AsyncIterator[Client]:
 async def responses_of(call: Any) -> list[bytes]:
     """All responses of a call, whether it has one or a stream of them."""
     return [response async for response in call] if hasattr(call, "__aiter__") else [await call]
+
+
+async def collect(call: Any, responses: list[bytes]) -> None:
+    """Appends the responses of a stream to a list, which keeps them if the call fails."""
+    while (response := await call.read()) is not grpc.aio.EOF:
+        responses.append(response)
 
 
 async def failure(call: Any) -> tuple[grpc.StatusCode, str]:
@@ -146,15 +153,22 @@ async def test_cancelled_unary(client):
 
 
 async def test_timeout_on_sleeping_server(client):
-    call = client.chat("SleepBetween", timeout=0.05)
-    await call.write(b"one")
-    assert await call.read() == b"one"
-    assert (await failure(call.read()))[0] is grpc.StatusCode.DEADLINE_EXCEEDED
+    for timeout in growing_timeouts(0.05):
+        call, responses = client.chat("SleepBetween", [b"one"], timeout=timeout), []
+        with pytest.raises(grpc.aio.AioRpcError) as failed:
+            await collect(call, responses)
+        assert failed.value.code() is grpc.StatusCode.DEADLINE_EXCEEDED
+        if responses:
+            break
+    assert responses == [b"one"]
     assert await client.service.ended == "cancelled"
 
 
 async def test_timeout_of_a_unary_call(client):
-    assert (await failure(client.unary("Sleep", timeout=0.05)))[0] is grpc.StatusCode.DEADLINE_EXCEEDED
+    for timeout in growing_timeouts(0.05):
+        assert (await failure(client.unary("Sleep", timeout=timeout)))[0] is grpc.StatusCode.DEADLINE_EXCEEDED
+        if client.service.started.is_set():
+            break
     assert await client.service.ended == "cancelled"
 
 

@@ -100,6 +100,7 @@ async def test_a_client_that_does_not_disconnect_is_no_running_call(monkeypatch,
 
 
 @pytest.mark.parametrize("said", [b"", PREFACE[:9], PREFACE, PREFACE + settings()[:8]], ids=len)
+@pytest.mark.virtual_time
 async def test_a_silent_client_is_disconnected(said, monkeypatch):
     monkeypatch.setattr("grpc_lite.server.server.PREFACE_TIMEOUT", 0.05)
     monkeypatch.setattr("grpc_lite.server.server._CHECK_INTERVAL", 0.01)

@@ -110,6 +110,7 @@ async def test_a_refused_connection_counts_at_once():
     assert "b is unreachable" in answer.verdict
 
 
+@pytest.mark.virtual_time
 async def test_a_follower_asks_the_leader_without_a_new_connection(monkeypatch):
     """Which needs seconds if a name server is down."""
     leader, server = CountingNode(ScriptedRaft(), None, None), chosen_engine()
