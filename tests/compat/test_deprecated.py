@@ -1,6 +1,7 @@
 """Names and functions of earlier versions, which today's provide."""
 
 import asyncio
+import json
 import re
 import sys
 from collections.abc import AsyncIterator
@@ -20,7 +21,8 @@ from pyraft_lite.deprecated.rpc import LeaderClient, channel_options, grpc_targe
 from pyraft_lite.deprecated.sim import draw_profile, shrink
 from pyraft_lite.deprecated.storage import LmdbStore, MemorySnapshotStore, MemoryStore
 from pyraft_lite.runtime import Config, Raft, Settings, State, bootstrap_cluster, has_existing_state, recover_cluster
-from pyraft_lite.sim import PROFILES, Profile, Simulation, Violation
+from pyraft_lite.sim import PROFILES, Profile, Read, Simulation, Violation, Write
+from pyraft_lite.sim.workload import AppendLists
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore
 from pyraft_lite.transport.grpc_transport import GrpcTransport
 from raftexample.pb.example_pb2 import AddWordRequest, AddWordResponse, AddWordsRequest
@@ -87,6 +89,14 @@ def test_a_recovery_accepts_the_state_machine_that_it_needed() -> None:
     with pytest.warns(DeprecationWarning, match="use the arguments store, snapshots, configuration"):
         recover_cluster(fsm=Journal(), log=store, stable=store, snapshots=snapshots, configuration=THREE)  # type: ignore[call-arg]
     assert store.configurations() == [1]
+    store.close()
+
+
+def test_memory_stores_need_no_temporary_directory(tmp_path, monkeypatch):
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "missing"))
+    store, snapshots = MemoryStore(), MemorySnapshotStore()
+    bootstrap_cluster(store, snapshots, THREE)
+    assert has_existing_state(store, snapshots)
     store.close()
 
 
@@ -198,3 +208,26 @@ def test_a_profile_accepts_the_arguments_of_earlier_versions() -> None:
     with pytest.warns(DeprecationWarning, match="this call of Profile.__init__ is deprecated"):
         profile = Profile(drawn.voters, drawn.spares, drawn.settings, clock_drift=0.1, ordered_streams=False)  # type: ignore[call-arg]
     assert profile == Profile(drawn.voters, drawn.spares, drawn.settings)
+
+
+def test_a_workload_may_use_the_models_of_the_first_release():
+    from pyraft_lite.sim import models
+
+    class Values(AppendLists):
+        model = models.KeyValue()
+
+        def request(self, random, number):
+            if random.random() < 0.75:
+                return Write(models.Append("a", number), json.dumps(["a", number]).encode())
+            return Read(models.Get("a"), lambda fsm: tuple(fsm.lists.get("a", ())) or None)
+
+    class Lists(Values):
+        model = models.AppendLists()
+
+        def request(self, random, number):
+            if isinstance(request := super().request(random, number), Write):
+                return request
+            return Read(models.Elements("a"), lambda fsm: tuple(fsm.lists.get("a", ())))
+
+    for workload in (Values(), Lists()):
+        assert Simulation(1, workload=workload).run().acknowledged

@@ -13,9 +13,9 @@ import pytest
 from grpc_lite.client.channel import Channel
 from pyraft_lite.clients.leader_channel import LeaderChannel
 from pyraft_lite.sim.linearizability import NotLinearizable, Operation, check
+from pyraft_lite.sim.models import Append, Get, KeyValue
 from raftexample.pb import example_pb2, example_pb2_grpc
 from tests.interop.mixed_cluster import MixedCluster, is_go
-from tests.key_value_model import Append, Get, KeyValue
 
 WRITERS = 3
 PACE = 0.02

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyraft_lite.sim.linearizability import ILLEGAL, UNKNOWN, Model, Operation, check
-from tests.key_value_model import Append, CompareAndSet, Get, KeyValue, Put
+from pyraft_lite.sim.models import Append, CompareAndSet, Get, KeyValue, Put
 
 GOOD: dict[str, list[Operation]] = {
     "nothing": [],

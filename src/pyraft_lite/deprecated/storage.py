@@ -17,7 +17,7 @@ class MemoryStore(LmdbStore):
     """A store whose data ends with the process."""
 
     def __init__(self) -> None:
-        self._temporary = TemporaryDirectory(prefix="raft-")
+        self._temporary = _temporary_directory()
         super().__init__(Path(self._temporary.name))
 
 
@@ -25,5 +25,12 @@ class MemorySnapshotStore(FileSnapshotStore):
     """A store whose snapshots end with the process."""
 
     def __init__(self, retain: int = 3) -> None:
-        self._temporary = TemporaryDirectory(prefix="raft-")
+        self._temporary = _temporary_directory()
         super().__init__(Path(self._temporary.name), retain)
+
+
+def _temporary_directory() -> "TemporaryDirectory[str]":
+    try:
+        return TemporaryDirectory(prefix="raft-")
+    except FileNotFoundError:  # A container with a read-only root can write only to its shared memory.
+        return TemporaryDirectory(prefix="raft-", dir="/dev/shm")

@@ -18,9 +18,9 @@ from pyraft_lite.clients.leader_channel import LeaderChannel
 from pyraft_lite.core.errors import NotLeaderError, TransferInProgressError
 from pyraft_lite.runtime import Raft
 from pyraft_lite.sim.linearizability import NotLinearizable, Operation, check
+from pyraft_lite.sim.models import CompareAndSet, Get, KeyValue, Put
 from pyraft_lite.testing.simulation import Run, play
 from pyraft_lite.testing.world.cluster import World
-from tests.key_value_model import CompareAndSet, Get, KeyValue, Put
 from tests.sim.stories.harness import elected, operate, program
 
 Input = Get | Put | CompareAndSet

@@ -1,4 +1,4 @@
-"""The correct results of a key-value store, for the linearizability check."""
+"""Models for the linearizability check of a workload: a key-value store, and append-only lists."""
 
 from __future__ import annotations
 
@@ -63,3 +63,23 @@ class KeyValue:
                 following = (*(state or ()), input.value)
                 expected = len(following)
         return following if output is UNKNOWN or output == expected else ILLEGAL
+
+
+@dataclass(frozen=True, slots=True)
+class Elements:
+    """Returns the list of ``key`` as a tuple."""
+
+    key: str
+
+
+class AppendLists:
+    """Append-only lists by key. A list that does not exist is empty."""
+
+    def key(self, input: Append | Elements, /) -> str:
+        return input.key
+
+    def initial(self) -> Hashable:
+        return ()
+
+    def step(self, state: Any, input: Append | Elements, output: object, /) -> Hashable:
+        return KeyValue().step(state, input if isinstance(input, Append) else Get(input.key), output)
