@@ -107,7 +107,11 @@ class Connection(Generic[S]):
             raise
 
     async def _end(self) -> None:
-        await asyncio.to_thread(self._stop)
+        try:
+            if self._thread is not None:
+                await self._thread.aclose()
+        finally:
+            self._is_open.release()
 
     def _stop(self) -> None:
         if self._thread is not None:

@@ -4,13 +4,17 @@ import asyncio
 import os
 import sys
 import threading
-from collections.abc import AsyncGenerator, Coroutine, Iterator
+from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
 from concurrent.futures import Future
+from contextlib import suppress
 from copy import copy
 from typing import Any, Protocol, Self, TypeVar
 from weakref import WeakSet
 
 from pyraft_lite.objects.methods import Method
+
+with suppress(RuntimeError):  # A node needs this module, which cannot be imported after the main thread has exited.
+    from concurrent.futures import ThreadPoolExecutor
 
 T = TypeVar("T")
 
@@ -34,7 +38,8 @@ class Client(Protocol):
 class LoopThread:
     """An event loop on a thread of its own. A forked process gets a new one with its first call."""
 
-    def __init__(self) -> None:
+    def __init__(self, default_executor: "Callable[[], ThreadPoolExecutor] | None" = None) -> None:
+        self._default_executor = default_executor
         self.forget()
         _all.add(self)
 
@@ -48,7 +53,10 @@ class LoopThread:
         with self._lock:
             loop, is_new = self._loop or asyncio.new_event_loop(), self._loop is None
             if is_new:
-                self._thread = threading.Thread(target=_run, args=[loop], name="raft-object", daemon=True)
+                if self._default_executor is not None:
+                    loop.set_default_executor(self._default_executor())
+                self._exited: Future[None] = Future()
+                self._thread = threading.Thread(target=_run, args=(loop, self._exited), name="raft-object", daemon=True)
                 self._loop = loop
         if is_new:  # Without the lock: gevent lets others run meanwhile.
             try:
@@ -76,11 +84,18 @@ class LoopThread:
             future.cancel()  # After Ctrl-C.
 
     def stop(self) -> None:
-        """Ends the thread, and waits for it."""
+        """Stops the thread, and waits for it."""
         if self._loop is not None:
             self._loop.call_soon_threadsafe(self._loop.stop)
             self._thread.join()
             self._loop = None
+
+    async def aclose(self) -> None:
+        """The same as :meth:`stop`, for another event loop. It needs no executor, which rejects calls at exit."""
+        if self._loop is not None:
+            loop, self._loop = self._loop, None
+            loop.call_soon_threadsafe(loop.stop)
+            await asyncio.shield(asyncio.wrap_future(self._exited))
 
 
 _all: "WeakSet[LoopThread]" = WeakSet()
@@ -94,9 +109,13 @@ def _forget_all() -> None:
 os.register_at_fork(after_in_child=_forget_all)
 
 
-def _run(loop: asyncio.AbstractEventLoop) -> None:
-    with asyncio.Runner(loop_factory=lambda: loop) as runner:  # Cancels the tasks that are left, and waits for them.
-        runner.get_loop().run_forever()
+def _run(loop: asyncio.AbstractEventLoop, exited: "Future[None]") -> None:
+    try:
+        # The runner cancels the tasks that are left. Then it joins the idle executor on a thread, which may not start.
+        with suppress(RuntimeError), asyncio.Runner(loop_factory=lambda: loop) as runner:
+            runner.get_loop().run_forever()
+    finally:
+        exited.set_result(None)
 
 
 class BlockingCalls:
@@ -117,13 +136,14 @@ class BlockingCalls:
         return self._thread.run(self._client.call(method, arguments))
 
     def watch(self, method: Method, arguments: bytes) -> Iterator[Any]:
-        results = self._client.watch(method, arguments)
-        try:
-            while True:
-                yield self._thread.run(_next(results))
-        finally:
-            if not sys.is_finalizing():  # Else the thread has stopped.
-                self._thread.run(_close(results))
+        while True:  # A forked process starts a watch of its own: the tasks of this one run only in the parent.
+            process, results = os.getpid(), self._client.watch(method, arguments)
+            try:
+                while os.getpid() == process:
+                    yield self._thread.run(_next(results))
+            finally:
+                if os.getpid() == process and not sys.is_finalizing():  # Otherwise its thread is gone.
+                    self._thread.run(_close(results))
 
 
 class AwaitedCalls:

@@ -1,0 +1,125 @@
+"""Nodes and clients work after the main thread has exited, and a watch survives a fork."""
+
+import subprocess
+import sys
+
+import pytest
+
+from examples.counter import Counter
+from pyraft_lite.testing import LocalCluster
+from pyraft_lite.testing.processes import free_ports
+
+PRELUDE = """
+import asyncio, atexit, os, subprocess, sys, threading, warnings
+from contextlib import ExitStack
+from examples.counter import Counter
+
+address, data = sys.argv[1:]
+
+def in_thread(function):
+    threading.Thread(target=lambda: (threading.main_thread().join(), function())).start()
+
+at_exit = atexit.register
+"""
+
+after_main_thread = pytest.mark.parametrize("later", ["in_thread", "at_exit"])
+needs_late_threads = pytest.mark.skipif(sys.version_info[:2] == (3, 12), reason="Python 3.12 starts no thread at exit")
+
+
+def run(program, address="", data=""):
+    """Returns the words that a program prints. Python reports errors at exit only on stderr."""
+    command = [sys.executable, "-c", program, address or f"127.0.0.1:{free_ports(1)[0]}", data]
+    ended = subprocess.run(command, capture_output=True, text=True, timeout=100)
+    assert ended.returncode == 0, ended.stderr
+    assert "Traceback" not in ended.stderr, ended.stderr
+    assert "Warning" not in ended.stderr, ended.stderr
+    return ended.stdout.split()
+
+
+@pytest.fixture(scope="module")
+def address(tmp_path_factory):
+    with LocalCluster(Counter, tmp_path_factory.mktemp("cluster"), size=1) as cluster:
+        (node,) = cluster.nodes.values()
+        yield node.address.replace("127.0.0.1", "localhost")  # A name needs a lookup.
+
+
+@after_main_thread
+def test_a_client_connects_and_closes_after_the_main_thread(later, address):
+    program = f"""
+async def add():
+    async with Counter.connect(address, timeout=40) as counter:
+        await counter.add()
+    print("closed")
+
+{later}(lambda: asyncio.run(add()))
+"""
+    assert run(PRELUDE + program, address) == ["closed"]
+
+
+@needs_late_threads
+def test_a_client_may_be_imported_after_the_main_thread(address):
+    program = """
+import sys, threading
+
+def add():
+    threading.main_thread().join()
+    from examples.counter import Counter
+    with Counter.connect(sys.argv[1], timeout=40) as counter:
+        counter.add()
+    print("closed")
+
+threading.Thread(target=add).start()
+"""
+    assert run(program, address) == ["closed"]
+
+
+@after_main_thread
+def test_a_node_sends_a_backup_and_closes_after_the_main_thread(later, tmp_path):
+    program = f"""
+opened = ExitStack()
+counter = opened.enter_context(Counter.node(address, data=data + "/node", peers=[address], timeout=40))
+counter.add()
+
+def finish():
+    with opened:
+        print(counter.add())
+        subprocess.run([sys.executable, "-m", "pyraft_lite", address, "backup", data + "/backup"], check=True)
+    print("closed")
+
+{later}(finish)
+"""
+    assert run(PRELUDE + program, data=tmp_path) == ["2", "closed"]
+
+
+@needs_late_threads
+@after_main_thread
+def test_a_node_starts_after_the_main_thread(later, tmp_path):
+    program = f"""
+async def add():
+    for _ in range(2):
+        async with Counter.node(address, data=data, peers=[address], timeout=40) as counter:
+            print(await counter.add())
+
+{later}(lambda: asyncio.run(add()))
+"""
+    assert run(PRELUDE + program, data=tmp_path) == ["1", "2"]
+
+
+@pytest.mark.parametrize("in_child", ["sys.exit()", "counter.add(); continue"])
+def test_a_forked_process_leaves_or_continues_a_watch(in_child, address):
+    program = f"""
+import signal
+warnings.filterwarnings("ignore", ".*multi-threaded")
+parent = os.getpid()
+with Counter.connect(address, timeout=40) as counter:
+    first = counter.add()
+    for value in counter.watch(Counter.read):
+        if value > first:
+            break
+        if os.getpid() == parent and not os.fork():
+            signal.alarm(30)
+            {in_child}
+        print(os.wait()[1])
+        counter.add()
+"""
+    assert run(PRELUDE + program, address) == ["0"]
