@@ -34,7 +34,7 @@ from pyraft_lite import (
     tls_flags,
 )
 from pyraft_lite.admin.textformat import one_line, printable
-from pyraft_lite.program.flags import Program, Seconds, UserPath
+from pyraft_lite.program.flags import Program, Seconds, UserPath, client_option
 from pyraft_lite.program.signals import stop_signals
 from raftexample import MAX_WORD_BYTES
 from raftexample.dutch import number_word
@@ -138,17 +138,17 @@ async def longest_words(target: str, tls: Tls | None, timeout: float) -> str:
 
 
 @click.command(cls=Program, context_settings={"show_default": True, "help_option_names": ["-h", "--help"]})
-@click.option("--target", default=DEFAULT_TARGET, help="The nodes: host:port,host:port,…")
-@click.option("--timeout", type=Seconds(), default=60.0, help="Seconds for each call, retries included.")
-@click.option("--mode", type=click.Choice(MODES), default=MODES[0], help="A call for each word, or a stream of words.")
-@click.option(
+@client_option("--target", default=DEFAULT_TARGET, help="The nodes: host:port,host:port,…")
+@client_option("--timeout", type=Seconds(), default=60.0, help="Seconds for each call, retries included.")
+@client_option("--mode", type=click.Choice(MODES), default=MODES[0], help="A call for each word, or a stream of words.")
+@client_option(
     "--concurrency", type=click.IntRange(1, 10_000), default=10, help="Calls, or requests of the stream, in flight."
 )
-@click.option("--duration", type=Seconds(), default=None, help="Instead: add words for so many seconds, and measure.")
-@click.option("--rate", type=click.IntRange(1, 10_000_000), help="With --duration: words a second in all.")
-@click.option("--size", type=click.IntRange(1, MAX_WORD_BYTES), help=f"With --duration: bytes a word.  [{WORD_BYTES}]")
-@click.option("--json", "as_json", is_flag=True, help="With --duration: print the figures as a JSON object.")
-@click.option("--report", type=UserPath(), help="Write an HTML page with the course of the run here.")
+@client_option("--duration", type=Seconds(), default=None, help="Instead: add words for so many seconds, and measure.")
+@client_option("--rate", type=click.IntRange(1, 10_000_000), help="With --duration: words a second in all.")
+@client_option("--size", type=click.IntRange(1, MAX_WORD_BYTES), help=f"With --duration: bytes a word.  [{WORD_BYTES}]")
+@client_option("--json", "as_json", is_flag=True, help="With --duration: print the figures as a JSON object.")
+@client_option("--report", type=UserPath(), help="Write an HTML page with the course of the run here.")
 @tls_flags
 def main(
     target: str,
@@ -163,10 +163,11 @@ def main(
     report: Path | None,
 ) -> None:
     """Adds the Dutch words for 1 to 1999 through whatever node leads, and prints the three longest."""
+    context = click.get_current_context()
     if duration is None:
-        for name, value in (("--rate", rate), ("--size", size), ("--json", as_json or None)):
-            if value is not None:
-                raise click.UsageError(f"{name} needs --duration: without it, hammer adds the words for 1 to 1999")
+        for flag, name in (("--rate", "rate"), ("--size", "size"), ("--json", "as_json")):
+            if context.get_parameter_source(name) is click.ParameterSource.COMMANDLINE:
+                raise click.UsageError(f"{flag} needs --duration: without it, hammer adds the words for 1 to 1999")
     size = size or WORD_BYTES
     load = partial(add_words, target, tls, mode, size, timeout=timeout, callers=concurrency)
     try:
@@ -177,7 +178,6 @@ def main(
         else:
             run = run_process(load(lambda number: f"{number:x>{size}}"[-size:], duration=duration, rate=rate))
         if report is not None:
-            context = click.get_current_context()
             options = [each for each in context.command.params if each.expose_value]
             parameters = ((each.opts[0], context.params[each.name or ""]) for each in options)
             report.write_text(html_report(run, parameters), "utf-8")

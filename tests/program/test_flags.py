@@ -1,5 +1,8 @@
 """The types of flags, and which flags have them."""
 
+import os
+import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -8,6 +11,7 @@ import pytest
 
 from pyraft_lite.program.flags import Address, Duration, Program, Seconds, UserPath, check_new_id
 from pyraft_lite.program.security import tls_from_environment
+from scripts.example_cluster import ExampleCluster
 from tests.compat.surface import PROGRAMS
 
 
@@ -153,3 +157,28 @@ def test_flags_that_go_refuses_are_refused() -> None:
 
 def test_all_programs_accept_the_flags_of_go() -> None:
     assert {name for name, program in PROGRAMS.items() if not isinstance(program, Program)} == {"raftadmin status"}
+
+
+@pytest.mark.parametrize("variable", ["RAFT_VERSION", "RAFT_HELP"])
+@pytest.mark.parametrize("value", ["1", "1.2.3"])
+def test_no_variable_asks_for_the_version_or_help(variable, value, monkeypatch):
+    monkeypatch.setenv(variable, value)
+    assert click.command(cls=Program)(lambda: "ran").main([], standalone_mode=False) == "ran"
+
+
+def test_raftadmin_ignores_the_invalid_variable_of_another_program(monkeypatch, capsys):
+    monkeypatch.setenv("RAFT_LEADER", "node1:50051")
+    monkeypatch.setenv("RAFT_TIMEOUT", "3s")
+    flags = PROGRAMS["raftadmin"].make_context("raftadmin", []).params
+    assert (flags["leader"], flags["timeout"]) == (False, 3)
+    assert capsys.readouterr().err.startswith("ignoring the variable RAFT_LEADER: 'node1:50051' is not a valid boolean")
+
+
+def test_hammer_runs_beside_the_variables_of_another_program(tmp_path):
+    with ExampleCluster(tmp_path, ["a"]) as cluster:
+        cluster.start("a", "--raft_bootstrap")
+        command = [sys.executable, "-m", "raftexample.hammer", "--target", cluster.target]
+        variables = os.environ | {"RAFT_MODE": "cluster", "RAFT_SIZE": "3"}
+        ended = subprocess.run(command, env=variables, capture_output=True, text=True, timeout=100)
+    assert ended.returncode == 0, ended.stderr
+    assert "ignoring the variable RAFT_MODE" in ended.stderr

@@ -21,7 +21,7 @@ from pyraft_lite.clients.leader_channel import RAFT_LEADER, LeaderChannel
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.pb import raft_admin_pb2 as pb
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
-from pyraft_lite.program.flags import Program, Seconds
+from pyraft_lite.program.flags import Program, Seconds, client_option
 from pyraft_lite.program.logs import escape_control
 from pyraft_lite.program.process import run_process
 from pyraft_lite.program.security import tls_flags
@@ -147,15 +147,15 @@ async def invoke(
     cls=Program,
     context_settings={"allow_interspersed_args": False, "help_option_names": ["-h", "-help", "--help"]},
 )
-@click.option("--leader", "-leader", is_flag=True, help="Talk to the node among TARGET's that leads.")
-@click.option(
+@client_option("--leader", "-leader", is_flag=True, help="Talk to the node among TARGET's that leads.")
+@client_option(
     "--health_check_service",
     "-health_check_service",
     default=RAFT_LEADER,
     show_default=True,
     help="The health service by which the leader is known.",
 )
-@click.option(
+@client_option(
     "--timeout",
     "-timeout",
     type=Seconds(),

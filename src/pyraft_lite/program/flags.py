@@ -7,6 +7,7 @@ import unicodedata
 from collections.abc import Callable
 from datetime import timedelta
 from difflib import get_close_matches
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -124,7 +125,7 @@ class Program(click.Command):
     """A command that also accepts the flags of Go: ``-name=value``, and ``--name=false`` if a flag needs no value.
 
     Flags that are not typed come from the environment: ``--raft_id`` and ``--id`` from ``RAFT_ID``, ``--peers`` from
-    ``RAFT_PEERS``.
+    ``RAFT_PEERS``. ``--help`` and ``--version`` do not: container images often set ``RAFT_VERSION``.
     """
 
     def __init__(self, *args: Any, **options: Any) -> None:
@@ -137,7 +138,10 @@ class Program(click.Command):
         if ctx.auto_envvar_prefix:
             for each in options:
                 flag = max(each.opts, key=len).lstrip("-").upper().removeprefix("RAFT_")
-                each.envvar = each.envvar or f"{ctx.auto_envvar_prefix}_{flag}"
+                if each.is_flag and each.is_eager:
+                    each.allow_from_autoenv = False
+                else:
+                    each.envvar = each.envvar or f"{ctx.auto_envvar_prefix}_{flag}"
             for name in (each.envvar for each in self.get_params(ctx)):
                 if isinstance(name, str) and name in os.environ:
                     os.environ[name] = bare_value(os.environ[name])
@@ -160,6 +164,22 @@ class Program(click.Command):
             else:
                 wanted = [each for each in wanted if each != name]
         return super().parse_args(ctx, wanted + typed)
+
+
+class ClientOption(click.Option):
+    """A flag of a client. It ignores an invalid variable: another program may own ``RAFT_LEADER`` or ``RAFT_MODE``."""
+
+    def resolve_envvar_value(self, ctx: click.Context) -> str | None:
+        value = super().resolve_envvar_value(ctx)
+        try:
+            self.type(value, self, ctx)
+        except click.BadParameter as error:
+            click.echo(f"ignoring the variable {self.envvar}: {error.message}", err=True)
+            return None
+        return value
+
+
+client_option = partial(click.option, cls=ClientOption)
 
 
 def bare_value(value: str) -> str:
