@@ -125,7 +125,8 @@ class Tls:
         except OSError as error:
             reason = getattr(error, "verify_message", "") or error.strerror
             if isinstance(error, ssl.SSLError) and not isinstance(error, ssl.SSLCertVerificationError):
-                reason = find_defect(self._certificate, self._key, self._authority, str(error.reason))
+                with suppress(OSError):  # A renewal may have removed a file just now.
+                    reason = find_defect(self._certificate, self._key, self._authority, str(error.reason))
             elif "certificate purpose" in str(reason):
                 reason = "its extended key usage lacks clientAuth, which nodes and clients need"
             raise ValueError(f"cannot use {files} for TLS: {reason}") from error

@@ -44,12 +44,11 @@ def find_defect(certificate: Path, key: Path, authority: Path, reason: str) -> s
 
 
 def _belongs(certificate: bytes, key: Path) -> bool:
-    """Returns whether a certificate has the public half of a key."""
-    with tempfile.NamedTemporaryFile() as file:
-        file.write(certificate)
-        file.flush()
-        try:
+    """Returns whether a certificate has the public half of a key; False if no temporary file can be written."""
+    try:
+        with tempfile.NamedTemporaryFile(buffering=0) as file:
+            file.write(certificate)
             ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(file.name, key, password="")
-        except ssl.SSLError:
-            return False
-        return True
+    except OSError:  # Includes ssl.SSLError.
+        return False
+    return True

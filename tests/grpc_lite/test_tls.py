@@ -524,3 +524,23 @@ async def test_a_flood_of_silent_clients_is_limited(
             writer.close()
         for client in clients[-4:]:
             client.close()
+
+
+def test_a_half_renewed_chain_keeps_the_old_certificate_without_a_temporary_directory(authority, monkeypatch, caplog):
+    certificate, key = authority.issue("localhost", file="server")
+    tls = Tls(certificate, key, authority.file)
+    old = tls.server
+    renewed, _ = authority.issue("localhost", file="renewed")
+    monkeypatch.setattr("tempfile.tempdir", str(certificate.with_name("missing")))
+    certificate.write_bytes(renewed.read_bytes() + authority.file.read_bytes())
+    assert tls.server is old
+    assert f"does not belong to {key}" in caplog.text
+
+
+def test_a_damaged_certificate_beside_a_missing_file_keeps_the_old_certificate(authority):
+    certificate, key = authority.issue("localhost", file="server")
+    tls = Tls(certificate, key, authority.file)
+    old = tls.server
+    authority.issue("localhost", file="renewed")[0].replace(certificate)
+    authority.file.unlink()
+    assert tls.server is old
