@@ -30,7 +30,7 @@ from pyraft_lite.program.flags import UserPath
 from pyraft_lite.program.process import run_process
 from pyraft_lite.program.signals import stop_signals
 from pyraft_lite.storage.backups import open_backup
-from pyraft_lite.storage.files import begin_writeback, sync_directory
+from pyraft_lite.storage.files import begin_writeback, sync_directory, sync_file
 
 
 @click.command("raftadmin TARGET backup")
@@ -159,4 +159,4 @@ def _is_stream(file: Path) -> bool:
 
 def _sync(file: BinaryIO) -> None:
     if stat.S_ISREG(os.fstat(file.fileno()).st_mode):
-        os.fsync(file.fileno())
+        sync_file(file.fileno())

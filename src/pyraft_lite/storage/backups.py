@@ -6,13 +6,17 @@ import zlib
 from collections.abc import Iterator
 from gzip import BadGzipFile
 from io import BytesIO
-from lzma import LZMAError
 from pathlib import Path
 from typing import BinaryIO, cast
 
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.core.messages import SnapshotMeta
 from pyraft_lite.storage.snapshots import DamagedSnapshotError, check_state, parse_description
+
+try:
+    from lzma import LZMAError
+except ImportError:  # CPython can be built without it. Then tarfile rejects such a file.
+    from tarfile import CompressionError as LZMAError  # type: ignore[assignment]
 
 _PART_BYTES = 1024 * 1024
 

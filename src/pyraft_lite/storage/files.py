@@ -1,4 +1,4 @@
-"""Durable changes of directories, and the lock of a node's directory."""
+"""Durable changes of files and directories, and the lock of a node's directory."""
 
 import contextlib
 import errno
@@ -21,11 +21,27 @@ def make_directory(path: Path) -> None:
         sync_directory(path.parent)
 
 
+def sync_file(descriptor: int) -> None:
+    """Makes the writes to an open file durable."""
+    os.fsync(descriptor)
+    flush_drive_cache(descriptor)
+
+
+def flush_drive_cache(descriptor: int) -> None:
+    """Completes an fsync or an O_DSYNC write on macOS, where both leave the data in the drive's volatile cache."""
+    if hasattr(fcntl, "F_FULLFSYNC"):
+        try:
+            fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
+        except OSError as error:
+            if error.errno not in (errno.ENOTSUP, errno.ENOTTY, errno.EINVAL):  # Some file systems have only fsync.
+                raise
+
+
 def sync_directory(path: Path) -> None:
     """Makes created, renamed and removed names in ``path`` durable: an fsync of a file does not cover its name."""
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        os.fsync(descriptor)
+        sync_file(descriptor)
     finally:
         os.close(descriptor)
 

@@ -16,7 +16,7 @@ import zlib
 from pathlib import Path
 
 from pyraft_lite.core.errors import DamagedError, NoRoomError, StorageError
-from pyraft_lite.storage.files import DISK_FULL, check_same_file, sync_directory
+from pyraft_lite.storage.files import DISK_FULL, check_same_file, flush_drive_cache, sync_directory, sync_file
 
 JOURNAL_BYTES = 1024 * 1024
 BLOCK = 4096
@@ -112,6 +112,8 @@ class Journal:
         record = zlib.crc32(rest).to_bytes(4, "big") + rest
         try:
             written = os.pwrite(descriptor, record, self._end)
+            if descriptor != self._unflushed:
+                flush_drive_cache(descriptor)
         except OSError as error:
             # On file systems that copy on write, each write needs new space, although the file has its full length.
             kind = NoRoomError if error.errno in DISK_FULL else StorageError
@@ -140,6 +142,6 @@ def _create(file: Path) -> None:
     with unfinished.open("wb") as opened:
         opened.write(bytes(JOURNAL_BYTES))
         opened.flush()
-        os.fsync(opened.fileno())
+        sync_file(opened.fileno())
     unfinished.rename(file)
     sync_directory(file.parent)
