@@ -83,7 +83,7 @@ async def resolve(address: str) -> Sequence[AddressInfo]:
         except RuntimeError as error:
             if threading.main_thread().is_alive():
                 raise OSError(f"cannot look up {host!r}: {error}") from error
-            _look_up(host, port, lookup)  # Python 3.12 starts no threads at exit, so a retry would fail too.
+            _look_up(host, port, lookup)  # Early Python 3.12 starts no threads at exit, so a retry would fail too.
         _lookups[address] = lookup
         lookup.add_done_callback(lambda _: _lookups.pop(address, None))
     return await asyncio.wrap_future(lookup)

@@ -23,7 +23,7 @@ at_exit = atexit.register
 """
 
 after_main_thread = pytest.mark.parametrize("later", ["in_thread", "at_exit"])
-needs_late_threads = pytest.mark.skipif(sys.version_info[:2] == (3, 12), reason="Python 3.12 starts no thread at exit")
+needs_late_threads = pytest.mark.skipif((3, 12) <= sys.version_info < (3, 12, 3), reason="no thread starts at exit")
 
 
 def run(program, address="", data=""):

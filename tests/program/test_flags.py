@@ -156,7 +156,8 @@ def test_flags_that_go_refuses_are_refused() -> None:
 
 
 def test_all_programs_accept_the_flags_of_go() -> None:
-    assert {name for name, program in PROGRAMS.items() if not isinstance(program, Program)} == {"raftadmin status"}
+    others = {name for name, program in PROGRAMS.items() if not isinstance(program, Program)}
+    assert others == {"raftadmin backup", "raftadmin status"}
 
 
 @pytest.mark.parametrize("variable", ["RAFT_VERSION", "RAFT_HELP"])

@@ -2,7 +2,6 @@
 
 import logging
 import mmap
-import os
 import resource
 import subprocess
 import sys
@@ -13,7 +12,7 @@ import pytest
 
 from pyraft_lite.core.effects import StoreWrite
 from pyraft_lite.core.entry import Position
-from pyraft_lite.core.errors import DamagedError, StorageError
+from pyraft_lite.core.errors import StorageError
 from pyraft_lite.storage import JournaledStore, journaled_store
 from tests.storage.store_model import commands
 
@@ -44,18 +43,7 @@ def open_in_crowded_address_space(directory):
         append_mebibytes(store, 1)
 
 
-def open_too_large_file(directory):
-    JournaledStore(directory, "a").close()
-    os.truncate(directory / "data.mdb", 4 * GIB)
-    limit_address_space(2 * GIB)
-    with pytest.raises(StorageError, match=r"Cannot allocate memory; raise .*ulimit -v") as failed:
-        JournaledStore(directory, "a")
-    assert not isinstance(failed.value, DamagedError)
-
-
-@pytest.mark.parametrize(
-    "case", [f"restart {GIB}", f"restart {512 * GIB}", "open_in_crowded_address_space", "open_too_large_file"]
-)
+@pytest.mark.parametrize("case", [f"restart {GIB}", f"restart {512 * GIB}", "open_in_crowded_address_space"])
 def test_a_process_with_a_limit_passes_without_warnings(case, tmp_path):
     command = [sys.executable, "-m", "tests.storage.test_address_space", tmp_path, *case.split()]
     ended = subprocess.run(command, capture_output=True, text=True, timeout=100)

@@ -93,9 +93,10 @@ class LoopThread:
     async def aclose(self) -> None:
         """The same as :meth:`stop`, for another event loop. It needs no executor, which rejects calls at exit."""
         if self._loop is not None:
-            loop, self._loop = self._loop, None
+            loop, thread, self._loop = self._loop, self._thread, None
             loop.call_soon_threadsafe(loop.stop)
             await asyncio.shield(asyncio.wrap_future(self._exited))
+            thread.join()
 
 
 _all: "WeakSet[LoopThread]" = WeakSet()
