@@ -47,7 +47,10 @@ class CallError(grpc.aio.AioRpcError):
 
     Attributes:
         status: The code and the details.
+        had_no_effect: The server is known to have changed nothing. Otherwise it may have, or may do so later.
     """
+
+    had_no_effect = False
 
     def __init__(self, code: grpc.StatusCode, details: str) -> None:
         super().__init__(code, grpc.aio.Metadata(), grpc.aio.Metadata(), details, None)

@@ -28,6 +28,7 @@ class _Contexts(NamedTuple):
     client: ssl.SSLContext
     valid_from: int
     expires_at: int
+    encoded: bytes
 
 
 class Tls:
@@ -80,6 +81,10 @@ class Tls:
         """The Unix time at which the certificate expires."""
         return self._current().expires_at
 
+    def is_own(self, encoded: bytes) -> bool:
+        """Returns whether a certificate in DER is the one that this process presents."""
+        return encoded == self._contexts.encoded
+
     def _current(self) -> _Contexts:
         versions = self._read_versions()
         if versions != self._versions or system.monotonic() >= self._retry_at:
@@ -121,7 +126,7 @@ class Tls:
                 files = str(self._authority)
                 context.load_verify_locations(self._authority)
             files = f"{self._certificate} with {self._authority}"
-            valid_from, expires_at = _verify(server, self._certificate, self._key)
+            verified = _verify(server, self._certificate, self._key)
         except OSError as error:
             reason = getattr(error, "verify_message", "") or error.strerror
             if isinstance(error, ssl.SSLError) and not isinstance(error, ssl.SSLCertVerificationError):
@@ -131,11 +136,11 @@ class Tls:
                 reason = "its extended key usage lacks clientAuth, which nodes and clients need"
             raise ValueError(f"cannot use {files} for TLS: {reason}") from error
         client.hostname_checks_common_name = False
-        return _Contexts(server, client, valid_from, expires_at)
+        return _Contexts(server, client, *verified)
 
 
-def _verify(server: ssl.SSLContext, certificate: Path, key: Path) -> tuple[int, int]:
-    """Checks the dates and the authority of a certificate by a handshake in memory. Returns the dates.
+def _verify(server: ssl.SSLContext, certificate: Path, key: Path) -> tuple[int, int, bytes]:
+    """Checks the dates and the authority of a certificate by a handshake in memory. Returns the dates and DER.
 
     Raises:
         ssl.SSLError: The server refuses the certificate.
@@ -151,7 +156,7 @@ def _verify(server: ssl.SSLContext, certificate: Path, key: Path) -> tuple[int, 
             side.do_handshake()
     accepting.do_handshake()
     found: Any = accepting.getpeercert()
-    return dates_of(found)
+    return *dates_of(found), accepting.getpeercert(binary_form=True) or b""
 
 
 def dates_of(certificate: Mapping[str, Any]) -> tuple[int, int]:

@@ -12,9 +12,9 @@ import sys
 import tarfile
 import tempfile
 import time
-from concurrent.futures import ThreadPoolExecutor
+from collections import deque
 from contextlib import closing
-from functools import partial
+from dataclasses import dataclass
 from pathlib import Path
 
 import grpc
@@ -27,15 +27,22 @@ from examples.kv_store import KeyValueStore
 from grpc_lite.client.channel import Channel
 from grpc_lite.server.server import AsyncioServer
 from grpc_lite.status import CallError
+from pyraft_lite import Replicated, command, query
 from pyraft_lite.admin import backup, raftadmin
 from pyraft_lite.core.errors import RaftError, StorageError
+from pyraft_lite.locks import Locks
 from pyraft_lite.pb.raft_backup_pb2 import BackupPart
 from pyraft_lite.storage import FileSnapshotStore
 from pyraft_lite.storage.backups import open_backup
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import PATIENCE, free_ports
 
-node = partial(Counter.node, heartbeat_timeout="0.2s", election_timeout="0.2s", leader_lease_timeout="0.1s")
+
+def node(address, *, kind=Counter, **options):
+    """Returns a node in this process. One that is alone needs no answers in time, and may as well start quickly."""
+    quick = {"heartbeat_timeout": "0.2s", "election_timeout": "0.2s", "leader_lease_timeout": "0.1s"}
+    timeouts = {} if "peers" in options else quick
+    return kind.node(address, timeout=PATIENCE, **timeouts, **options)
 
 
 def run(*arguments):
@@ -78,22 +85,47 @@ def test_a_new_cluster_begins_with_a_backup(saved, addresses, tmp_path, caplog):
     assert "--restore has no effect" in caplog.text
 
 
-def test_all_nodes_may_have_the_flag_for_ever(saved, addresses, tmp_path, caplog):
-    (file, value), (first, second) = saved, addresses
-    options = {"peers": addresses, "restore": file}
-    with ThreadPoolExecutor() as pool:
-        started = pool.submit((connection := node(second, data=tmp_path / "b", **options)).__enter__)
-        while f"waiting for {first}" not in caplog.text and not started.done():
-            time.sleep(0.01)
-        with node(first, data=tmp_path / "a", **options) as counter:
-            other = started.result()
-            assert counter.add() == value + 1
-            assert other.read() == value + 1
-            connection.__exit__(None, None, None)
-            for kept in (file, tmp_path / "missing"):
-                shutil.rmtree(tmp_path / "b")
-                with node(second, data=tmp_path / "b", **options | {"restore": kept}) as other:
-                    assert other.read() == value + 1
+@dataclass
+class Slow(Replicated):
+    value: int = 0
+
+    @command
+    def add(self) -> int:
+        if os.environ.get("REPLAY_SLOWLY"):
+            time.sleep(0.04)
+        self.value += 1
+        return self.value
+
+    @query(local=True)
+    def read(self) -> int:
+        return self.value
+
+
+def test_a_backup_during_a_replay_has_all_acknowledged_writes(addresses, tmp_path, monkeypatch):
+    with LocalCluster(Slow, tmp_path / "cluster", size=1) as cluster:
+        with Slow.connect(cluster.addresses) as slow:
+            for _ in range(100):
+                slow.add()
+        cluster.kill("a")
+        monkeypatch.setenv("REPLAY_SLOWLY", "1")
+        cluster.start("a")
+        assert run("--timeout=60", cluster.addresses, "backup", tmp_path / "saved").endswith("\n0")
+    with node(addresses[0], data=tmp_path / "a", restore=tmp_path / "saved", kind=Slow) as slow:
+        assert slow.read() == 100
+
+
+def test_each_restore_of_a_backup_issues_higher_tokens(addresses, tmp_path):
+    address, file = addresses[0], tmp_path / "saved"
+    with node(address, data=tmp_path / "lost", bootstrap=True, kind=Locks) as locks:
+        tokens = [locks.acquire("before the backup")]
+        assert run(address, "backup", file).endswith("\n0")
+        tokens += [locks.acquire(f"{number}") for number in range(5)]
+    for name in ("first", "second"):
+        with node(address, data=tmp_path / name, restore=file, kind=Locks) as locks:
+            assert locks.holder("before the backup") == tokens[0]
+            tokens += [locks.acquire(f"{number}") for number in range(5)]
+    assert tokens == sorted({*tokens})
+    assert tokens[-1] < 2**53
 
 
 def test_a_snapshot_directory_is_a_backup(saved, addresses, tmp_path):
@@ -171,11 +203,9 @@ def test_a_backup_that_is_interrupted_leaves_no_file(cluster, tmp_path, monkeypa
 
 def test_a_node_that_others_could_join_elsewhere_restores_nothing(cluster, saved, addresses, tmp_path):
     restored = node(addresses[0], data=tmp_path / "a", peers=f"{addresses[0]},{cluster.addresses}", restore=saved[0])
-    with (
-        pytest.raises(RaftError, match=r"cannot begin a cluster with .*counter\.backup: 127.* has one; to replace"),
-        restored,
-    ):
-        pass
+    reason = r"cannot begin a cluster with .*counter\.backup: 127.* has one; to replace"
+    with pytest.raises(RaftError, match=reason), restored as counter, pytest.raises(RuntimeError, match=reason):
+        deque(iter(counter.read, None), maxlen=0)  # Until the node has met the others.
     assert not [*(tmp_path / "a/snapshots").iterdir()]
 
 

@@ -7,9 +7,9 @@ import pytest
 from msgspec import structs
 
 from pyraft_lite.core.configuration import Configuration, Server
-from pyraft_lite.core.effects import Join, Level, LogMessage
+from pyraft_lite.core.effects import Join, Level, LogMessage, RestoreSnapshot, State, Stopped, StoreBackup
 from pyraft_lite.core.errors import ShutdownError
-from pyraft_lite.core.events import Form, JoinEnded
+from pyraft_lite.core.events import MISSING, BackupStored, Form, JoinEnded, StagedBackup, Stop
 from pyraft_lite.core.formation import QUIET
 from pyraft_lite.core.messages import (
     AppendEntriesRequest,
@@ -18,6 +18,7 @@ from pyraft_lite.core.messages import (
     Peer,
     Request,
     RequestPreVoteRequest,
+    SnapshotMeta,
 )
 from tests.core.driver import Node, log_of, members, peer
 
@@ -116,15 +117,17 @@ def with_me(address: str = "a:1", disk_id: str = "disk A") -> Configuration:
     return replace(CLUSTER, servers=(*CLUSTER.servers, Server("A", address, disk_id=disk_id)))
 
 
-def start(*answers: IntroduceResponse, may_begin: bool = True, nodes: tuple[str, ...] = NODES) -> Node:
+def start(
+    *answers: IntroduceResponse, may_begin: bool = True, nodes: tuple[str, ...] = NODES, backup: str = ""
+) -> Node:
     """Starts node A, and lets the listed nodes answer until it has logged what it waits for, or does something."""
     node = Node(term=0)
     node.core.me = node.core.me._replace(disk_id="disk A")
-    node.step(Form(nodes, may_begin))
+    node.step(Form(nodes, may_begin, StagedBackup("saved", backup) if backup else None))
     node.tick(after=QUIET)
     for _ in range(3):
         finish_round(node, *answers)
-        if node.of(Join) or node.core.log.last_index:
+        if node.of(Join) or node.of(StoreBackup) or node.core.log.last_index or node.stopped:
             break
         node.tick_at_deadline()
     return node
@@ -196,6 +199,13 @@ TWIN = introduction("C")
             {"nodes": ("b:1", "c:1")},
             "the listed nodes lack this one, a:1",
         ),
+        ((introduction("B"), introduction("C", backup="x")), {}, "waiting until c:1 begins the cluster"),
+        ((introduction("B", backup=MISSING), TWIN), {}, "waiting until b:1 begins the cluster"),
+        ((introduction("B", backup="x"), TWIN), {"backup": MISSING}, "waiting until b:1 begins the cluster"),
+        ((introduction("B", backup="y"), TWIN), {"backup": "x"}, "backups, restoring none: a:1 has x, b:1 has y"),
+        ((introduction("B", backup="x"), introduction("C", backup="y")), {}, "different backups"),
+        ((structs.replace(introduction("B"), quiet_for=0.1), TWIN), {"backup": "x"}, "listening for members"),
+        ((introduction("B", last_index=3), TWIN), {"backup": "x"}, "waiting for the listed nodes: b:1 has data"),
     ],
 )
 def test_a_new_node_says_what_it_waits_for(
@@ -207,6 +217,7 @@ def test_a_new_node_says_what_it_waits_for(
     assert state in formation.state
     assert node.core.log.last_index == 0
     assert not node.of(Join)
+    assert not node.of(StoreBackup)
 
 
 def test_only_the_first_node_begins_a_cluster_of_all() -> None:
@@ -268,3 +279,53 @@ def test_a_node_with_a_backup_among_empty_nodes_names_peers_json() -> None:
     (line,) = (note for note in node.of(LogMessage) if note.level is Level.WARNING)
     assert line.message == "only this node has data, and no cluster knows it"
     assert "peers.json that lists only this node" in line.fields["error"]
+
+
+# -- R26: backups ------------------------------------------------------------------------------------------------------
+
+
+def test_the_first_node_with_a_backup_restores_it_for_all_listed_nodes() -> None:
+    node = start(introduction("B", backup="x"), introduction("C", backup=MISSING), backup="x")
+    (effect,) = node.of(StoreBackup)
+    assert [server.disk_id for server in effect.members.voters] == ["disk A", "disk B", "disk C"]
+    assert effect.members.cluster_id.startswith("x-")
+    for request in (IntroduceRequest(peer("B")), AppendEntriesRequest(3, peer("B")._replace(cluster_id="x-1"))):
+        assert "restoring a backup" in str(node.refused(node.receive(request)))
+    node.tick(after=10)
+    assert not node.sent(IntroduceRequest)
+    meta = SnapshotMeta("7-5000-1", 5000, 7, effect.members, 5000, 1)
+    node.step(BackupStored(meta))
+    assert node.of(RestoreSnapshot) == [RestoreSnapshot(meta)]
+    assert node.core.own_membership.has_joined
+    assert node.core.me.cluster_id == effect.members.cluster_id
+    assert [(x.term, x.last_index, x.last_term) for _, x in node.sent(RequestPreVoteRequest)] == [(8, 5000, 7)] * 2
+
+
+def test_a_node_that_stops_while_it_stores_its_backup_stays_stopped() -> None:
+    node = start(introduction("B"), introduction("C"), backup="x")
+    (effect,) = node.of(StoreBackup)
+    node.step(Stop())
+    node.step(BackupStored(SnapshotMeta("7-5000-1", 5000, 7, effect.members, 5000, 1)))
+    assert node.core.state is State.SHUTDOWN
+
+
+@pytest.mark.parametrize("backup", ["x", MISSING])
+def test_a_node_with_a_forgotten_backup_joins_the_cluster_that_was_restored_from_it(backup: str) -> None:
+    node = start(member("B", replace(CLUSTER, cluster_id="x-12345678")), introduction("C"), backup=backup)
+    assert node.of(Join) == [Join("d:1", 7)]
+
+
+@pytest.mark.parametrize("cluster_id", ["one", "x", "y-12345678", "x-12345678-12345678", ""])
+def test_a_node_with_a_backup_joins_no_other_cluster(cluster_id: str) -> None:
+    asking = start(member("B", replace(CLUSTER, cluster_id=cluster_id)), introduction("C"), backup="x")
+    called = Node(term=0)
+    called.step(Form(NODES, True, StagedBackup("saved", "x")))
+    called.receive(AppendEntriesRequest(3, peer("B")._replace(cluster_id=cluster_id)))
+    for node in (asking, called):
+        (stopped,) = node.of(Stopped)
+        assert stopped.reason.startswith("cannot begin a cluster with saved: b:1 has one; to replace its data")
+
+
+def test_a_missing_backup_that_no_node_has_stops_the_node() -> None:
+    (stopped,) = start(introduction("B"), introduction("C", backup=MISSING), backup=MISSING).of(Stopped)
+    assert stopped.reason.startswith("cannot read saved: it does not exist")

@@ -6,7 +6,7 @@ from random import Random
 from pyraft_lite.core.configuration import Configuration, Server, Suffrage
 from pyraft_lite.core.entry import Position
 from pyraft_lite.core.messages import SnapshotMeta
-from pyraft_lite.core.recovery import Recovery, begin_recovery, recovered_id, restored_id
+from pyraft_lite.core.recovery import Recovery, begin_recovery, recovered_id, restored_id, restored_index
 
 A, B, C = (Server(name, f"{name}:1") for name in "abc")
 
@@ -61,3 +61,22 @@ def test_a_restored_cluster_names_the_first_one_and_the_backup() -> None:
     assert restored(f"{first}-12345678") == first
     assert restored("prod-eu", "2-11-1") != first
     assert re.fullmatch("[0-9a-f]{8}", restored(""))
+
+
+def test_each_restore_is_ahead_of_all_earlier_indexes() -> None:
+    """Clusters append up to 100,000 entries a second, and any earlier backup may be restored."""
+    for seed in range(200):
+        random, now, index, backups = Random(seed), 1_800_000_000.0, 1, []
+        for _ in range(20):
+            seconds = random.choice((0.01, 5, 86_400, 10**8))
+            backups.append(index + random.randint(0, int(seconds * 100_000)))
+            now, index = now + seconds, index + int(seconds * 100_000)
+            start = restored_index(SnapshotMeta("", random.choice(backups), 2, Configuration(), 1, 0), now)
+            assert index < start < 2**53
+            index = start
+
+
+def test_a_restore_with_a_wrong_clock_still_jumps_and_stays_exact() -> None:
+    backup = SnapshotMeta("", 1_800_000_000_000_000, 2, Configuration(), 1, 0)
+    for unix_time in (0.0, 1_700_000_000.0, 10.0**12):
+        assert backup.index + 10**12 < restored_index(backup, unix_time) < 2**53 - 10**15

@@ -62,6 +62,7 @@ class ScriptedRaft(RaftInterface):
     configuration_index: int = 0
     waits_for: str = ""
     awaited_leader: str = ""
+    notice: Callable[[], str] = str
     is_removed: bool = False
     is_about_to_lead: bool = False
     watched: asyncio.Event = field(default_factory=asyncio.Event)
@@ -128,6 +129,9 @@ class ScriptedRaft(RaftInterface):
 
     def observe_members(self, observer: Callable[[], None]) -> Callable[[], None]:
         return self.observe(lambda _: observer())
+
+    def observe_applied(self, observer: Callable[[], None]) -> None:
+        """Does nothing: the applied index never advances."""
 
     def change_members(self, configuration: Configuration) -> None:
         """Changes the configuration, as a new entry of the log would."""

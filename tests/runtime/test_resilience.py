@@ -169,3 +169,20 @@ async def test_a_newer_snapshot_of_the_leader_wins(is_automatic, tmp_path, caplo
     await follower.raft.snapshot()
     await follower.stop()
     assert "failed to take snapshot" not in caplog.text
+
+
+# -- background tasks -------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("error", [KeyError("defect"), asyncio.CancelledError()], ids=repr)
+async def test_a_background_task_that_dies_stops_the_node(tmp_path, caplog, error):
+    async def work() -> None:
+        raise error
+
+    async with cluster(tmp_path, 1) as members:
+        raft = members["node1"].raft
+        raft.supervise("idling", asyncio.Event().wait()).cancel()
+        raft.supervise("counting", work())
+        await raft.wait_stopped()
+        assert raft.failure == f"unexpected error in counting: {error!r}"
+        assert "background task failed: task=counting" in caplog.text

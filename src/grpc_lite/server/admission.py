@@ -59,7 +59,8 @@ class ServiceLimits:
     Args:
         calls: How many calls with one request and one response may be in flight.
         streams: How many other calls.
-        clients: The TLS names of the clients that may call the service; None: all.
+        clients: The TLS names of the clients that may call the service; None: all. The server's own certificate
+            always may.
         stays: True: a connection that calls the service gets a reserved place, which no client can take. False: it
             counts as the connection of a client. None: it does so only if a stream lasts, so health checks always work.
     """
@@ -81,8 +82,8 @@ _UNLIMITED = ServiceLimits(maxsize, maxsize)
 
 
 def limits_of(path: str, limits: Mapping[str, ServiceLimits]) -> ServiceLimits:
-    """Returns the limits of the service of a method (``/Service/Method``)."""
-    return limits.get(path[1:].rpartition("/")[0], _UNLIMITED)
+    """Returns the limits of a method (``/Service/Method``): its own, or those of its service."""
+    return limits.get(path[1:]) or limits.get(path[1:].rpartition("/")[0], _UNLIMITED)
 
 
 class LoadShedding:

@@ -179,6 +179,7 @@ class AcceptedConnection(Http2Protocol[ServerConnection]):
     places: "Places[AcceptedConnection] | None" = None
     names: frozenset[str] = frozenset()
     expires_at = inf
+    _is_own_certificate = False
 
     def __init__(self, server: AsyncioServer) -> None:
         super().__init__(ServerConnection())
@@ -190,6 +191,8 @@ class AcceptedConnection(Http2Protocol[ServerConnection]):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         if certificate := transport.get_extra_info("peercert"):
             self.names = names_of(certificate)
+            presented = transport.get_extra_info("ssl_object").getpeercert(binary_form=True)
+            self._is_own_certificate = self._server.tls is not None and self._server.tls.is_own(presented)
             self.expires_at = min(system.unix_time() + MAX_TLS_AGE, ssl.cert_time_to_seconds(certificate["notAfter"]))
         self._server.connected(self)  # First, since it may refuse the connection.
         super().connection_made(transport)
@@ -275,7 +278,7 @@ class AcceptedConnection(Http2Protocol[ServerConnection]):
         While the server accepts plaintext, it only logs which clients with TLS it will refuse.
         """
         is_enforced, is_plaintext = not self._server.plaintext, self.expires_at == inf
-        if clients & self.names or (is_plaintext and not is_enforced):
+        if clients & self.names or self._is_own_certificate or (is_plaintext and not is_enforced):
             return None
         client = ", ".join(sorted(self.names))[:100] or "a client without a TLS name"
         text = f"{client} may not call {method.path}"

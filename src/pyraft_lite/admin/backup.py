@@ -20,7 +20,7 @@ from grpc_lite.status import CallError
 from grpc_lite.tls import Tls
 from pyraft_lite.clients.leader_channel import LeaderChannel
 from pyraft_lite.core.errors import RaftError, StorageError
-from pyraft_lite.pb.raft_admin_pb2 import AppliedIndexRequest, AppliedIndexResponse, AwaitResponse, VerifyLeaderRequest
+from pyraft_lite.pb.raft_admin_pb2 import AwaitResponse, BarrierRequest
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
 from pyraft_lite.pb.raft_backup_pb2 import BackupRequest
 from pyraft_lite.pb.raft_backup_pb2_grpc import RaftBackupStub
@@ -40,12 +40,12 @@ def backup(connection: tuple[str, Tls | None, float], file: Path) -> None:
     """Writes the state of the cluster to FILE, or to the standard output if FILE is "-", with every write that was
     acknowledged before.
 
-    A new cluster begins with it if its first node is started with --restore FILE.
+    To restore it, start the empty nodes of a new cluster with --restore FILE.
     """
     if str(file) == "-" and os.isatty(1):
         raise RaftError("a terminal cannot hold a backup: name a file, or add | or >")
     try:
-        run_process(save(*connection, file))
+        run_process(_save_until_signal(*connection, file))
     except CallError as error:
         if error.code() is not grpc.StatusCode.UNIMPLEMENTED:
             raise
@@ -55,19 +55,23 @@ def backup(connection: tuple[str, Tls | None, float], file: Path) -> None:
         raise click.Abort from None
 
 
-async def save(target: str, tls: Tls | None, timeout: float, file: Path) -> None:
-    """Writes a backup. A follower sends it, if there is one, since a snapshot may delay the clients of a leader.
-
-    Raises:
-        CallError: No node could send it.
-        StorageError: The file cannot be written.
-    """
+async def _save_until_signal(target: str, tls: Tls | None, timeout: float, file: Path) -> None:
     stop = cast(asyncio.Task[None], asyncio.current_task()).cancel
     for each in stop_signals():
         if _is_stream(file):  # Its reader may hang.
             signal.signal(each, signal.SIG_DFL)
         else:  # No temporary file stays.
             asyncio.get_running_loop().add_signal_handler(each, stop)
+    await save(target, tls, timeout, file)
+
+
+async def save(target: str, tls: Tls | None, timeout: float, file: Path) -> None:
+    """Writes a backup (G9). A follower sends it, if there is one, since a snapshot may delay the clients of a leader.
+
+    Raises:
+        CallError: No node could send it.
+        StorageError: The file cannot be written.
+    """
     async with LeaderChannel(target, tls=tls, is_admin=True) as channel:
         try:
             leader = await channel.wait_ready(timeout, keep=True)
@@ -76,7 +80,10 @@ async def save(target: str, tls: Tls | None, timeout: float, file: Path) -> None
             raise RaftError(text) from error
         index = await _acknowledged(leader, timeout)
         status: ClusterResponse = await RaftStatusStub(leader).Cluster(ClusterRequest(), timeout=timeout)
-    members = [each for each in status.members if not each.error and each.node.role]
+    # Under other roles, a node of a different cluster or an empty node answers at the member's address.
+    members = [each for each in status.members if not each.error and each.node.role in ("Follower", "Leader")]
+    if not members:
+        raise RaftError(f"no member can send a backup: {status.verdict}")
     members.sort(key=lambda each: (each.node.role == "Leader", each.lag))
     for number, member in enumerate(members, 1):
         try:
@@ -92,14 +99,21 @@ async def save(target: str, tls: Tls | None, timeout: float, file: Path) -> None
 
 
 async def _acknowledged(leader: GrpcConnection, timeout: float) -> int:
-    """Returns the index of the last entry that may be an acknowledged write."""
+    """Returns an index that is committed, and follows all acknowledged writes.
+
+    The leader's own indexes do not serve: after a restart, it has yet to learn what is committed, and to apply it.
+    """
     admin = RaftAdminStub(leader)
-    applied: AppliedIndexResponse = await admin.AppliedIndex(AppliedIndexRequest(), timeout=timeout)
-    verified = await admin.VerifyLeader(VerifyLeaderRequest(), timeout=timeout)
-    outcome: AwaitResponse = await admin.Await(verified, timeout=timeout)
+    barrier = await admin.Barrier(BarrierRequest(), timeout=timeout)
+    try:
+        outcome: AwaitResponse = await admin.Await(barrier, timeout=timeout)
+    except CallError as error:
+        if error.code() is not grpc.StatusCode.DEADLINE_EXCEEDED:
+            raise
+        raise RaftError(f"the leader has not applied its log within {timeout:g} s: raise --timeout") from error
     if outcome.error:
         raise RaftError(outcome.error)
-    return applied.index
+    return outcome.index
 
 
 async def _receive(node: Channel, index: int, file: Path) -> None:

@@ -9,10 +9,10 @@ from dataclasses import dataclass
 from enum import IntEnum, StrEnum
 from typing import Any, NamedTuple
 
-from pyraft_lite.core.configuration import Server
+from pyraft_lite.core.configuration import Configuration, Server
 from pyraft_lite.core.entry import Entry, Position
 from pyraft_lite.core.errors import RaftError
-from pyraft_lite.core.events import Token
+from pyraft_lite.core.events import StagedBackup, Token
 from pyraft_lite.core.messages import InstallSnapshotRequest, Message, Peer, Request, Response, SnapshotMeta
 
 
@@ -147,6 +147,13 @@ class RestoreSnapshot(Action):
     """Replace the state of the state machine by this stored snapshot."""
 
     meta: SnapshotMeta
+
+
+class StoreBackup(Action):
+    """Store a backup as the first snapshot of a new cluster with these members. Answered by BackupStored or Stop."""
+
+    backup: StagedBackup
+    members: Configuration
 
 
 class Apply(Action):

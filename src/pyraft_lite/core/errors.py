@@ -2,9 +2,14 @@
 
 
 class RaftError(Exception):
-    """Base class of the errors of all operations on a node."""
+    """Base class of the errors of all operations on a node.
+
+    Attributes:
+        had_no_effect: The operation was rejected before it reached the log. Otherwise it may still take effect.
+    """
 
     message = ""
+    had_no_effect = False
 
     def __init__(self, message: str = "") -> None:
         super().__init__(message or self.message)
@@ -14,6 +19,7 @@ class NotLeaderError(RaftError):
     """The operation needs the leader, and this node does not lead."""
 
     message = "node is not the leader"
+    had_no_effect = True
 
 
 class LeadershipLostError(RaftError):
@@ -30,6 +36,7 @@ class TransferInProgressError(RaftError):
     """The leader refuses new operations during a leadership transfer."""
 
     message = "leadership transfer in progress"
+    had_no_effect = True
 
 
 class OverloadedError(RaftError):
@@ -38,9 +45,13 @@ class OverloadedError(RaftError):
     hashicorp/raft would queue the operation, and fail it later with "timed out enqueuing operation".
     """
 
+    had_no_effect = True
+
 
 class DiskFullError(RaftError):
     """The disks of these servers have no room for more commands. The operation has no effect."""
+
+    had_no_effect = True
 
     def __init__(self, *server_ids: str) -> None:
         full = ", ".join(server_ids)
@@ -73,6 +84,8 @@ class TransferError(RaftError):
 
 class CommandTooLargeError(RaftError):
     """The command does not fit into one message to a peer."""
+
+    had_no_effect = True
 
 
 class StorageError(RaftError):

@@ -161,16 +161,39 @@ class LeaderGone(Event):
     address: str
 
 
+class StagedBackup(NamedTuple):
+    """A backup from which a new cluster may be restored.
+
+    Attributes:
+        path: Where it is.
+        id: The same for all copies of the backup; MISSING if there is no such file.
+    """
+
+    path: str
+    id: str
+
+
+MISSING = "missing"
+
+
 class Form(Event):
     """Peers can reach this node from now on. If it is new, it becomes a member (R24).
 
     Attributes:
         nodes: The addresses of the listed nodes. A list of this node alone begins a cluster with one voter.
         may_begin: The listed nodes may begin a cluster. Otherwise this node only joins theirs.
+        backup: This node is empty, and joins no cluster but one that is restored from this backup (R26).
     """
 
     nodes: tuple[str, ...] = ()
     may_begin: bool = False
+    backup: StagedBackup | None = None
+
+
+class BackupStored(Event):
+    """The snapshot of a StoreBackup effect is durable."""
+
+    meta: SnapshotMeta
 
 
 class JoinEnded(Event):

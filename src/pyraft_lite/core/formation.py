@@ -2,7 +2,7 @@
 
 A node is new until a committed configuration names it. Until then it asks the listed nodes about themselves, in rounds,
 and decides after each round. Every node can do so at any time: only one of them may begin a cluster, and only if all of
-them are empty and no cluster calls any of them.
+them are empty and no cluster calls any of them. A node that has only staged a backup counts as empty (R26).
 """
 
 from __future__ import annotations
@@ -11,9 +11,10 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from pyraft_lite.core.configuration import Configuration, Server
-from pyraft_lite.core.effects import Join, Level
-from pyraft_lite.core.events import Form, JoinEnded, RpcFailed, RpcResponse
+from pyraft_lite.core.effects import Join, Level, StoreBackup
+from pyraft_lite.core.events import MISSING, Form, JoinEnded, RpcFailed, RpcResponse
 from pyraft_lite.core.messages import IntroduceRequest, IntroduceResponse, Peer
+from pyraft_lite.core.recovery import is_restored_from
 
 if TYPE_CHECKING:
     from pyraft_lite.core.raw_node import RawNode
@@ -33,6 +34,8 @@ class Formation:
         nodes: The addresses of the listed nodes.
         state: What this node waits for; "" until it has asked all of them.
         leader: The address of the leader that this node waits for; "" if the listed nodes know none.
+        backup: The backup that this node has staged, or None.
+        is_restoring: This node is storing its backup as the first snapshot of a new cluster.
     """
 
     def __init__(self, node: RawNode, start: Form) -> None:
@@ -49,13 +52,15 @@ class Formation:
         self._is_joining = False
         self.state = ""
         self.leader = ""
+        self.backup = start.backup
+        self.is_restoring = False
 
     def deadline(self) -> float:
         """Returns when to call :meth:`tick`; ``inf`` while answers are missing."""
-        return inf if self._asked else self._next_round
+        return inf if self._asked or self.is_restoring else self._next_round
 
     def tick(self) -> None:
-        if self._asked or self._node.now < self._next_round:
+        if self._node.now < self.deadline():
             return
         self._next_round = self._node.now + ROUND * self._node.settings.election_timeout
         for known in (self._answers, self._failures, self._earlier_versions):
@@ -89,8 +94,10 @@ class Formation:
             cluster = f" of cluster {member.cluster_id}" if member.cluster_id else ""
             self._node.stop(
                 f"did not begin a cluster: {member.address}{cluster} calls this node as a member; "
-                f"use --join {member.address} instead of --bootstrap"
+                f"use --join {member.address} instead of {'--restore' if self.backup else '--bootstrap'}"
             )
+        elif not self._may_join(member):
+            self._reject_cluster(member.address)
 
     def join_ended(self, event: JoinEnded) -> None:
         self._is_joining = False
@@ -105,7 +112,10 @@ class Formation:
         members = [answer for answer in self._answers.values() if answer.configuration and not answer.is_removed]
         clusters = {peer.cluster_id for peer in (node.me, *(member.sender for member in members))} - {""}
         self.leader = next((member.leader for member in members if member.leader), "")
-        if len(clusters) > 1:
+        senders = [*(member.sender for member in members), *(Peer(address=each) for each in self._earlier_versions)]
+        if others := [sender.address for sender in senders if not self._may_join(sender)]:
+            self._reject_cluster(min(others))
+        elif len(clusters) > 1:
             owners = ", ".join(f"{x.sender.address} of {x.sender.cluster_id or 'an older version'}" for x in members)
             mine = f"; this node has data of cluster {node.me.cluster_id}" if node.me.cluster_id else ""
             self._report(Level.ERROR, "the listed nodes belong to several clusters, joining none", owners + mine)
@@ -113,7 +123,7 @@ class Formation:
             self._join(max(members, key=lambda member: (member.configuration_index, bool(member.leader))))
         elif self._earlier_versions:
             self._ask_to_join(self._earlier_versions[0], 0)
-        elif self._has_backup():
+        elif self._is_copy():
             text = "begin a cluster with it by a peers.json that lists only this node, or empty its directory"
             self._report(Level.WARNING, "only this node has data, and no cluster knows it", text)
         elif node.log.last_index or self._failures or any(answer.last_index for answer in self._answers.values()):
@@ -125,16 +135,41 @@ class Formation:
             aliases = ", ".join(f"{address} leads to {own}" for address, own in found.items() if address != own)
             text = "all listed nodes are empty: begin a cluster with --peers or --bootstrap"
             self._report(Level.INFO, text, aliases and f"{aliases}: list each node")
-        elif mistake := self._find_mistake():
+        else:
+            self._decide_among_empty_nodes()
+
+    def _decide_among_empty_nodes(self) -> None:
+        """Begins a cluster if this node is the first, or the first with a backup."""
+        node = self._node
+        staged = {address: answer.backup for address, answer in self._answers.items() if answer.backup}
+        staged |= {node.me.address: self.backup.id} if self.backup else {}
+        backups = {address: id for address, id in sorted(staged.items()) if id != MISSING}
+        if mistake := self._find_mistake():
             self._report(Level.WARNING, "cannot begin a cluster", mistake)
+        elif len(set(backups.values())) > 1:
+            found = ", ".join(f"{address} has {id}" for address, id in backups.items())
+            text = f"{found}; restart them with copies of one backup, or without --restore"
+            self._report(Level.ERROR, "the listed nodes have different backups, restoring none", text)
+        elif self.backup and not backups:
+            node.stop(f"cannot read {self.backup.path}: it does not exist, and no listed node has a backup or data")
         elif not self._is_quiet():
             caller = node.own_membership.caller.address
             reason = f"{caller} has called this node" if caller else ""
             self._report(Level.INFO, "no cluster yet: listening for members of an existing one", reason)
-        elif node.me.address != (first := min(self.nodes)):
+        elif node.me.address != (first := min(backups or staged or self.nodes)):
             self._report(Level.INFO, f"waiting until {first} begins the cluster")
         else:
             self._begin()
+
+    def _may_join(self, member: Peer) -> bool:
+        """Returns False if this node has staged a backup, and the member's cluster was not restored from it (R26)."""
+        return self.backup is None or self.backup.id == MISSING or is_restored_from(member.cluster_id, self.backup.id)
+
+    def _reject_cluster(self, address: str) -> None:
+        """Stops the node. If it joined, its operator would believe that the backup was restored."""
+        assert self.backup is not None
+        step = "to replace its data, stop all nodes, and empty their directories; to join it, leave out --restore"
+        self._node.stop(f"cannot begin a cluster with {self.backup.path}: {address} has one; {step}")
 
     def _join(self, member: IntroduceResponse) -> None:
         """Asks to become a member, unless the leader gives our vote to this disk by itself (R23)."""
@@ -180,7 +215,7 @@ class Formation:
         lost = [voter.id for voter in voters if is_lost(voter)]
         return lost if voters and 2 * (len(voters) - len(lost)) <= len(voters) else []
 
-    def _has_backup(self) -> bool:
+    def _is_copy(self) -> bool:
         """Returns True if this node has data of a cluster that it does not belong to, and all others are empty."""
         node, latest = self._node, self._node.configurations.latest
         is_copy = bool(latest) and latest.names(node.me.id, node.me.disk_id) is None
@@ -213,7 +248,13 @@ class Formation:
         node = self._node
         everybody = {node.me.address: node.me} | {at: answer.sender for at, answer in self._answers.items()}
         peers = [everybody[address] for address in self.nodes]
-        node.own_membership.begin_cluster(tuple(Server(peer.id, peer.address, disk_id=peer.disk_id) for peer in peers))
+        servers = tuple(Server(peer.id, peer.address, disk_id=peer.disk_id) for peer in peers)
+        if self.backup is None:
+            node.own_membership.begin_cluster(servers)
+            return
+        self.is_restoring, self.state = True, f"restoring {self.backup.path}"
+        node.log_message(Level.WARNING, f"beginning a new cluster with the state in {self.backup.path}")
+        node.emit(StoreBackup(self.backup, Configuration(servers, f"{self.backup.id}-{node.new_cluster_id()[:8]}")))
 
     # -- logs -----------------------------------------------------------------------------------------------------
 

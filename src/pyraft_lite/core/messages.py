@@ -193,6 +193,7 @@ class IntroduceResponse(Message):
         configuration: Its latest configuration, at ``configuration_index``.
         is_removed: It was a member, and was removed.
         can_spare_sender: It leads, and a quorum is alive without the sender of the request.
+        backup: The id of the backup that it has staged, or "" (R26).
     """
 
     sender: Peer
@@ -204,6 +205,7 @@ class IntroduceResponse(Message):
     configuration_index: int = 0
     is_removed: bool = False
     can_spare_sender: bool = False
+    backup: str = ""
 
 
 Request = (

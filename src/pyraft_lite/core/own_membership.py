@@ -6,13 +6,13 @@ from typing import TYPE_CHECKING
 
 from pyraft_lite.core import messages
 from pyraft_lite.core.configuration import Configuration, Server
-from pyraft_lite.core.effects import Level, Removed
+from pyraft_lite.core.effects import Level, Removed, RestoreSnapshot
 from pyraft_lite.core.entry import ZERO_TIME, Entry, EntryType
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.core.events import Form, Receive
 from pyraft_lite.core.formation import Formation
 from pyraft_lite.core.leader import Leader
-from pyraft_lite.core.messages import Peer
+from pyraft_lite.core.messages import Peer, SnapshotMeta
 
 if TYPE_CHECKING:
     from pyraft_lite.core.raw_node import RawNode
@@ -68,6 +68,19 @@ class OwnMembership:
         if not node.term:
             node.set_hard_state(1)
         node.append([Entry(1, 1, EntryType.CONFIGURATION, members.encode(), appended_at=ZERO_TIME)])
+        node.become_candidate()
+
+    def begin_restored_cluster(self, meta: SnapshotMeta) -> None:
+        """Continues from the first snapshot of a restored cluster, and asks its voters for their votes (R26)."""
+        node = self._node
+        if self.formation is None:  # The node has stopped.
+            return
+        if node.term < meta.term:
+            node.set_hard_state(meta.term)
+        node.drop_log(meta)
+        node.snapshot, node.commit_index = meta, meta.index
+        node.emit(RestoreSnapshot(meta))
+        self.check()
         node.become_candidate()
 
     def check(self) -> None:
@@ -136,6 +149,7 @@ class OwnMembership:
             configurations.latest_index,
             self.is_removed,
             isinstance(node.role, Leader) and node.role.is_alive(configurations.latest, without=asker.id),
+            self.formation.backup.id if self.formation and self.formation.backup else "",
         )
 
     def refuse_disk(self, event: Receive) -> None:

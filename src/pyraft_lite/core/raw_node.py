@@ -406,6 +406,8 @@ class RawNode:
                     formation.tick()
             case events.Form():
                 self.own_membership.form(event)
+            case events.BackupStored():
+                self.own_membership.begin_restored_cluster(event.meta)
             case events.JoinEnded():
                 if formation:
                     formation.join_ended(event)
@@ -438,7 +440,10 @@ class RawNode:
             self.emit(effects.Fail(each.token, error))
 
     def _receive(self, event: events.Receive) -> None:
-        sender = event.request.sender
+        sender, formation = event.request.sender, self.own_membership.formation
+        if formation and formation.is_restoring:  # It is no longer empty, and cannot name its cluster yet.
+            self.refuse(event.rpc, RaftError("it is restoring a backup"))
+            return
         if not isinstance(event.request, messages.IntroduceRequest) and event.request.term and sender.address:
             self.own_membership.called_by(sender)
         if isinstance(self.role, StoppedRole):

@@ -1,6 +1,6 @@
-"""The id of a cluster that was recovered with a new list of members, or began with a backup.
+"""The id and the first index of a cluster that was recovered with a new list of members, or restored from a backup.
 
-It differs from the id before, so that the new cluster never merges with the one that it came from (R25).
+The id differs from the previous one, so that the new cluster never merges with the one that it came from (R25, R26).
 """
 
 import json
@@ -12,6 +12,12 @@ from typing import NamedTuple
 from pyraft_lite.core.configuration import Configuration
 from pyraft_lite.core.entry import Position
 from pyraft_lite.core.messages import SnapshotMeta
+
+LATEST_START = 2**52
+"""The highest index that a clock gives to a restored cluster. Indexes stay below 2^53, so JSON keeps them exact."""
+
+BLIND_JUMP = 2**40
+"""How far a restore moves the index if the clock is behind the backup: 100,000 entries a second for four months."""
 
 
 class Recovery(NamedTuple):
@@ -53,6 +59,21 @@ def restored_id(backup: SnapshotMeta) -> str:
     """Returns the first part of the ids of all clusters that begin with ``backup``; ``-`` and random digits follow."""
     digits = sha256(backup.id.encode()).hexdigest()[:8]
     return f"{first_id(backup.configuration.cluster_id)}-{digits}".removeprefix("-")
+
+
+def is_restored_from(cluster_id: str, backup_id: str) -> bool:
+    """Returns whether a cluster began with the backup whose :func:`restored_id` is ``backup_id``."""
+    return cluster_id.rpartition("-")[0] == backup_id
+
+
+def restored_index(backup: SnapshotMeta, unix_time: float) -> int:
+    """Returns the index at which a restored cluster starts: the microseconds since 1970 (R26).
+
+    No cluster appends a million entries a second. So this index is ahead of the lost cluster, and of every cluster that
+    was restored before.
+    """
+    index = min(int(unix_time * 1_000_000), LATEST_START)
+    return index if index > backup.index else backup.index + BLIND_JUMP
 
 
 def first_id(cluster_id: str) -> str:

@@ -33,7 +33,7 @@ from pyraft_lite.node.services.health import LeaderHealth
 from pyraft_lite.node.services.interceptor import Interceptor
 from pyraft_lite.node.services.reflection import add_reflection
 from pyraft_lite.node.services.replicated_service import ReplicatedService
-from pyraft_lite.node.start import can_be_spared, choose_start, introduce, recover, restore
+from pyraft_lite.node.start import can_be_spared, choose_start, introduce, recover
 from pyraft_lite.pb.raft_admin_pb2_grpc import add_RaftAdminServicer_to_server
 from pyraft_lite.pb.raft_backup_pb2_grpc import add_RaftBackupServicer_to_server
 from pyraft_lite.pb.raft_status_pb2_grpc import add_RaftStatusServicer_to_server
@@ -166,6 +166,7 @@ class Node:
         streams: int = DEFAULT_STREAMS,
         forward: Callable[[Any], Any] | None = None,
         unrepeatable: Collection[str] = (),
+        peers_only: Collection[str] = (),
     ) -> None:
         """Adds a service of the application. Its health is SERVING on the leader.
 
@@ -182,6 +183,7 @@ class Node:
                 find it. Streams of requests are always forwarded.
             unrepeatable: Methods whose commands must not be applied twice. If the outcome of such a call is unknown,
                 its status is not one that clients retry.
+            peers_only: Methods that, with TLS, only nodes may call.
         """
         if isinstance(servicer, ReplicatedService):
             servicer.security = self._security
@@ -190,6 +192,9 @@ class Node:
         self._exit.push_async_callback(interceptor.close)
         self._services.append(name)
         self._server.limit_service(name, ServiceLimits(calls, streams))
+        for method in peers_only:
+            limits = ServiceLimits(calls, streams, self._security.callers("RaftTransport"))
+            self._server.limit_service(f"{name}/{method}", limits)
         add_to_server(servicer, interceptor)
         self._server.add_generic_rpc_handlers([interceptor])
 
@@ -219,12 +224,13 @@ class Node:
         listen = self._options.listen
         await warn_of_exposure(listen, is_encrypted=self._security.is_required)
         await server.start(listen)
-        if self._start is not None:
-            self.raft.form_cluster(self._start)
-        http = await self._start_http(status)
-        self.is_serving.set()
-        comparison = asyncio.create_task(self._compare_clusters())
+        http = None
         try:
+            if self._start is not None:
+                self.raft.form_cluster(self._start)
+            http = await self._start_http(status)
+            self.is_serving.set()
+            self.raft.supervise("comparing clusters", self._compare_clusters())
             if self._options.owns_process:
                 notify("READY=1")
             await self._wait_stopped()
@@ -236,7 +242,6 @@ class Node:
                 # The client that shut the node down requests the outcome with another call.
                 await asyncio.sleep(OUTCOME_GRACE)
         finally:
-            comparison.cancel()
             self.raft.announce_stop()
             health.close()
             status.close()
@@ -256,16 +261,9 @@ class Node:
             self._snapshots = snapshots = FileSnapshotStore(self._options.directory)
             recover(self._options, store, snapshots)
             self._transport = GrpcTransport(tls=self._security.outgoing)
-            has_restored = await restore(self._options, store, snapshots, self._transport, self._stop)
-            self._start = choose_start(self._options, store, snapshots)
+            self._start = await choose_start(self._options, store, snapshots, self._fsm)
             self.raft = Raft(config, self._fsm, store, snapshots, self._transport)
-            try:
-                await self.raft.start()
-            except RaftError:
-                if has_restored:  # The next start shall restore the right backup, or with the right program.
-                    for each in snapshots.list():
-                        snapshots.delete(each.id)
-                raise
+            await self.raft.start()
             started.push_async_callback(self.raft.shutdown)
             self._exit.push_async_callback(started.pop_all().aclose)
 

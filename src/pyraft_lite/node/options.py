@@ -20,7 +20,7 @@ class NodeOptions:
         peers: The addresses of all nodes, for a node that may be new: it joins their cluster, or begins one with them
             (R24). A node that is or was a member ignores them.
         join: The same, but never begins a cluster.
-        restore: Begin a new cluster with the state in this backup, unless the directory has data.
+        restore: If all ``peers`` are empty, start their cluster from this backup (R26). Ignored if the node has data.
         exit_on_shutdown: Return from :meth:`Node.run` when an administrator shuts Raft down, or the node is removed.
         grpc_engine: The server, one of ``ENGINES``.
         http_address: Where to serve the page, metrics and probes, ``host:port``; None: nowhere.

@@ -64,7 +64,7 @@ _FLAGS = (
         help="All nodes: begin a cluster with them, or join theirs.",
     ),
     click.option("--join", type=Addresses(), default=(), help="Join the cluster of these nodes, and never begin one."),
-    click.option("--restore", type=UserPath(), help="Begin a new cluster with the state in this backup."),
+    click.option("--restore", type=UserPath(), help="If all --peers are empty, start a new cluster from this backup."),
     click.option("--listen", type=Address(split_address), default=None, help="Where to listen, if not on the address."),
     click.option("--exit_on_shutdown", is_flag=True, help="End the process when Raft is shut down or removed."),
     click.option("--heartbeat_timeout", type=Duration(), default=_seconds(_SETTINGS.heartbeat_timeout)),

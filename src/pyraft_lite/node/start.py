@@ -1,21 +1,21 @@
-"""What a node does with its data before Raft starts: recovers it, restores a backup, or finds out how to begin."""
+"""What a node does with its data before Raft starts: recovers it, stages a backup, or finds out how to begin."""
 
 import asyncio
 import json
 import logging
+import os
 from collections.abc import Collection
-from contextlib import suppress
 from pathlib import Path
 
 from pyraft_lite.core.configuration import Configuration, Server
 from pyraft_lite.core.errors import ConfigurationError, DamagedError, RaftError, StorageError
-from pyraft_lite.core.events import Form
+from pyraft_lite.core.events import MISSING, Form, StagedBackup
 from pyraft_lite.core.messages import IntroduceRequest, IntroduceResponse, Peer
 from pyraft_lite.core.recovery import restored_id
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.program.addresses import check_address
 from pyraft_lite.runtime import read_peers_json, recover_cluster
-from pyraft_lite.runtime.bootstrap import has_existing_state, restore_backup
+from pyraft_lite.runtime.fsm import FSM, failure
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore
 from pyraft_lite.storage.backups import open_backup
 from pyraft_lite.storage.files import sync_directory
@@ -57,80 +57,45 @@ def recover(options: NodeOptions, store: JournaledStore, snapshots: FileSnapshot
         raise RaftError(f"cannot recover from {peers_json}: {error}") from error
 
 
-async def restore(
-    options: NodeOptions,
-    store: JournaledStore,
-    snapshots: FileSnapshotStore,
-    transport: GrpcTransport,
-    stopping: asyncio.Event,
-) -> bool:
-    """Begins a new cluster with the state in a backup, unless this node has data, or the listed ones have done so.
-
-    All nodes may have the flag, also for ever. So each waits until those answer whose address sorts first.
-
-    Args:
-        stopping: Ends the wait.
-
-    Returns:
-        Whether the node has restored the backup.
+async def choose_start(
+    options: NodeOptions, store: JournaledStore, snapshots: FileSnapshotStore, fsm: FSM
+) -> Form | None:
+    """Returns how this node becomes a member if it is new; None if an operator adds it.
 
     Raises:
-        RaftError: A listed node has another cluster, or the backup cannot be used.
+        RaftError: The backup cannot be used.
     """
-    backup, me = options.restore, options.raft
-    if backup is None:
-        return False
-    if has_existing_state(store, snapshots):
+    has_data = store.last_index() or snapshots.list() or snapshots.unreadable()
+    if options.restore and has_data:
         step = "to replace it, stop all nodes, and empty their directories"
         logger.warning("--restore has no effect: %s already has data; %s", options.directory, step)
-        return False
-    request = IntroduceRequest(Peer(me.local_id, me.local_address))
-    first = sorted(each for each in options.peers if each < me.local_address)
-    waits = False
-    while not stopping.is_set():
-        before = await introduce(transport, request, first)
-        after = await introduce(transport, request, {*options.peers} - {me.local_address, *first})
-        if members := [each.sender for each in (*before, *after) if each.last_index]:
-            _check_restored(backup, members)
-            return False
-        if len(before) == len(first):
-            await asyncio.to_thread(restore_backup, backup, store, snapshots, Server(me.local_id, me.local_address))
-            logger.warning("beginning a new cluster with the state in %s", backup)
-            return True
-        if not waits:
-            text = "waiting for %s before restoring %s: all may have --restore; take lost nodes out of --peers"
-            logger.warning(text, ", ".join(first), backup)
-            waits = True
-        with suppress(TimeoutError):
-            await asyncio.wait_for(stopping.wait(), PAUSE)
-    return False
-
-
-def _check_restored(backup: Path, members: Collection[Peer]) -> None:
-    """Checks that the cluster of these members began with a backup. A replaced machine may lack the file.
-
-    Raises:
-        RaftError: It did not.
-    """
-    addresses = ", ".join(sorted(each.address for each in members))
-    if not backup.exists():
-        logger.warning("--restore has no effect: %s is missing, and %s has a cluster", backup, addresses)
-        return
-    with open_backup(backup) as (meta, _):
-        restored = restored_id(meta)
-    if not all(each.cluster_id.startswith(f"{restored}-") for each in members):
-        step = "to replace its data, stop all nodes, and empty their directories; to join it, leave out --restore"
-        raise RaftError(f"cannot begin a cluster with {backup}: {addresses} has one; {step}")
-    logger.info("--restore has no effect: %s began a cluster with this backup", addresses)
-
-
-def choose_start(options: NodeOptions, store: JournaledStore, snapshots: FileSnapshotStore) -> Form | None:
-    """Returns how this node becomes a member if it is new; None if an operator adds it."""
-    if options.bootstrap and (store.last_index() or snapshots.list()):
+    elif options.restore:
+        backup = await asyncio.to_thread(_stage, options.restore, fsm, may_be_missing=bool(options.peers))
+        return Form(options.peers or (options.raft.local_address,), may_begin=True, backup=backup)
+    elif options.bootstrap and has_data:
         logger.warning("bootstrap has no effect: %s already has data", options.directory)
     elif options.bootstrap:
         return Form((options.raft.local_address,), may_begin=True)
     return Form(options.peers or options.join, bool(options.peers)) if options.peers or options.join else None
+
+
+def _stage(backup: Path, fsm: FSM, *, may_be_missing: bool) -> StagedBackup:
+    """Checks that the state machine can load a backup. Nothing is stored until the listed nodes agree (R26).
+
+    The state machine keeps the state: the node will start from this backup, or from a snapshot of a cluster that did.
+
+    Args:
+        may_be_missing: Tolerate a missing file, which a replaced machine does not need if its cluster exists.
+    """
+    if may_be_missing and not os.path.exists(backup):
+        logger.warning("--restore: %s is missing, so this node waits for one with a backup or data", backup)
+        return StagedBackup(str(backup), MISSING)
+    with open_backup(backup) as (meta, state):
+        try:
+            fsm.restore(state)
+        except Exception as error:
+            raise failure(f"restore {backup}", error) from error
+    return StagedBackup(str(backup.absolute()), restored_id(meta))
 
 
 async def can_be_spared(options: NodeOptions, error: DamagedError) -> bool:

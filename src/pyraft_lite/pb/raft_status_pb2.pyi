@@ -306,6 +306,7 @@ class NodeResponse(_message.Message):
     SNAPSHOT_ERROR_FIELD_NUMBER: _builtins.int
     SNAPSHOT_TRANSFER_ERRORS_FIELD_NUMBER: _builtins.int
     REFUSED_CLIENTS_FIELD_NUMBER: _builtins.int
+    NOTICE_FIELD_NUMBER: _builtins.int
     role: _builtins.str
     """Follower, Candidate, Leader or Shutdown; Foreign if another member, or a node of another cluster, runs at the
     address; Separated if both clusters were one before a recovery with peers.json; New for a member that has lost its
@@ -340,6 +341,8 @@ class NodeResponse(_message.Message):
     """Why the node could not take a snapshot; empty again after the next success."""
     refused_clients: _builtins.int
     """How many clients the node has refused since its start, because too many were connected."""
+    notice: _builtins.str
+    """What the application waits for although the cluster works, such as the upgrade of a member; otherwise empty."""
     @_builtins.property
     def silences(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
         """On the leader: seconds since each other member answered, by id."""
@@ -373,10 +376,11 @@ class NodeResponse(_message.Message):
         snapshot_error: _builtins.str = ...,
         snapshot_transfer_errors: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         refused_clients: _builtins.int = ...,
+        notice: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_index", b"applied_index", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "commit_latency", b"commit_latency", "disk_full", b"disk_full", "disk_hangs", b"disk_hangs", "disk_id", b"disk_id", "disk_latency", b"disk_latency", "http_address", b"http_address", "id", b"id", "last_index", b"last_index", "milestones", b"milestones", "refused_clients", b"refused_clients", "role", b"role", "silences", b"silences", "snapshot_error", b"snapshot_error", "snapshot_time", b"snapshot_time", "snapshot_transfer_errors", b"snapshot_transfer_errors", "term", b"term", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_index", b"applied_index", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "commit_latency", b"commit_latency", "disk_full", b"disk_full", "disk_hangs", b"disk_hangs", "disk_id", b"disk_id", "disk_latency", b"disk_latency", "http_address", b"http_address", "id", b"id", "last_index", b"last_index", "milestones", b"milestones", "notice", b"notice", "refused_clients", b"refused_clients", "role", b"role", "silences", b"silences", "snapshot_error", b"snapshot_error", "snapshot_time", b"snapshot_time", "snapshot_transfer_errors", b"snapshot_transfer_errors", "term", b"term", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -482,6 +482,7 @@ class IntroduceResponse(_message.Message):
     CONFIGURATION_INDEX_FIELD_NUMBER: _builtins.int
     IS_REMOVED_FIELD_NUMBER: _builtins.int
     CAN_SPARE_SENDER_FIELD_NUMBER: _builtins.int
+    BACKUP_FIELD_NUMBER: _builtins.int
     last_log_index: _builtins.int
     quiet_for: _builtins.float
     """Seconds since a member of any cluster last called the sender, or since its start."""
@@ -500,6 +501,10 @@ class IntroduceResponse(_message.Message):
     def nodes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The addresses that the sender was started with."""
 
+    @_builtins.property
+    def backup(self) -> Global___StagedBackup:
+        """Set if the sender is empty, and waits to restore a backup."""
+
     def __init__(
         self,
         *,
@@ -512,11 +517,38 @@ class IntroduceResponse(_message.Message):
         configuration_index: _builtins.int = ...,
         is_removed: _builtins.bool = ...,
         can_spare_sender: _builtins.bool = ...,
+        backup: Global___StagedBackup | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["rpc_header", b"rpc_header"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "rpc_header", b"rpc_header"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["can_spare_sender", b"can_spare_sender", "configuration", b"configuration", "configuration_index", b"configuration_index", "is_removed", b"is_removed", "last_log_index", b"last_log_index", "leader", b"leader", "nodes", b"nodes", "quiet_for", b"quiet_for", "rpc_header", b"rpc_header"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "can_spare_sender", b"can_spare_sender", "configuration", b"configuration", "configuration_index", b"configuration_index", "is_removed", b"is_removed", "last_log_index", b"last_log_index", "leader", b"leader", "nodes", b"nodes", "quiet_for", b"quiet_for", "rpc_header", b"rpc_header"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___IntroduceResponse: _TypeAlias = IntroduceResponse  # noqa: Y015
+
+@_typing.final
+class StagedBackup(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ID_FIELD_NUMBER: _builtins.int
+    NODES_FIELD_NUMBER: _builtins.int
+    id: _builtins.str
+    """The same for all copies of the backup; "missing" if the sender lacks the file."""
+    @_builtins.property
+    def nodes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """In place of IntroduceResponse.nodes. So nodes that do not know this message bootstrap no empty cluster."""
+
+    def __init__(
+        self,
+        *,
+        id: _builtins.str = ...,
+        nodes: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "nodes", b"nodes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___StagedBackup: _TypeAlias = StagedBackup  # noqa: Y015

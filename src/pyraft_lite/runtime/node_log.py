@@ -26,7 +26,7 @@ class NodeLog:
     def __init__(self) -> None:
         self._held: dict[tuple[str, ...], tuple[int, Callable[[], None]]] = {}
 
-    def write(self, level: int, message: str, exc_info: Exception | None = None, **fields: object) -> None:
+    def write(self, level: int, message: str, exc_info: BaseException | None = None, **fields: object) -> None:
         """Writes a line, with the traceback of ``exc_info``."""
         kind = (message, str(type(exc_info)), *(str(value) for name, value in fields.items() if name != "error"))
         if kind in self._held:

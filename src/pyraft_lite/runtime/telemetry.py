@@ -31,6 +31,7 @@ class Telemetry:
         elections: How often this node was elected, by cause.
         removed: Set when this node was removed from its cluster.
         limits: The limits of operations in flight.
+        notice: Returns what the application waits for although the cluster works, for the status; or "".
     """
 
     _config: Config
@@ -47,6 +48,7 @@ class Telemetry:
         self.milestones: deque[effects.Milestone] = deque(maxlen=50)
         self.elections: dict[str, int] = dict.fromkeys(effects.Cause, 0)
         self.removed = asyncio.Event()
+        self.notice: Callable[[], str] = str
         self._observers: list[Callable[[effects.RoleChanged], None]] = []
         self._member_observers: list[Callable[[], None]] = []
 
@@ -206,6 +208,10 @@ class Telemetry:
         """Calls ``observer`` whenever :attr:`configuration` has changed. Returns a function that removes it."""
         self._member_observers.append(observer)
         return partial(self._member_observers.remove, observer)
+
+    def observe_applied(self, observer: Callable[[], None]) -> None:
+        """Calls ``observer`` whenever :attr:`applied_index` has advanced."""
+        self._fsm.observers.append(observer)
 
     def _tell(self, change: effects.RoleChanged) -> None:
         for observer in list(self._observers):

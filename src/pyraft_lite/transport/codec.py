@@ -93,7 +93,7 @@ def _peer(server_id: bytes, address: bytes, cluster_id: str, disk_id: str) -> Pe
 @cache
 def _numbers(kind: type[Any]) -> list[tuple[str, str]]:
     """Returns the numeric fields of a request or response: the name in its class, and the name in the protocol."""
-    others = ("sender", "entries", "snapshot", "nodes", "leader", "configuration")
+    others = ("sender", "entries", "snapshot", "nodes", "leader", "configuration", "backup")
     return [(name, _WIRE_NAMES.get(name, name)) for name in kind.__match_args__ if name not in others]
 
 
@@ -108,6 +108,8 @@ def encode(value: core.Request | core.Response, sender: Peer | None = None) -> A
         fields["nodes"] = value.nodes
     if isinstance(value, core.IntroduceResponse):
         fields |= {"leader": value.leader, "configuration": value.configuration.encode()}
+        if value.backup:
+            fields["backup"] = pb.StagedBackup(id=value.backup, nodes=fields.pop("nodes"))
     message = getattr(pb, kind.__name__)(rpc_header=_header(sender), **fields)
     if isinstance(value, core.RequestVoteRequest):
         message.candidate = sender.address.encode()
@@ -154,6 +156,7 @@ def decode(message: Message) -> Any:
         values["nodes"] = tuple(message.nodes)
         if isinstance(message, pb.IntroduceResponse):
             values |= {"leader": message.leader, "configuration": _decode_configuration(message.configuration)}
+            values |= {"backup": message.backup.id, "nodes": tuple(message.nodes or message.backup.nodes)}
     return kind(**values)
 
 

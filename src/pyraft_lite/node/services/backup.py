@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator
+from contextlib import suppress
 
 from grpc_lite.server.interface import CallContext
 from pyraft_lite.core.errors import RaftError
@@ -12,6 +13,9 @@ from pyraft_lite.runtime import Raft
 from pyraft_lite.storage import FileSnapshotStore
 from pyraft_lite.storage.backups import backup_parts
 from pyraft_lite.transport.error_codes import abort_with
+
+STALL_TIMEOUT = 10.0
+"""Seconds without a new commit after which a lagging node gives up."""
 
 
 class BackupService(RaftBackupServicer):
@@ -40,5 +44,14 @@ class BackupService(RaftBackupServicer):
             stored = await asyncio.to_thread(self._snapshots.list)
             if stored and stored[0].index >= index:
                 return stored[0]
-            await self._raft.wait_applied(index)
+            await self._wait_applied(index)
             await self._raft.snapshot()
+
+    async def _wait_applied(self, index: int) -> None:
+        """Waits until an entry is applied. Fails if the leader does not reach this node, so that another can serve."""
+        while self._raft.applied_index < index:
+            known = self._raft.commit_index
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._raft.wait_applied(index), STALL_TIMEOUT)
+            if self._raft.commit_index == known < index:
+                raise RaftError(f"{self._raft.id} has received no entries for {STALL_TIMEOUT:g} s, and lacks {index}")

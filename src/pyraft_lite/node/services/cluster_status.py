@@ -105,6 +105,7 @@ class StatusService(RaftStatusServicer):
             snapshot_error=_shorten(raft.snapshot_error),
             snapshot_transfer_errors={id: _shorten(error) for id, error in raft.snapshot_transfer_errors.items()},
             refused_clients=self._server.refusals if self._server else 0,
+            notice=_shorten(raft.notice()),
             last_index=raft.last_index,
             cluster_id=raft.me.cluster_id,
             disk_id=raft.me.disk_id,
@@ -175,6 +176,7 @@ class StatusService(RaftStatusServicer):
         for member in members:
             del member.node.milestones[:]
         health, verdict = judge(members, self._raft.waits_for)
+        verdict = "; ".join(filter(None, dict.fromkeys([verdict, *(member.node.notice for member in members)])))
         if leader is None and (address := self._raft.leader.address):
             health = ClusterResponse.DEGRADED
             verdict = f"unknown: the leader at {address} does not answer this node; ask another member"

@@ -1,0 +1,160 @@
+"""Backups and restores when nodes are down, cut off, or started with the wrong file (R26, G9 to G11)."""
+
+import asyncio
+import shutil
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from examples.counter import Counter
+from grpc_lite.client.channel import Channel
+from pyraft_lite import CallError
+from pyraft_lite.admin.backup import save
+from pyraft_lite.objects import server
+from pyraft_lite.objects.object_machine import ObjectMachine
+from pyraft_lite.pb.raft_backup_pb2 import BackupRequest
+from pyraft_lite.pb.raft_backup_pb2_grpc import RaftBackupStub
+from pyraft_lite.storage.backups import open_backup
+from pyraft_lite.testing.simulation import play
+from pyraft_lite.testing.world.cluster import World
+from pyraft_lite.testing.world.machines import Machine
+from tests.sim.stories.harness import changed
+
+NODE = partial(server.run, Counter)
+
+
+async def add(world: World, times: int = 1) -> int:
+    async with Counter.connect(world.target, timeout=30) as counter:
+        return [await counter.add() for _ in range(times)][-1]
+
+
+async def back_up(world: World, file: Path) -> int:
+    """Takes a backup, and returns the value in it."""
+    await save(world.target, None, 10, file)
+    machine = ObjectMachine(Counter)
+    with open_backup(file) as (_, state):
+        machine.restore(state)
+    return machine.state.value
+
+
+def wipe(machine: Machine, **options) -> None:
+    machine.kill()
+    shutil.rmtree(machine.directory)
+    machine.program = changed(NODE, **options)
+
+
+@pytest.mark.parametrize("is_missing", [False, True], ids=["same file", "missing file"])
+def test_a_first_node_with_a_forgotten_flag_waits_for_its_cluster(tmp_path, is_missing):
+    async def story(world: World) -> None:
+        await world.form()
+        await add(world)
+        await back_up(world, tmp_path / "saved")
+        for machine in world.machines:
+            wipe(machine, restore=tmp_path / "saved")
+        await world.form()
+        assert await add(world, 20) == 21
+        first, *others = world.machines
+        for machine in others:
+            machine.kill()
+        wipe(first, restore=tmp_path / ("missing" if is_missing else "saved"))
+        first.start()
+        await asyncio.sleep(60)
+        assert first.raft.last_index == 0
+        await world.form()
+        assert await add(world) == 22
+
+    assert not play(story, [NODE]).loop.errors
+
+
+def test_no_empty_cluster_forms_while_the_node_with_the_backup_is_late(tmp_path):
+    async def story(world: World) -> None:
+        await world.form()
+        await add(world, 3)
+        await back_up(world, tmp_path / "saved")
+        *others, last = world.machines
+        for machine in others:
+            wipe(machine)
+            machine.start()
+        wipe(last, restore=tmp_path / "saved")
+        await asyncio.sleep(30)
+        await world.form()
+        assert await add(world) == 4
+
+    assert not play(story, [NODE]).loop.errors
+
+
+def test_different_backups_are_an_error_until_the_operator_chooses(tmp_path, caplog):
+    async def story(world: World) -> None:
+        await world.form()
+        for name in ("older", "newer"):
+            await add(world)
+            await back_up(world, tmp_path / name)
+        for machine, name in zip(world.machines, ("older", "newer", "newer"), strict=True):
+            wipe(machine, restore=tmp_path / name)
+            machine.start()
+        await asyncio.sleep(30)
+        assert [each.raft.last_index for each in world.machines] == [0, 0, 0]
+        assert all("different backups" in each.raft.waits_for for each in world.machines)
+        wipe(world.machines[0])
+        await world.form()
+        assert await add(world) == 3
+
+    play(story, [NODE])
+    assert "the listed nodes have different backups, restoring none" in caplog.text
+
+
+def test_a_backup_that_is_replaced_while_it_is_staged_is_not_restored(tmp_path):
+    async def story(world: World) -> None:
+        await world.form()
+        for name in ("saved", "other"):
+            await add(world)
+            await back_up(world, tmp_path / name)
+        (machine,) = world.machines
+        wipe(machine, restore=tmp_path / "saved")
+        machine.start()
+        await world.wait_for(lambda: machine.raft)
+        (tmp_path / "other").replace(tmp_path / "saved")
+        await world.wait_for(lambda: not machine.process.is_alive)
+        assert not [*machine.directory.glob("snapshots/*")]
+
+    (error,) = play(story, [NODE], 1).loop.errors
+    assert "saved was replaced by a different backup" in str(error["exception"])
+
+
+def test_no_backup_comes_from_another_cluster_at_the_address_of_a_member(tmp_path):
+    """That cluster was restored, so its index is far ahead of the one that the backup needs."""
+
+    async def story(world: World) -> None:
+        await world.form()
+        await add(world)
+        await back_up(world, tmp_path / "older")
+        leader, (working, separated) = world.leader, world.followers
+        network = world.loop.network
+        end_cut = network.disturb(network.cut, [(each.host, separated.host) for each in (leader, working)])
+        wipe(separated, restore=tmp_path / "older", peers=())
+        separated.start()
+        await world.wait_for(lambda: separated.raft and separated.raft.applied_index)
+        end_cut()
+        world.target = leader.address
+        assert await add(world) == 2
+        await asyncio.sleep(10)
+        network.disturb(network.cut, [("10.0.1.1", working.host)])  # The operator cannot reach the follower.
+        assert await back_up(world, tmp_path / "newer") == 2
+
+    play(story, [NODE])
+
+
+def test_a_follower_that_is_cut_off_gives_up_its_backup():
+    """So ``raftadmin`` asks another node, and does not hang."""
+
+    async def story(world: World) -> None:
+        await world.form()
+        follower, network = world.followers[0], world.loop.network
+        network.disturb(network.cut, [(each.host, follower.host) for each in world.machines])
+        await add(world)
+        async with Channel(follower.address) as node:
+            with pytest.raises(CallError, match="has received no entries for 10 s"):
+                await RaftBackupStub(node).Read(BackupRequest(index=world.leader.raft.commit_index), timeout=60).read()
+
+    play(story, [NODE])
