@@ -4,6 +4,7 @@
 """
 
 import asyncio
+import logging
 import os
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
@@ -11,13 +12,15 @@ from functools import partial
 from typing import Any, Protocol
 
 from grpc_lite import system
-from pyraft_lite.objects.errors import OutcomeUnknownError, UpgradeNeededError
+from pyraft_lite.objects.errors import UpgradeNeededError
 from pyraft_lite.objects.replicated import Replicated, command, query
 from pyraft_lite.objects.start import serve
 from pyraft_lite.objects.threads import BlockingCalls
 
 PATIENCE = 1.0
 """Seconds in which a client that has given up frees a lock that it gets too late."""
+
+logger = logging.getLogger(__name__)
 
 
 class LockLostError(Exception):
@@ -42,14 +45,17 @@ class Hold:
 
     Args:
         seconds: How long others wait after the holder has crashed.
-        timeout: Seconds after which the context gives up waiting, and raises TimeoutError. None: it waits for ever.
+        timeout: Seconds after which the context gives up waiting, and raises TimeoutError. None: it waits forever.
+            0: it takes the lock if it is free, and does not wait for other clients.
     """
 
     def __init__(self, locks: Any, name: str, seconds: float = 30, timeout: float | None = None) -> None:
         if not seconds > 0:
             raise ValueError(f"a lock cannot be held for {seconds} seconds: want a number above 0")
         self._locks, self._name, self._seconds, self._timeout = locks, name, seconds, timeout
-        self._is_entered = self._is_lost = False
+        self._is_entered = self._is_lost = self._is_taken = False
+        self._until = 0.0  # The lock is ours until this time of the event loop.
+        self._cause: Exception | None = None  # Why the last renewal failed.
         self._block: asyncio.Task[Any] | None = None
         self._attempt: asyncio.Future[int | None] | None = None
         self._renewing: asyncio.Task[None] | None = None
@@ -91,30 +97,36 @@ class Hold:
         self._thread.run(self._release())
 
     async def _wait(self) -> int:
+        may_wait = self._timeout is None or self._timeout > 0
         try:
-            async with asyncio.timeout(self._timeout) as limit:
-                until = await self._acquire()
+            async with asyncio.timeout(self._timeout if may_wait else None) as limit:
+                while not await self._try():
+                    if not may_wait:
+                        raise self._timed_out()
+                    with suppress(TimeoutError):  # Then the client keeps its place.
+                        async with asyncio.timeout(self._seconds / 3):
+                            await self._turn()
         except BaseException as error:
             await self._leave()
             if isinstance(error, TimeoutError) and limit.expired():
-                raise TimeoutError(f"the lock {self._name} is not free after {self._timeout:g} s") from None
+                raise self._timed_out() from None
             raise
-        self._renewing = asyncio.create_task(self._renew(until))
+        self._renewing = asyncio.create_task(self._renew())
         return self._token
 
-    async def _acquire(self) -> float:
-        """Waits for the lock, and returns until when this client has it."""
+    def _timed_out(self) -> TimeoutError:
+        if self._is_taken:
+            return TimeoutError(f"the lock {self._name} is not free after {self._timeout:g} s")
+        return TimeoutError(f"the lock {self._name} may be free, but the nodes did not answer in time")
+
+    async def _try(self) -> bool:
+        """Takes the lock, or a place among its waiters. Returns whether this client holds it."""
         clock = asyncio.get_running_loop().time
-        while True:
-            until = clock() + self._seconds
-            self._attempt = asyncio.ensure_future(self._enter())
-            token: int | None = await asyncio.shield(self._attempt)
-            if token is not None and clock() < until:  # Else it took too long to get the lock.
-                self._token = token
-                return until
-            with suppress(TimeoutError):  # Then the client keeps its place.
-                async with asyncio.timeout(self._seconds / 3):
-                    await self._turn()
+        self._until = clock() + self._seconds
+        self._attempt = asyncio.ensure_future(self._enter())
+        token: int | None = await asyncio.shield(self._attempt)
+        self._token, self._is_taken = token or 0, token is None
+        return not self._is_taken and clock() < self._until  # The lease may expire while the response is on its way.
 
     async def _enter(self) -> int | None:
         token: int | None
@@ -145,18 +157,20 @@ class Hold:
                         await asyncio.wait([self._attempt])
                     await self._locks.leave(self._name, self._client)
 
-    async def _renew(self, until: float) -> None:
+    async def _renew(self) -> None:
+        """Renews the lock, and interrupts the block when the lease has expired, whatever the reason (G8)."""
         clock = asyncio.get_running_loop().time
-        while clock() < until:
-            await asyncio.sleep(min(self._seconds / 3, until - clock()))
+        while clock() < self._until:
+            await asyncio.sleep(min(self._seconds / 3, self._until - clock()))
             began = clock()
             try:
-                async with asyncio.timeout_at(until):
+                async with asyncio.timeout_at(self._until):
                     if not await self._locks.renew(self._name, self._token, self._seconds):
                         break
-                until = began + self._seconds
-            except (OutcomeUnknownError, TimeoutError):
-                continue
+                self._until, self._cause = began + self._seconds, None
+            except Exception as error:
+                logger.warning("could not renew the lock %r: %r", self._name, error)
+                self._cause = error if str(error) else self._cause
         self._is_lost = True
         if self._block is not None:
             self._block.cancel()
@@ -166,11 +180,15 @@ class Hold:
             return  # The lock is that of the parent.
         assert self._renewing is not None
         self._renewing.cancel()
+        has_expired = asyncio.get_running_loop().time() >= self._until  # A block may keep the renewal from running.
         if not self._is_lost:
-            with suppress(OutcomeUnknownError, TimeoutError):  # Then the lock becomes free after its seconds.
+            try:
                 self._is_lost = not await self._locks.release(self._name, self._token)
+            except Exception as error:
+                logger.warning("could not release the lock %r, which expires by itself: %r", self._name, error)
+                self._is_lost, self._cause = has_expired, error
         if self._is_lost:
-            raise LockLostError(f"the lock {self._name} was lost while the block ran")
+            raise LockLostError(f"the lock {self._name} was lost while the block ran") from self._cause
 
 
 class _NewHold(Protocol):

@@ -171,6 +171,7 @@ async def test_a_stream_ends_with_the_status_of_a_refused_request() -> None:
     assert service.log == TEN[:2]
 
 
+@pytest.mark.virtual_time
 async def test_a_stream_takes_no_more_requests_than_its_window_and_waits_no_longer_than_its_timeout() -> None:
     service = Streams()
     service.holds = 5

@@ -4,6 +4,7 @@ import asyncio
 import logging
 import os
 import signal
+import socket
 import sys
 import threading
 from collections.abc import Iterator
@@ -78,7 +79,7 @@ def test_each_node_shows_the_effect_of_its_own_commands(addresses: list[str], tm
     with ExitStack() as stack:
         nodes = [stack.enter_context(each) for each in connections]
         for number, names in enumerate(nodes * 5):
-            names.take("Ada")
+            names.take("Ada" * (20_000 if number % 2 else 1))  # A large command travels alone.
             assert names.count() == number + 1
     with Names.node(addresses[2], data=tmp_path / addresses[2]) as alone:  # It has run the last command.
         assert alone.count() == number + 1
@@ -143,6 +144,15 @@ def test_an_address_in_use_fails_on_entering(nodes: list, addresses: list[str], 
     with pytest.raises(ListenError, match="in use"), Counter.node(addresses[0], data=tmp_path / "x", peers=addresses):
         pass
     assert before.issuperset(threading.enumerate())
+
+
+def test_a_failed_start_releases_the_address(addresses: list[str], tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        http_address = f"127.0.0.1:{taken.getsockname()[1]}"
+        with pytest.raises(ListenError, match="in use"):
+            Counter.node(addresses[0], data=tmp_path, bootstrap=True, http_address=http_address).__enter__()
+    with Counter.node(addresses[0], data=tmp_path, bootstrap=True, timeout=60) as counter:
+        assert counter.add() == 1
 
 
 def test_a_node_that_fails_tells_the_program(addresses: list[str], tmp_path: Path) -> None:

@@ -3,7 +3,7 @@
 import asyncio
 import os
 import signal
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -210,7 +210,7 @@ def test_a_lock_for_threads_and_processes(tmp_path: Path) -> None:
 
 def test_a_hold_that_forked_processes_share_is_one_of_each(tmp_path: Path) -> None:
     with LocalCluster(Locks, tmp_path) as cluster, Locks.connect(cluster.addresses) as locks:
-        hold = locks.hold("job", timeout=0.5)
+        hold = locks.hold("job", timeout=0)
         has_entered, enters = os.pipe()
         child = os.fork()
         if not child:
@@ -224,3 +224,58 @@ def test_a_hold_that_forked_processes_share_is_one_of_each(tmp_path: Path) -> No
         with hold:
             os.write(enters, b".")
             assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
+
+
+def test_a_timeout_of_zero_takes_a_free_lock_and_waits_for_no_other() -> None:
+    async def story(world: World) -> None:
+        world.start((), 0.0)  # The first call waits for the cluster to form.
+        async with Locks.connect(world.target) as locks, locks.hold("job", timeout=0) as token:
+            began = world.loop.now
+            with pytest.raises(TimeoutError, match="the lock job is not free after 0 s"):
+                async with locks.hold("job", timeout=0):
+                    pass
+            assert world.loop.now - began < 0.1
+            assert await locks.holder("job") == token
+            assert world.leader.fsm.state.queues == {}
+            with pytest.raises(TimeoutError, match="the lock other may be free, but the nodes did not answer in time"):
+                async with locks.hold("other", timeout=1e-6):
+                    pass
+
+    play(story, [partial(server.run, Locks)])
+
+
+def test_a_block_is_interrupted_when_renewals_fail_with_any_error(caplog: pytest.LogCaptureFixture) -> None:
+    async def hold_without_connection(world: World) -> None:
+        async with AsyncExitStack() as connection:
+            locks = await connection.enter_async_context(Locks.connect(world.target))
+            async with locks.hold("job", seconds=3):
+                await connection.aclose()
+                await asyncio.sleep(60)
+
+    async def story(world: World) -> None:
+        await world.form()
+        with pytest.raises(LockLostError) as lost:
+            await hold_without_connection(world)
+        assert "is closed" in str(lost.value.__cause__)
+        assert world.leader.fsm.state.holders["job"].until > world.loop.unix_time()
+
+    play(story, [partial(server.run, Locks)])
+    assert "could not renew the lock 'job'" in caplog.text
+
+
+def test_a_block_that_outlasts_its_lease_without_awaiting_learns_of_it() -> None:
+    """Its renewal never runs, and its release gets no answer."""
+
+    async def compute(world: World, locks: Locks) -> None:
+        async with locks.hold("job", seconds=3):
+            world.loop.now += 10
+            for machine in world.machines:
+                machine.kill()
+
+    async def story(world: World) -> None:
+        await world.form()
+        async with Locks.connect(world.target) as locks:
+            with pytest.raises(LockLostError):
+                await compute(world, locks)
+
+    play(story, [partial(server.run, Locks)])

@@ -11,7 +11,7 @@ from pyraft_lite.objects.sending import CommandSender
 
 async def test_a_command_that_was_not_sent_in_time_says_so() -> None:
     def method(name: str):
-        async def call(request: bytes, *, timeout: float, attempts: int) -> bytes:
+        async def call(request: bytes, *, timeout: float, attempts: int, metadata) -> bytes:
             await asyncio.sleep(timeout)
             raise NotSentError(grpc.StatusCode.DEADLINE_EXCEEDED, "no node leads")
 

@@ -130,7 +130,7 @@ class Channel:
     async def __aexit__(self, *_): ...
 
     def unary_unary(self, path):
-        async def call(data, timeout, attempts):
+        async def call(data, timeout, attempts, metadata=()):
             assert attempts == 1
             if not path.endswith("Commands"):
                 return answer(data)

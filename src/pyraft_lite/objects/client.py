@@ -3,8 +3,8 @@
 import asyncio
 import os
 import random
-from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
-from contextlib import aclosing, suppress
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import aclosing, asynccontextmanager, suppress
 from functools import partial
 from typing import Any, Self
 from weakref import WeakValueDictionary
@@ -15,15 +15,15 @@ import msgspec
 from grpc_lite import system
 from grpc_lite.status import CallError
 from grpc_lite.tls import Tls
-from pyraft_lite.clients.leader_channel import FIRST_PAUSE, RETRIED, LeaderChannel, NotSentError, RefusedError
+from pyraft_lite.clients.leader_channel import FIRST_PAUSE, RETRIED, LeaderChannel, RefusedError
 from pyraft_lite.clients.targets import parse_target
 from pyraft_lite.core.entry import ENTRY_OVERHEAD, check_size
-from pyraft_lite.core.errors import CommandTooLargeError, NotLeaderError, TransferInProgressError
+from pyraft_lite.core.errors import CommandTooLargeError
 from pyraft_lite.objects.errors import CommandError, OutcomeUnknownError, UpgradeNeededError
 from pyraft_lite.objects.messages import RESPONSE_DROPPED, SESSION_ENDED, Command, End, Response, SessionCommand, Watch
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.replicated import CALL_TIMEOUT
-from pyraft_lite.objects.sending import CommandSender
+from pyraft_lite.objects.sending import REJECTIONS, CommandSender
 from pyraft_lite.objects.sessions import MAX_UNCONFIRMED, SESSION_TIMEOUT
 from pyraft_lite.objects.sharing import SharedContext, SharedStream
 from pyraft_lite.program.security import tls_from_environment
@@ -40,14 +40,18 @@ _COMMAND_OVERHEAD = 200
 CLOSE_TIMEOUT = 1.0
 """Seconds that a client may take to end its session. If it fails, the nodes end the session later."""
 
-_NO_EFFECT = (NotLeaderError.message, TransferInProgressError.message)
-"""The details of calls that did not reach the log."""
-
 
 class ClientSession:
-    """A session of the client; see ``sessions``."""
+    """A session of the client; see ``sessions``.
+
+    Attributes:
+        abandoned: A command that the client has given up on, and that may still run.
+        ran: After the session is closed, the unconfirmed commands that have run, by number; None if that is unknown.
+    """
 
     opened = 0
+    abandoned: Command | None = None
+    ran: list[int] | None = None
 
     def __init__(self) -> None:
         self.token = system.randbits(63)  # Others cannot guess it, so they cannot use the session.
@@ -67,6 +71,16 @@ class ClientSession:
     def command(self, number: int, name: str, arguments: msgspec.Raw) -> Command:
         fields = self.token, number, next(iter(self.in_flight)), name, arguments
         return SessionCommand(*fields, self.opened) if self.opened else Command(*fields)
+
+    def fence(self) -> Command | End:
+        """Returns a request after which no command of this session can run.
+
+        A session of the first format cannot be closed. But a command that confirms all numbers, including its own, does
+        not run, and makes the nodes reject the others.
+        """
+        if self.opened or self.abandoned is None:
+            return End(self.token, self.opened)
+        return msgspec.structs.replace(self.abandoned, confirmed=self.last + 1)
 
 
 class ObjectClient:
@@ -114,8 +128,8 @@ class ObjectClient:
         for stream in [*self._watched.values()]:
             await stream.close()
         try:
-            if self._session is not None and self._session.opened:
-                end = msgspec.msgpack.encode(End(self._session.token, self._session.opened))
+            if self._session is not None and (self._session.opened or self._session.abandoned):
+                end = msgspec.msgpack.encode(self._session.fence())
                 with suppress(CallError):
                     await self._method("Command")(end, timeout=CLOSE_TIMEOUT, attempts=1)
         finally:
@@ -136,17 +150,18 @@ class ObjectClient:
         self._process = os.getpid()
         self._use_loop()
         try:
-            async with asyncio.timeout(self._time_limit):
+            async with asyncio.timeout(self.time_limit):
                 await self._channel.__aenter__()
         except BaseException as error:
             self._process, self._loop = 0, None  # The next call connects.
             if isinstance(error, TimeoutError | ValueError):
-                reason = str(error) or f"cannot resolve {self.nodes} within {self._time_limit:g} s"
+                reason = str(error) or f"cannot resolve {self.nodes} within {self.time_limit:g} s"
                 raise TimeoutError(f"the call was not sent: {reason}") from None
             raise
 
     @property
-    def _time_limit(self) -> float:
+    def time_limit(self) -> float:
+        """Seconds until a call that starts now fails."""
         return CALL_TIMEOUT.get() or self._timeout
 
     @property
@@ -177,7 +192,7 @@ class ObjectClient:
             Exception: The method raised it.
         """
         await self._check_loop()
-        deadline = asyncio.get_running_loop().time() + self._time_limit
+        deadline = asyncio.get_running_loop().time() + self.time_limit
         try:
             check_size(ENTRY_OVERHEAD + len(arguments) + _COMMAND_OVERHEAD)
         except CommandTooLargeError as error:
@@ -188,6 +203,9 @@ class ObjectClient:
             if method.is_command:
                 response = await self._run_command(method.name, msgspec.Raw(arguments), deadline)
             else:
+                if self._session is not None and self._session.abandoned and not method.is_local:
+                    async with self._before_sending(method.name, deadline):
+                        await self._settle(deadline)
                 query = Command(0, 0, 0, method.name, msgspec.Raw(arguments))
                 response, _ = await self._send("Query", query, deadline)
         return method.result_of(self._kind, response)
@@ -215,9 +233,9 @@ class ObjectClient:
             follow = nodes.unary_stream(f"/{self._kind.__name__}/Watch")
             while True:
                 try:
-                    await nodes.wait_ready(self._time_limit)
+                    await nodes.wait_ready(self.time_limit)
                 except CallError:
-                    raise TimeoutError(f"no node answers within {self._time_limit:g} s: {nodes.failure}") from None
+                    raise TimeoutError(f"no node answers within {self.time_limit:g} s: {nodes.failure}") from None
                 try:
                     async for data in follow(msgspec.msgpack.encode(Watch(after, name, msgspec.Raw(arguments)))):
                         after, response = msgspec.msgpack.decode(data, type=tuple[int, bytes])
@@ -231,16 +249,20 @@ class ObjectClient:
 
     async def _run_command(self, name: str, arguments: msgspec.Raw, deadline: float) -> Response:
         while True:
+            async with self._before_sending(name, deadline):
+                await self._settle(deadline)
+                session = await self._open_session(deadline)
+                number = await session.next_number()
             try:
-                async with asyncio.timeout_at(deadline):
-                    session = await self._open_session(deadline)
-                    number = await session.next_number()
-            except TimeoutError as error:
-                raise TimeoutError(str(error) or self._not_sent(name)) from None
-            try:
-                response, attempts = await self._send("Command", session.command(number, name, arguments), deadline)
-            finally:
-                session.in_flight.pop(number).set()
+                response, attempts = await self._send_in(session, session.command(number, name, arguments), deadline)
+            except OutcomeUnknownError as error:
+                if isinstance(error.__cause__, UpgradeNeededError):  # A leader can tell if another attempt ran.
+                    with suppress(TimeoutError):
+                        async with self._before_sending(name, deadline):
+                            await self._settle(deadline)
+                    if session.ran is not None and number not in session.ran:
+                        raise error.__cause__ from None
+                raise
             if response.error == RESPONSE_DROPPED:
                 raise CommandError(f"{name} ran, but the nodes have dropped its result")
             if response.error != SESSION_ENDED:
@@ -250,6 +272,40 @@ class ObjectClient:
             if attempts > 1:
                 raise OutcomeUnknownError(f"{name} may have taken effect: the session has ended")
             # It was sent once, and refused. So it has not run.
+
+    async def _send_in(self, session: ClientSession, command: Command, deadline: float) -> tuple[Response, int]:
+        """Sends a command, and tells its session when it is no longer in flight."""
+        try:
+            return await self._send("Command", command, deadline, command.method)
+        except (OutcomeUnknownError, asyncio.CancelledError):
+            session.abandoned = command
+            raise
+        finally:
+            session.in_flight.pop(command.number).set()
+
+    @asynccontextmanager
+    async def _before_sending(self, name: str, deadline: float) -> AsyncIterator[None]:
+        """Gives one call at a time the session, until its deadline."""
+        try:
+            async with asyncio.timeout_at(deadline), self._opening:
+                yield
+        except TimeoutError as error:
+            raise TimeoutError(str(error) or self._not_sent(name)) from None
+
+    async def _settle(self, deadline: float) -> None:
+        """Closes the session if it has an abandoned command, which then has run already, or never will (G2)."""
+        session = self._session
+        if session is None or session.abandoned is None:
+            return
+        while session.in_flight:  # They need the session for their retries.
+            await next(iter(session.in_flight.values())).wait()
+        # The leader may reject a fence that copies the abandoned command, and rejects End in the first format.
+        for request in (session.fence(), End(session.token, session.opened)):
+            with suppress(UpgradeNeededError, ValueError):
+                response, _ = await self._send("Command", request, deadline)
+                session.ran = msgspec.msgpack.decode(response.result)
+                break
+        self._session = None
 
     def _not_sent(self, name: str) -> str:
         return f"{name} was not sent: {self._cause('there is no leader, or too many calls are in flight')}"
@@ -263,15 +319,14 @@ class ObjectClient:
         return otherwise
 
     async def _open_session(self, deadline: float) -> ClientSession:
-        async with self._opening:
-            session = self._session
-            is_idle = session is not None and not session.in_flight
-            if session is None or (is_idle and system.monotonic() - session.used_at > SESSION_TIMEOUT / 2):
-                session = ClientSession()
-                response, _ = await self._send("Command", Command(session.token), deadline)
-                session.opened = msgspec.msgpack.decode(response.result) or 0
-                self._session = session
-            return session
+        session = self._session
+        is_idle = session is not None and not session.in_flight
+        if session is None or (is_idle and system.monotonic() - session.used_at > SESSION_TIMEOUT / 2):
+            session = ClientSession()
+            response, _ = await self._send("Command", Command(session.token), deadline)
+            session.opened = msgspec.msgpack.decode(response.result) or 0
+            self._session = session
+        return session
 
     def _method(self, name: str) -> Callable[..., Awaitable[bytes]]:
         return self._channel.unary_unary(f"/{self._kind.__name__}/{name}")
@@ -285,12 +340,17 @@ class ObjectClient:
                 return ValueError(details)
         return RuntimeError(f"the nodes do not serve {self._kind.__name__}: {error}")
 
-    async def _send(self, name: str, request: Command, deadline: float) -> tuple[Response, int]:
+    async def _send(
+        self, name: str, request: Command | End, deadline: float, command: str = ""
+    ) -> tuple[Response, int]:
         """Sends a request until there is a response. Returns it, and how often the request may have reached the log.
 
+        Args:
+            command: The name of the command in the request; "" if the request runs none.
+
         Raises:
-            OutcomeUnknownError: There was none in time, and a node may have run the command.
-            TimeoutError: There was none in time, and no node has run it.
+            OutcomeUnknownError: There is no response, and an attempt may run the command. After all other errors, no
+                attempt can (G3).
         """
         send = self._commands.send if name == "Command" else partial(self._method(name), attempts=1)
         data = msgspec.msgpack.encode(request)
@@ -301,21 +361,25 @@ class ObjectClient:
                 response = await send(data, timeout=max(deadline - clock(), 0))
                 return msgspec.msgpack.decode(response, type=Response), attempts + 1
             except CallError as error:
-                code, details = error.status
-                if code in (grpc.StatusCode.FAILED_PRECONDITION, grpc.StatusCode.INVALID_ARGUMENT):
-                    raise self._refusal(error) from None
+                attempts += not error.had_no_effect
+                if error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED:
+                    pause = max(pause, FIRST_PAUSE)
                 if isinstance(error, RefusedError) and not attempts:
-                    raise TimeoutError(f"the call was not sent: {details}") from None
-                is_overloaded = code is grpc.StatusCode.RESOURCE_EXHAUSTED
-                pause = max(pause, FIRST_PAUSE) if is_overloaded else pause
-                attempts += not (is_overloaded or isinstance(error, NotSentError) or details in _NO_EFFECT)
-                if code is grpc.StatusCode.DEADLINE_EXCEEDED or clock() + 2 * pause > deadline or self._is_closed:
-                    text = f"no response within {self._time_limit:g} s: {self._cause(details)}"
-                    text = "the connection was closed" if self._is_closed else text
-                    if attempts and request.number:
-                        raise OutcomeUnknownError(f"{request.method} may have taken effect: {text}") from None
-                    raise TimeoutError(text) from None
-                if code not in RETRIED:
-                    raise self._refusal(error) from None
+                    raise TimeoutError(f"the call was not sent: {error.details()}") from None
+                if failure := self._final_error(error, is_late=clock() + 2 * pause > deadline):
+                    if attempts and command:
+                        raise OutcomeUnknownError(f"{command} may have taken effect: {failure}") from failure
+                    raise failure from None
             await asyncio.sleep(pause * random.uniform(1, 1.25))
             pause = min(2 * pause, LAST_PAUSE)
+
+    def _final_error(self, error: CallError, *, is_late: bool) -> Exception | None:
+        """Returns why a call fails after this error; None if it is worth another attempt."""
+        code, details = error.status
+        if code in REJECTIONS:
+            return self._refusal(error)
+        if self._is_closed:
+            return TimeoutError("the connection was closed")
+        if is_late or code is grpc.StatusCode.DEADLINE_EXCEEDED:
+            return TimeoutError(f"no response within {self.time_limit:g} s: {self._cause(details)}")
+        return None if code in RETRIED else self._refusal(error)

@@ -73,15 +73,23 @@ class NodeClient:
                 f"the node of {self._kind.__name__} has stopped: {self._node.raft.failure or 'shut down'}"
             )
         if method.is_local:
-            response = self._machine.query(method, msgspec.Raw(arguments))
+            response = self._machine.query(method, msgspec.Raw(arguments), self._node.raft.applied_index)
             return method.result_of(self._kind, msgspec.msgpack.decode(response, type=Response))
-        try:
+        if not method.is_command:
             return await self._client.call(method, arguments)
-        finally:
-            if method.is_command:  # The next local read shows its effect, unless this node is cut off.
-                with suppress(RaftError, TimeoutError):
-                    async with asyncio.timeout(self._timeout):
-                        await self._node.raft.wait_applied(self._client.index)
+        try:
+            result = await self._client.call(method, arguments)
+        except Exception:  # The command may have changed the state before it raised.
+            await self._catch_up()
+            raise
+        await self._catch_up()
+        return result
+
+    async def _catch_up(self) -> None:
+        """Waits until local queries see this program's commands, unless the node is cut off from the leader (G4)."""
+        with suppress(RaftError, TimeoutError):
+            async with asyncio.timeout(self._client.time_limit):
+                await self._node.raft.wait_applied(self._client.index)
 
 
 def read_arguments(kind: type[Replicated], address: str, **options: Any) -> NodeOptions:

@@ -28,7 +28,6 @@ class MemoryClient:
         self._machine = ObjectMachine(kind)
         self._index = 0
         self._changed = asyncio.Event()
-        self._machine.on_change = self._changed.set
 
     async def __aenter__(self) -> Self:
         return self
@@ -57,10 +56,12 @@ class MemoryClient:
             timed = msgspec.msgpack.encode(command)
             entry = Entry(self._index, 1, EntryType.COMMAND, timed, appended_at=int(time * NANOSECONDS))
             log_error(command, self._machine.apply(entry))
+            self._changed.set()
         if method.is_command:
             self._index += 1
             command = Command(0, 0, 0, method.name, encoded)
             response = self._machine.run_command(command, self._index, time)
+            self._changed.set()
         else:
             response = self._machine.query(method, encoded)
         return method.result_of(self._kind, msgspec.msgpack.decode(response, type=Response))

@@ -84,6 +84,22 @@ class Watch(msgspec.Struct, array_like=True, frozen=True, forbid_unknown_fields=
     arguments: msgspec.Raw
 
 
+REPORT_EFFECTS = "raft-report-effects"
+"""Metadata of a client that understands :attr:`Failure.had_no_effect`. Clients up to 0.11 reject a third element."""
+
+
+class Failure(msgspec.Struct, array_like=True, frozen=True):
+    """The gRPC status of a command that has no response.
+
+    Attributes:
+        had_no_effect: The command did not reach the log. None from nodes up to 0.11, which do not say.
+    """
+
+    code: int
+    details: str
+    had_no_effect: bool | None = None
+
+
 class Response(msgspec.Struct, array_like=True, frozen=True):
     """The outcome of a command or query: a result, or the name and the arguments of an exception."""
 

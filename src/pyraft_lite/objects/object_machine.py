@@ -7,7 +7,7 @@ confirmed, and returns them to repeated commands (see "Client interaction" in th
 
 import logging
 from asyncio import CancelledError
-from collections.abc import Callable, Sized
+from collections.abc import Sized
 from itertools import chain
 from typing import Any, BinaryIO, get_type_hints
 
@@ -39,12 +39,16 @@ from pyraft_lite.objects.object_snapshot import ObjectSnapshot, split_snapshot
 from pyraft_lite.objects.replicated import Log, Replicated
 from pyraft_lite.objects.sessions import Session, Sessions
 from pyraft_lite.objects.state_codec import StateCodec
+from pyraft_lite.program.logs import escape_control
 
 SECONDS_PER_OBJECT = 2e-6
 """About how long it takes to encode a small object."""
 
 MAX_NESTING = 100
 """Levels of lists and maps in the arguments of a command."""
+
+_RAISED = Exception, CancelledError, SystemExit
+"""What the application's code may raise. The last two would end the event loop."""
 
 logger = logging.getLogger("node")
 
@@ -64,7 +68,6 @@ class ObjectMachine:
         state: The object.
         rules: The rules that the nodes follow.
         codec: Encodes and decodes the object.
-        on_change: Called after each command, and when a snapshot was restored.
 
     Raises:
         TypeError: The class is declared wrongly, or a field of the object cannot be stored.
@@ -74,7 +77,6 @@ class ObjectMachine:
         check_declaration(kind)
         self.methods = methods_of(kind)
         self.announced: dict[str, Announcement] = {}
-        self.on_change: Callable[[], object] = lambda: None
         self._kind = kind
         get_type_hints(kind)  # Fails if an annotation is invalid.
         self.state = kind()
@@ -82,6 +84,7 @@ class ObjectMachine:
         self.codec = StateCodec(self.state)
         self._is_interrupted = False
         self._time, self._time_from = 0.0, 0.0  # The time of the last entry, and when it ran.
+        self._index = 0  # Of the last entry since the start or the last restore.
         self._sessions = Sessions()
 
     def check(self, name: str, arguments: msgspec.Raw, *, is_command: bool) -> Method:
@@ -108,11 +111,18 @@ class ObjectMachine:
             raise
         return method
 
-    def query(self, method: Method, arguments: msgspec.Raw) -> bytes:
+    def query(self, method: Method, arguments: msgspec.Raw, applied: int = 0) -> bytes:
+        """Runs a query, which sees the index and time of the latest entry (G5).
+
+        Args:
+            applied: The node's applied index, which this machine does not know after a restore.
+        """
+        self.state.log = Log(max(self._index, applied), self._time)
         return self._run(method, method.decode_arguments(arguments))
 
     def apply(self, entry: Entry) -> bytes:
         self._time, self._time_from = max(self._time, entry.appended_at / NANOSECONDS), system.monotonic()
+        self._index = entry.index
         self._sessions.end_idle(self._time)
         try:
             command = (decode_entry if self.rules > 1 else decode_older_entry)(add_tag(entry.data))
@@ -122,8 +132,7 @@ class ObjectMachine:
             self.announced[command.node] = command
             return _encode(Response())
         if isinstance(command, End):
-            self._sessions.end(command.session, command.opened)
-            return _encode(Response())
+            return _encode(Response(msgspec.Raw(_encode(self._sessions.end(command.session, command.opened)))))
         if not command.session:
             return self._run_timed(command, entry.index)
         if not command.number:
@@ -157,14 +166,14 @@ class ObjectMachine:
         begins = {each: int(time // each.every * each.every * 1000) for each in timed}
         due = [each for each in timed if begins[each] > last.get(each.name, 0)]
         if due:
-            self.state.log = Log(time=time)
+            self.state.log = Log(self._index, time)
         return [Command(0, begins[each], 0, each.name) for each in due if self._has_work(each)]
 
     def _has_work(self, method: Method) -> bool:
         try:
             return bool(method.when(self.state))
-        except Exception as error:
-            logger.error("the condition of the timed command %s raised %r", method.name, error)
+        except _RAISED as error:
+            logger.error("the condition of the timed command %s raised %s", method.name, escape_control(repr(error)))
             return False
 
     def _run_timed(self, command: Command, index: int) -> bytes:
@@ -201,17 +210,17 @@ class ObjectMachine:
         head, time, sessions, announced, *state = split_snapshot(source.read())
         names = _decode(head)  # Of the fields, by the rules 1.
         if names == NEW_RULES:
-            self.state = self.codec.decode(state)
+            restored = self.codec.decode(state)
         elif unknown := sorted(set(names) - set(defaults_of(self._kind))):
             text = f"the snapshot has the field {unknown[0]!r}, which this version of the program lacks"
             raise StorageError(f"{text}; install a newer version")
         else:
-            self.state = _decode(state[0], type=self._kind)
+            restored = _decode(state[0], type=self._kind)
         self.rules = 2 if names == NEW_RULES else 1
         self._time, self._time_from = _decode(time), system.monotonic()
+        self.state = restored  # After the time, since queries run on another thread meanwhile.
         self._sessions = Sessions(_decode(sessions, type=dict[int, Session]))
         self.announced = _decode(announced, type=dict[str, Announcement])
-        self.on_change()
 
     def run_command(self, command: Command, index: int, time: float) -> bytes:
         """Runs a command whose place in the log is ``index`` and ``time``, and returns the encoded response."""
@@ -219,11 +228,9 @@ class ObjectMachine:
             self.rules = 2
             return _encode(Response())
         method, arguments = self._find(command)
+        self._index, self._time = index, time
         self.state.log = Log(index, time)
-        try:
-            return self._run(method, arguments)
-        finally:
-            self.on_change()
+        return self._run(method, arguments)
 
     def _find(self, command: Command) -> tuple[Method, dict[str, Any]]:
         """Returns the method and arguments of a command.
@@ -241,7 +248,7 @@ class ObjectMachine:
     def _run(self, method: Method, arguments: dict[str, Any]) -> bytes:
         try:
             result = method.function(self.state, **arguments)
-        except (Exception, CancelledError, SystemExit) as error:  # The last two would end the event loop.
+        except _RAISED as error:
             if method.is_command and isinstance(error, MemoryError | RecursionError):
                 raise  # Other nodes may not run out of memory, so the states would differ.
             return self._encode_error(error)
@@ -263,8 +270,8 @@ def log_error(command: Command, response: bytes) -> None:
     """Logs the exception that a timed command raised, which has no caller."""
     outcome = _decode(response, type=Response)
     if outcome.error:
-        details = ", ".join(map(str, outcome.details))
-        logger.error("the timed command %s raised %s: %s", command.method, outcome.error, details)
+        text = f"{outcome.error}: {', '.join(map(str, outcome.details))}"
+        logger.error("the timed command %s raised %s", command.method, escape_control(text))
 
 
 def _check_nesting(data: bytes) -> None:

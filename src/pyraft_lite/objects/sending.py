@@ -8,10 +8,11 @@ import grpc
 import msgspec
 
 from grpc_lite.status import CallError
-from pyraft_lite.core.errors import NotLeaderError
+from pyraft_lite.core.errors import NotLeaderError, TransferInProgressError
+from pyraft_lite.objects.messages import REPORT_EFFECTS, Failure
 
-Outcome: TypeAlias = bytes | tuple[int, str]
-"""The response to a command, or the number and details of a status."""
+Outcome: TypeAlias = bytes | Failure
+"""The response to a command, or the reason why there is none."""
 
 MOST_COMMANDS = 64
 LARGE_COMMAND = 32 * 1024
@@ -24,6 +25,18 @@ UPGRADE = 10.0
 """Seconds in which each command is sent alone, after a leader of an earlier version has refused several together."""
 
 _CODES = {code.value[0]: code for code in grpc.StatusCode}
+
+REJECTIONS = (
+    grpc.StatusCode.FAILED_PRECONDITION,
+    grpc.StatusCode.INVALID_ARGUMENT,
+    grpc.StatusCode.PERMISSION_DENIED,
+    grpc.StatusCode.UNAUTHENTICATED,
+    grpc.StatusCode.UNIMPLEMENTED,
+)
+"""Statuses of requests that were rejected before they ran, and would be rejected again."""
+
+_NO_EFFECT = (NotLeaderError.message, TransferInProgressError.message, "overloaded: ", "the log's disk is full on ")
+"""How the details of other rejections start. This is all that the gRPC server and nodes up to 0.11 tell."""
 
 
 class CommandSender:
@@ -49,15 +62,21 @@ class CommandSender:
         """Returns the response.
 
         Raises:
-            CallError: There was none.
+            CallError: There was none. ``had_no_effect`` is set if this attempt cannot run.
         """
         loop = asyncio.get_running_loop()
-        if loop.time() < self._alone_until or len(command) > LARGE_COMMAND:
-            return await self._method("Command")(command, timeout=timeout, attempts=1)
-        if not self._waiting:
-            loop.call_soon(self._flush)
+        if loop.time() < self._alone_until:
+            try:
+                return await self._method("Command")(command, timeout=timeout, attempts=1)
+            except CallError as error:
+                raise _with_effect(error) from None
         outcome: asyncio.Future[bytes] = loop.create_future()
-        self._waiting.append((command, timeout, outcome))
+        if len(command) > LARGE_COMMAND:
+            self._start([(command, timeout, outcome)])
+        else:
+            if not self._waiting:
+                loop.call_soon(self._flush)
+            self._waiting.append((command, timeout, outcome))
         try:
             async with asyncio.timeout(timeout + GRACE):
                 return await outcome
@@ -67,23 +86,27 @@ class CommandSender:
     def _flush(self) -> None:
         waiting, self._waiting = self._waiting, []
         for first in range(0, len(waiting), MOST_COMMANDS):
-            task = asyncio.get_running_loop().create_task(self._send_all(waiting[first : first + MOST_COMMANDS]))
-            self._sending.add(task)
-            task.add_done_callback(self._sending.discard)
+            self._start(waiting[first : first + MOST_COMMANDS])
+
+    def _start(self, batch: list[tuple[bytes, float, asyncio.Future[bytes]]]) -> None:
+        task = asyncio.get_running_loop().create_task(self._send_all(batch))
+        self._sending.add(task)
+        task.add_done_callback(self._sending.discard)
 
     async def _send_all(self, batch: list[tuple[bytes, float, asyncio.Future[bytes]]]) -> None:
         commands, timeouts, waiting = zip(*batch, strict=True)
         outcomes: Sequence[Outcome | CallError]
         try:
             request = msgspec.msgpack.encode((self._node, commands))
-            response = await self._method("Commands")(request, timeout=max(timeouts), attempts=1)
+            send = self._method("Commands")
+            response = await send(request, timeout=max(timeouts), metadata=((REPORT_EFFECTS, "1"),), attempts=1)
             index, outcomes = msgspec.msgpack.decode(response, type=tuple[int, list[Outcome]])
             self.index = max(self.index, index)
         except CallError as error:
             if error.code() is grpc.StatusCode.UNIMPLEMENTED:  # An earlier version. No command has run.
                 self._alone_until = asyncio.get_running_loop().time() + UPGRADE
                 error = CallError(grpc.StatusCode.UNAVAILABLE, NotLeaderError.message)
-            outcomes = [error] * len(batch)
+            outcomes = [_with_effect(error)] * len(batch)
         except msgspec.DecodeError as error:
             outcomes = [CallError(grpc.StatusCode.INTERNAL, f"malformed response: {error}")] * len(batch)
         for outcome, future in zip(outcomes, waiting, strict=True):
@@ -94,4 +117,14 @@ class CommandSender:
             elif isinstance(outcome, CallError):
                 future.set_exception(outcome)
             else:
-                future.set_exception(CallError(_CODES[outcome[0]], outcome[1]))
+                failure = CallError(_CODES[outcome.code], outcome.details)
+                future.set_exception(_with_effect(failure, outcome.had_no_effect))
+
+
+def _with_effect(error: CallError, had_no_effect: bool | None = None) -> CallError:
+    """Notes on an error whether the command had no effect: as the node has said, or otherwise as the status implies."""
+    code, details = error.status
+    if had_no_effect is None:
+        had_no_effect = error.had_no_effect or code in REJECTIONS or details.startswith(_NO_EFFECT)
+    error.had_no_effect = had_no_effect
+    return error

@@ -59,10 +59,13 @@ class Sessions:
         session.used_at = time
         return session
 
-    def end(self, token: int, opened: int) -> None:
+    def end(self, token: int, opened: int) -> list[int] | None:
+        """Closes a session. Returns the numbers of its unconfirmed commands that have run; None if it was closed."""
         session = self.by_token.get(token)
-        if session is not None and session.opened == opened:
-            self._delete(token)
+        if session is None or session.opened != opened:
+            return None
+        self._delete(token)
+        return [*session.responses]
 
     def end_idle(self, time: float) -> None:
         """Ends the sessions that have been idle for too long, or are too many."""

@@ -8,8 +8,9 @@ import msgspec
 
 from grpc_lite import system
 from pyraft_lite.core.errors import RaftError
-from pyraft_lite.objects.messages import RULES, Command
+from pyraft_lite.objects.messages import RULES
 from pyraft_lite.objects.object_machine import ObjectMachine, log_error
+from pyraft_lite.objects.versions import Versions
 from pyraft_lite.runtime import Raft, State
 
 LONGEST_PAUSE = 1.0
@@ -18,29 +19,47 @@ LONGEST_PAUSE = 1.0
 logger = logging.getLogger("node")
 
 
-async def run_timers(raft: Raft, machine: ObjectMachine) -> None:
-    """Proposes the timed commands that are due, while this node leads.
+class Timers:
+    """Proposes the timed commands that are due, while this node leads (G7).
 
     Two leaders may propose the same command. It takes effect only if it is due by the clock of the log.
     """
-    periods = [method.every for method in machine.methods.values() if method.every]
-    while periods:
-        now = system.unix_time()
-        await asyncio.sleep(min(LONGEST_PAUSE, *(every - now % every for every in periods)))
-        for command in machine.due(machine.time) if raft.state is State.LEADER else ():
-            if not _is_known(raft, machine, command):
-                continue
+
+    def __init__(self, raft: Raft, machine: ObjectMachine, versions: Versions) -> None:
+        self._raft = raft
+        self._machine = machine
+        self._versions = versions
+        self._periods = {method.name: method.every for method in machine.methods.values() if method.every}
+        self._logged = ""
+
+    async def run(self) -> None:
+        while self._periods:
+            now = system.unix_time()
+            await asyncio.sleep(min(LONGEST_PAUSE, *(every - now % every for every in self._periods.values())))
             try:
-                applied = await raft.apply(msgspec.msgpack.encode(command))
-            except RaftError as error:  # Another leader runs it.
-                logger.info("could not run the timed command %s: %s", command.method, error)
-            else:
+                if self._raft.state is State.LEADER:
+                    await self._run_due()
+            except RaftError as error:  # The next leader runs them, or this one in a moment.
+                logger.info("could not run the timed commands: %s", error)
+
+    async def _run_due(self) -> None:
+        await self._versions.prepare()
+        if (notice := self.notice()) and notice != self._logged:
+            logger.warning("%s", notice)
+        self._logged = notice
+        for command in self._machine.due(self._machine.time):
+            if not self._older_members(command.method):
+                # A member that starts later with version 0.1.0 stops at this entry. It would skip the timed command.
+                await self._versions.adopt_rules(wait_for_all=False)
+                applied = await self._raft.apply(msgspec.msgpack.encode(command))
                 log_error(command, cast(bytes, applied.response))
 
+    def notice(self) -> str:
+        """Returns a sentence that names the members for which timed commands wait; "" if there are none."""
+        waiting = {name: older for name in self._periods if (older := self._older_members(name))}
+        members = ", ".join(sorted(set().union(*waiting.values())))
+        return members and f"timed commands ({', '.join(waiting)}) wait for a newer version on {members}"
 
-def _is_known(raft: Raft, machine: ObjectMachine, command: Command) -> bool:
-    """Returns whether all members have the command, and know timed commands. Others would have another state."""
-    announced = [machine.announced.get(server.id) for server in raft.configuration]
-    return all(
-        each and each.commands.get(RULES, 1) > 2 and each.commands.get(command.method) == 0 for each in announced
-    )
+    def _older_members(self, command: str) -> set[str]:
+        """Returns the members that lack a command, or timed commands altogether."""
+        return {*self._versions.lacking(command, 0), *self._versions.lacking(RULES, 3)}

@@ -3,6 +3,7 @@
 import asyncio
 from collections import Counter
 from collections.abc import AsyncGenerator
+from typing import NamedTuple
 
 import msgspec
 
@@ -23,6 +24,14 @@ RETURN = 0.5
 """The same for watchers that come to such a node, perhaps again."""
 
 
+class _Result(NamedTuple):
+    """A response. The query saw a state between two indexes: the applied index advances only after a batch."""
+
+    response: bytes
+    applied: int
+    committed: int
+
+
 class WatchedQueries:
     """Runs each watched query after a change of the state, once for all its watchers."""
 
@@ -30,41 +39,45 @@ class WatchedQueries:
         self._raft = raft
         self._machine = machine
         self._watchers: Counter[tuple[str, bytes]] = Counter()  # By method and arguments.
-        self._results: dict[tuple[str, bytes], bytes] = {}
-        self._index = 0  # The results are those after this entry, or a later one.
+        self._results: dict[tuple[str, bytes], _Result] = {}
         self._watches = Watches()
         self._pause = 0.0
         self._loop = asyncio.get_running_loop()
         self._is_planned = False
         self._isolation: asyncio.TimerHandle | None = None
-        machine.on_change = self._plan
+        raft.observe_applied(self._plan)
         raft.observe(self._role_changed)
+        self._role_changed(RoleChanged(raft.state, raft.term, raft.leader))  # A new node may never find a leader.
 
     async def follow(self, watch: Watch) -> AsyncGenerator[tuple[int, bytes], None]:
-        """Yields the result of a query, then its latest result after each change, with an index of the log."""
+        """Yields the result of a query, then its latest result after each change, with an index of the log.
+
+        A client that continues on a different node passes the index, and gets no older state (G6).
+        """
         key = watch.method, bytes(watch.arguments)
         self._watchers[key] += 1
         try:
             self._run(key)
-            async for result in self._watches.follow(
-                lambda: self._results[key] if self._raft.applied_index >= watch.after else None
+            async for response in self._watches.follow(
+                lambda: self._results[key].response if self._results[key].applied >= watch.after else None
             ):
-                if result is not None:
-                    yield self._index, result
+                if response is not None:
+                    yield self._results[key].committed, response
         finally:
             self._watchers[key] -= 1
             if not self._watchers[key]:
                 del self._watchers[key], self._results[key]
 
     def _run(self, key: tuple[str, bytes]) -> None:
-        method = self._machine.methods[key[0]]
-        self._results[key] = self._machine.query(method, msgspec.Raw(key[1]))
-        self._index = self._raft.applied_index
+        method, applied = self._machine.methods[key[0]], self._raft.applied_index
+        response = self._machine.query(method, msgspec.Raw(key[1]), applied)
+        # A staged backup has no index yet, but is newer than an empty node.
+        self._results[key] = _Result(response, applied, max(self._raft.commit_index, 1))
 
     def _plan(self) -> None:
         if self._watchers and not self._is_planned:
             self._is_planned = True
-            self._loop.call_soon_threadsafe(self._loop.call_later, self._pause, self._run_all)
+            self._loop.call_later(self._pause, self._run_all)
 
     def _run_all(self) -> None:
         self._is_planned = False

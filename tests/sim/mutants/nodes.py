@@ -17,8 +17,8 @@ from pyraft_lite.core.events import Receive
 from pyraft_lite.core.formation import Formation
 from pyraft_lite.core.own_membership import OwnMembership
 from pyraft_lite.objects.object_machine import ObjectMachine
-from pyraft_lite.objects.server import ObjectService
 from pyraft_lite.objects.sessions import Session, Sessions
+from pyraft_lite.objects.versions import Versions
 from pyraft_lite.runtime.writer import Writer
 from pyraft_lite.sim.faults import Kind
 from pyraft_lite.storage.commit_file import CommitFile
@@ -31,7 +31,7 @@ from tests.sim.mutants.mutant import NodeMutant, mutant
 nodes_mutant = partial(mutant, budget=120, kind=NodeMutant)
 
 
-def _choose_faults(patch: pytest.MonkeyPatch, kinds: dict[Kind, float]) -> None:
+def choose_faults(patch: pytest.MonkeyPatch, kinds: dict[Kind, float]) -> None:
     """Lets many faults of a few kinds happen, for bugs that only several of them at once show."""
     patch.setattr(simulation, "PROFILE", replace(simulation.PROFILE, kinds=kinds, faults=2.0, fault_lasts=2.0))
 
@@ -61,7 +61,7 @@ def a_new_disk_counts_as_the_lost_one(patch: pytest.MonkeyPatch) -> None:
 @nodes_mutant("R22", "AcknowledgedWrites", budget=400)
 def a_wiped_voter_votes(patch: pytest.MonkeyPatch) -> None:
     """A node with a new disk votes in the place of the lost one."""
-    _choose_faults(patch, {Kind.LOST_DISK: 2, Kind.STALLED_DISK: 3, Kind.PARTITION: 4})
+    choose_faults(patch, {Kind.LOST_DISK: 2, Kind.STALLED_DISK: 3, Kind.PARTITION: 4})
     original = OwnMembership.refuse_disk
 
     def refuse_disk(membership: OwnMembership, event: Receive) -> None:
@@ -80,7 +80,7 @@ def a_wiped_voter_votes(patch: pytest.MonkeyPatch) -> None:
 @nodes_mutant("R24", "AcknowledgedWrites")
 def an_empty_node_begins_a_second_cluster(patch: pytest.MonkeyPatch) -> None:
     """A new node that reaches no other one begins a cluster, though its disk may have been lost."""
-    _choose_faults(patch, {Kind.LOST_DISK: 2, Kind.PARTITION: 3})
+    choose_faults(patch, {Kind.LOST_DISK: 2, Kind.PARTITION: 3})
     original = Formation._decide
 
     def decide(formation: Formation) -> None:
@@ -138,14 +138,14 @@ def an_ended_session_is_revived(patch: pytest.MonkeyPatch) -> None:
 @nodes_mutant("OneResult")
 def a_new_leader_checks_commands_by_old_rules(patch: pytest.MonkeyPatch) -> None:
     """A leader checks commands before it has applied what earlier leaders have committed."""
-    _choose_faults(patch, {Kind.BLACKOUT: 1, Kind.RESTART: 1})
-    original = ObjectService._prepare
+    choose_faults(patch, {Kind.BLACKOUT: 1, Kind.RESTART: 1})
+    original = Versions.prepare
 
-    async def prepare(service: ObjectService) -> None:
-        service._ready_term = service._raft.term
-        await original(service)
+    async def prepare(versions: Versions) -> None:
+        versions._ready_term = versions._raft.term
+        await original(versions)
 
-    patch.setattr(ObjectService, "_prepare", prepare)
+    patch.setattr(Versions, "prepare", prepare)
     patch.setattr(CommitFile, "read", lambda _: Position())  # Else a restarted node has applied most of them.
 
 

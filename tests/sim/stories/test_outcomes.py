@@ -1,0 +1,172 @@
+"""What a client learns about a command that got no response (G2, G3), and what queries see of the log (G5)."""
+
+import asyncio
+from dataclasses import dataclass, field
+from functools import partial
+from unittest.mock import patch
+
+import grpc
+import msgspec
+import pytest
+
+from grpc_lite.client.channel import Channel
+from pyraft_lite import OutcomeUnknownError, Replicated, UpgradeNeededError, call_timeout, command, query
+from pyraft_lite.core.errors import NotLeaderError
+from pyraft_lite.objects import server
+from pyraft_lite.objects.messages import RULES, Announcement, Command
+from pyraft_lite.objects.versions import Versions
+from pyraft_lite.testing.simulation import play
+from pyraft_lite.testing.world.cluster import World
+from tests.sim.stories.harness import operate
+
+
+@dataclass
+class Bank(Replicated):
+    paid: list[str] = field(default_factory=list)
+
+    @command
+    def pay(self, bill: str) -> int:
+        self.paid.append(bill)
+        return len(self.paid)
+
+    @command
+    def audit(self, bill: str) -> int:
+        return self.paid.count(bill)
+
+    @query
+    def times(self, bill: str) -> int:
+        return self.paid.count(bill)
+
+    @query
+    def place(self) -> tuple[int, float]:
+        return self.log.index, self.log.time
+
+    @command(every=1, when=lambda self: False)
+    def idle(self) -> None: ...
+
+
+NODE = partial(server.run, Bank)
+
+
+def delay_requests(delays: dict[bytes, float]):
+    """Lets requests that contain a text reach the leader late, as a proxy may: also after their clients gave up."""
+    commands = server.ObjectService.commands
+
+    async def receive(service, request, context):
+        async def work():
+            await asyncio.sleep(max((seconds for text, seconds in delays.items() if text in request), default=0))
+            return await commands(service, request, context)
+
+        return await asyncio.shield(work())
+
+    return patch.object(server.ObjectService, "commands", receive)
+
+
+@pytest.mark.parametrize("ask", ["times", "audit"])
+@pytest.mark.parametrize("give_up", ["timeout", "cancel"])
+@pytest.mark.parametrize("first_format", [False, True])
+def test_the_next_call_settles_an_unknown_outcome(ask, give_up, first_format, monkeypatch):
+    """Also while an earlier command of the client is in flight, so that its next command confirms nothing."""
+
+    async def story(world: World) -> None:
+        await world.form()
+        await asyncio.sleep(2)
+        async with Bank.connect(world.target, timeout=30) as bank:
+            await bank.pay("first")
+            earlier = asyncio.create_task(bank.pay("slow"))
+            await asyncio.sleep(0.1)
+            with pytest.raises((OutcomeUnknownError, TimeoutError)), call_timeout(0.2 if give_up == "timeout" else 30):
+                await asyncio.wait_for(bank.pay("rent"), 0.5)
+            del delays[b"rent"]
+            if not await getattr(bank, ask)("rent"):
+                await bank.pay("rent")
+            await earlier
+            await asyncio.sleep(20)
+            assert sorted(world.leader.fsm.state.paid) == ["first", "rent", "slow"]
+            assert world.leader.fsm.rules == (1 if first_format else 2)
+
+    async def stay(*_, **__) -> None: ...
+
+    if first_format:
+        monkeypatch.setattr(Versions, "adopt_rules", stay)
+    with delay_requests(delays := {b"slow": 3, b"rent": 6}):
+        play(story, [NODE])
+
+
+@pytest.mark.parametrize("has_run", [False, True])
+def test_a_retry_that_is_rejected_does_not_hide_an_attempt_that_ran(has_run):
+    """A member is rolled back to a version without the command, between two attempts."""
+
+    async def story(world: World) -> None:
+        await world.form()
+        await asyncio.sleep(2)
+        network, leader = world.loop.network, world.leader
+        async with Bank.connect(world.target, timeout=30) as bank:
+            await bank.pay("first")
+            link = (leader.host, "10.0.1.1") if has_run else ("10.0.1.1", leader.host)
+            network.disturb(network.cut, [link])
+            paying = asyncio.create_task(bank.pay("rent"))
+            await asyncio.sleep(0.1)
+            older = msgspec.msgpack.encode(Announcement(leader.address, {RULES: 3}))
+            await leader.process.context.run(asyncio.create_task, leader.raft.apply(older))
+            leader.kill()
+            with pytest.raises(OutcomeUnknownError if has_run else UpgradeNeededError, match="newer version"):
+                await paying
+            assert await bank.times("rent") == has_run
+
+    play(story, [NODE])
+
+
+def test_a_command_that_no_leader_accepts_is_known_not_to_have_run():
+    """The leader loses its quorum before it proposes anything. The text of that error does not say so."""
+
+    async def story(world: World) -> None:
+        await world.form()
+        async with Bank.connect(world.target, timeout=3) as bank:
+            await bank.pay("first")
+            leader = world.leader
+            with patch.object(Versions, "prepare", lambda _: leader.raft.read_index()):
+                for machine in world.followers:
+                    machine.kill()
+                with pytest.raises(TimeoutError):
+                    await bank.pay("rent")
+            await world.form()
+            assert await bank.times("rent") == 0
+
+    play(story, [NODE])
+
+
+def test_clients_of_previous_releases_get_the_outcomes_that_they_know():
+    async def story(world: World) -> None:
+        await world.form()
+        request = msgspec.msgpack.encode(("", [msgspec.msgpack.encode(Command(1, 1, 1, "refund"))]))
+        async with Channel(world.leader.address) as node:
+            response = await node.unary_unary("/Bank/Commands")(request)
+        _, [(code, details)] = msgspec.msgpack.decode(response, type=tuple[int, list[bytes | tuple[int, str]]])
+        assert (code, details[:20]) == (grpc.StatusCode.FAILED_PRECONDITION.value[0], "Bank has no command ")
+        async with Channel(world.followers[0].address) as node:
+            with pytest.raises(grpc.RpcError, match=f"UNAVAILABLE: {NotLeaderError.message}"):
+                await node.unary_unary("/Bank/Commands")(request)
+
+    play(story, [NODE])
+
+
+def test_the_log_never_goes_back_for_queries():
+    """Not after a restart from a snapshot, although the leader has looked at its timers with a later time."""
+
+    async def story(world: World) -> None:
+        await world.form()
+        async with Bank.connect(world.target, timeout=30) as bank:
+            await bank.pay("rent")
+            places = [await bank.place()]
+            await asyncio.sleep(10)
+            places.append(await bank.place())
+            assert not await operate(world.target, "Snapshot")
+            world.leader.kill()
+            await world.form()
+            places.append(await bank.place())
+        assert places[0] > (0, 0.0)
+        for values in zip(*places, strict=True):
+            assert [*values] == sorted(values)
+
+    play(story, [NODE], 1)
