@@ -1,9 +1,11 @@
 """Whole nodes under simulation, with faults: the real clients, gRPC, storage and replicated classes."""
 
 import asyncio
+import re
 import threading
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 
 import pytest
 
@@ -12,10 +14,15 @@ from pyraft_lite.objects import server
 from pyraft_lite.testing import simulation
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
+from tests.sim.guarantees import run_shop
 from tests.sim.ledger import Ledger, run_ledger
 from tests.sim.mutants import MUTANTS
 
-QUICK = ["a_set_returns_as_a_list", "a_heartbeat_connection_is_forgotten"]
+QUICK = [
+    "a_set_returns_as_a_list",
+    "a_heartbeat_connection_is_forgotten",
+    "a_restore_continues_at_the_index_of_its_backup",
+]
 """Bugs that short simulations reveal."""
 
 
@@ -67,3 +74,15 @@ def test_no_socket_or_thread_outlives_a_simulation() -> None:
 
     assert not play(story, [partial(server.run, Ledger)]).loop.network.sockets
     assert threads.issuperset(threading.enumerate())
+
+
+@pytest.mark.usefixtures("short")
+@pytest.mark.parametrize("seed", range(2))
+def test_the_guarantees_hold_across_a_restore(seed: int) -> None:
+    assert run_shop(seed).counts["restore"]
+
+
+def test_each_guarantee_has_a_known_bug() -> None:
+    guarantees = re.findall(r"^### (G\d+):", (Path(__file__).parents[2] / "docs/rules.md").read_text(), re.MULTILINE)
+    assert guarantees
+    assert {rule for mutant in MUTANTS.values() for rule in mutant.rules} >= {*guarantees}

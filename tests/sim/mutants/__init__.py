@@ -4,6 +4,7 @@ from tests.sim.mutants import (
     clusters,
     commit,
     election,
+    guarantees,
     membership,
     nodes,
     reads,
@@ -14,9 +15,11 @@ from tests.sim.mutants import (
 )
 from tests.sim.mutants.mutant import Mutant
 
+_MODULES = election, storage, replication, commit, membership, snapshots, reads, transfer, clusters, nodes, guarantees
+
 MUTANTS: dict[str, Mutant] = {
     mutant.name: mutant
-    for module in (election, storage, replication, commit, membership, snapshots, reads, transfer, clusters, nodes)
+    for module in _MODULES
     for mutant in vars(module).values()
     if isinstance(mutant, Mutant) and mutant.budget
 }

@@ -42,6 +42,12 @@ class Operator:
         self._target = target
         self._process = Process("10.0.2.1")
         self._one_at_a_time = asyncio.Lock()
+        self._tasks: list[asyncio.Task[object]] = []
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether an operation is in progress."""
+        return not all(task.done() for task in self._tasks)
 
     def transfer_leadership(self) -> None:
         self._start(self._call(lambda admin: admin.LeadershipTransfer(LeadershipTransferRequest())))
@@ -90,4 +96,4 @@ class Operator:
             return str(error)
 
     def _start(self, work: Awaitable[object]) -> None:
-        self._loop.create_task(work, context=self._process.context)  # type: ignore[arg-type]
+        self._tasks.append(self._loop.create_task(work, context=self._process.context))  # type: ignore[arg-type]

@@ -1,0 +1,244 @@
+"""Bugs in sessions, reads, watches, timers, locks, backups and restores. Each breaks a guarantee of docs/rules.md."""
+
+import asyncio
+from functools import partial
+
+import pytest
+from msgspec import structs
+
+from pyraft_lite import OutcomeUnknownError, UpgradeNeededError, locks
+from pyraft_lite.admin import backup
+from pyraft_lite.core.entry import Position
+from pyraft_lite.core.formation import Formation
+from pyraft_lite.objects import sending
+from pyraft_lite.objects.client import ObjectClient
+from pyraft_lite.objects.messages import TIMERS
+from pyraft_lite.objects.object_machine import ObjectMachine
+from pyraft_lite.objects.replicated import Log
+from pyraft_lite.objects.timers import Timers
+from pyraft_lite.objects.watching import WatchedQueries
+from pyraft_lite.pb.raft_admin_pb2 import AppliedIndexRequest, VerifyLeaderRequest
+from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
+from pyraft_lite.runtime import bootstrap, fsm_runner
+from pyraft_lite.sim import Violation
+from pyraft_lite.sim.faults import Kind
+from pyraft_lite.storage.commit_file import CommitFile
+from pyraft_lite.testing.world import loop
+from tests.sim.guarantees import run_shop
+from tests.sim.mutants import nodes
+from tests.sim.mutants.mutant import NodeMutant, mutant
+from tests.sim.mutants.nodes import choose_faults
+
+
+class ShopMutant(NodeMutant):
+    """A bug that counts as found only by the check of a guarantee that it breaks."""
+
+    __slots__ = ()
+
+    def run(self, seed: int) -> None:
+        try:
+            run_shop(seed)
+        except Violation as violation:
+            if violation.invariant in self.rules or violation.invariant == "NoException":
+                raise
+
+
+shop_mutant = partial(mutant, budget=40, kind=ShopMutant)
+
+
+# -- sessions ----------------------------------------------------------------------------------------------------------
+
+
+@shop_mutant("G1")
+def a_retry_runs_again(patch: pytest.MonkeyPatch) -> None:
+    """The nodes do not deduplicate commands."""
+    nodes.responses_are_forgotten.patch(patch)
+
+
+@shop_mutant("G2")
+def an_unknown_outcome_stays_open(patch: pytest.MonkeyPatch) -> None:
+    """A command that the client has given up on may run after the client's next call."""
+
+    async def settle(client: ObjectClient, deadline: float) -> None: ...
+
+    patch.setattr(ObjectClient, "_settle", settle)
+
+
+@shop_mutant("G3")
+def the_last_attempt_decides(patch: pytest.MonkeyPatch) -> None:
+    """A command is reported as rejected although an attempt before the rejected one has run."""
+    choose_faults(patch, {Kind.TRANSFER: 1})
+    original = ObjectClient._final_error
+
+    def final_error(client: ObjectClient, error, *, is_late: bool) -> Exception | None:
+        failure = original(client, error, is_late=is_late)
+        if isinstance(failure, UpgradeNeededError):
+            raise failure
+        return failure
+
+    patch.setattr(ObjectClient, "_final_error", final_error)
+
+
+@shop_mutant("G3")
+def every_failure_has_no_effect(patch: pytest.MonkeyPatch) -> None:
+    """A client believes that no attempt without a response has reached the log."""
+    original = sending._with_effect
+    patch.setattr(sending, "_with_effect", lambda error, _=None: original(error, True))
+
+
+# -- reads and watches -------------------------------------------------------------------------------------------------
+
+
+@shop_mutant("G4")
+def a_large_command_has_no_index(patch: pytest.MonkeyPatch) -> None:
+    """A node inside of a program does not wait for a large command, so its next local query lacks it."""
+    original = sending.CommandSender.send
+
+    async def send(sender: sending.CommandSender, command: bytes, *, timeout: float) -> bytes:
+        if len(command) > sending.LARGE_COMMAND:
+            return await sender._method("Command")(command, timeout=timeout, attempts=1)
+        return await original(sender, command, timeout=timeout)
+
+    patch.setattr(sending.CommandSender, "send", send)
+
+
+@shop_mutant("G5")
+def queries_see_the_time_of_the_last_command(patch: pytest.MonkeyPatch) -> None:
+    """After a snapshot is loaded, ``self.log.time`` is 0 until the next command."""
+
+    def query(machine: ObjectMachine, method, arguments, applied=0) -> bytes:
+        machine.state.log = Log(max(machine._index, applied), machine.state.log.time)
+        return machine._run(method, method.decode_arguments(arguments))
+
+    patch.setattr(ObjectMachine, "query", query)
+
+
+@shop_mutant("G6")
+def a_watch_continues_on_a_lagging_node(patch: pytest.MonkeyPatch) -> None:
+    """A node sends its state to a watcher that has seen a newer one."""
+    choose_faults(patch, {Kind.RESTART: 3, Kind.STALLED_DISK: 2, Kind.PARTITION: 2})
+    original = WatchedQueries.follow
+    patch.setattr(WatchedQueries, "follow", lambda self, x: original(self, type(x)(0, x.method, x.arguments)))
+
+
+# -- timers and locks --------------------------------------------------------------------------------------------------
+
+
+@shop_mutant("G7")
+def a_silent_member_stops_the_timers(patch: pytest.MonkeyPatch) -> None:
+    """No timed command runs while a member has never started."""
+
+    def older_members(timers: Timers, command: str) -> set[str]:
+        return {server.id for server in timers._raft.configuration} - timers._machine.announced.keys()
+
+    patch.setattr(Timers, "_older_members", older_members)
+
+
+@shop_mutant("G7")
+def the_last_period_is_forgotten(patch: pytest.MonkeyPatch) -> None:
+    """A timed command runs whenever the leader looks at its clock."""
+    choose_faults(patch, {Kind.TRANSFER: 1})
+    original = ObjectMachine._run_timed
+
+    def run_timed(machine: ObjectMachine, command, index: int) -> bytes:
+        response = original(machine, command, index)
+        del machine.announced[TIMERS]
+        return response
+
+    patch.setattr(ObjectMachine, "_run_timed", run_timed)
+
+
+@shop_mutant("G8")
+def a_renewal_dies_silently(patch: pytest.MonkeyPatch) -> None:
+    """An unexpected error ends the renewal of a lock, but not its block."""
+
+    async def renew(hold: locks.Hold) -> None:
+        renewal = hold._locks.renew
+
+        async def renew_or_die(*arguments) -> bool:
+            try:
+                return await renewal(*arguments)
+            except Exception as error:
+                if isinstance(error, OutcomeUnknownError | TimeoutError):
+                    raise
+                raise asyncio.CancelledError from None
+
+        hold._locks = type("Locks", (), {"renew": staticmethod(renew_or_die), "release": hold._locks.release})
+        await original(hold)
+
+    original = locks.Hold._renew
+    patch.setattr(locks.Hold, "_renew", renew)
+
+
+@shop_mutant("G8")
+def no_timeout_is_no_time(patch: pytest.MonkeyPatch) -> None:
+    """``hold(timeout=0)`` gives up before the nodes can answer."""
+    original = locks.Hold.__init__
+
+    def initialize(hold: locks.Hold, shop, name: str, seconds: float = 30, timeout: float | None = None) -> None:
+        original(hold, shop, name, seconds, 1e-9 if timeout == 0 else timeout)
+
+    patch.setattr(locks.Hold, "__init__", initialize)
+
+
+# -- backups and restores ----------------------------------------------------------------------------------------------
+
+
+@shop_mutant("G9")
+def a_backup_trusts_the_applied_index(patch: pytest.MonkeyPatch) -> None:
+    """A backup ends at the applied index of a leader that is still replaying its log."""
+    choose_faults(patch, {Kind.BLACKOUT: 1})
+    patch.setattr(CommitFile, "read", lambda _: Position())
+    patch.setattr(fsm_runner, "BATCH_ENTRIES", 1)  # With these three, the replay of a short log takes time.
+    patch.setattr(loop, "THREAD_DELAY", 0.005)
+
+    async def acknowledged(leader, timeout: float) -> int:
+        admin = RaftAdminStub(leader)
+        applied = await admin.AppliedIndex(AppliedIndexRequest(), timeout=timeout)
+        await admin.Await(await admin.VerifyLeader(VerifyLeaderRequest(), timeout=timeout), timeout=timeout)
+        return applied.index
+
+    patch.setattr(backup, "_acknowledged", acknowledged)
+
+
+@shop_mutant("R26", "G4", "G10", "Liveness")
+def the_first_node_restores_alone(patch: pytest.MonkeyPatch) -> None:
+    """The node whose address sorts first restores its backup if no other node answers."""
+    choose_faults(patch, {Kind.LOST_DISK: 2, Kind.PARTITION: 3})
+    original = Formation._decide
+
+    def decide(formation: Formation) -> None:
+        me = formation._node.me.address
+        if formation.backup and me == min(formation.nodes) and not formation._answers:
+            formation.nodes = (me,)
+            formation._begin()
+        else:
+            original(formation)
+
+    patch.setattr(Formation, "_decide", decide)
+
+
+@shop_mutant("R26", "G4", "G10")
+def a_staged_backup_is_not_named(patch: pytest.MonkeyPatch) -> None:
+    """A node without the backup bootstraps an empty cluster, which the others join."""
+    original = Formation._decide_among_empty_nodes
+
+    def decide(formation: Formation) -> None:
+        answers = formation._answers
+        formation._answers = {address: structs.replace(answer, backup="") for address, answer in answers.items()}
+        original(formation)
+
+    patch.setattr(Formation, "_decide_among_empty_nodes", decide)
+    patch.setattr(Formation, "_may_join", lambda *_: True)
+
+
+@shop_mutant("R26", "G11")
+def a_restore_continues_at_the_index_of_its_backup(patch: pytest.MonkeyPatch) -> None:
+    """A restored cluster issues the fencing tokens again that the lost one issued after the backup."""
+    patch.setattr(bootstrap, "restored_index", lambda meta, _: meta.index)
+
+
+@shop_mutant("R26", "G11")
+def each_restore_jumps_equally_far(patch: pytest.MonkeyPatch) -> None:
+    """The second restore of a backup issues the tokens of the first again."""
+    patch.setattr(bootstrap, "restored_index", lambda meta, _: meta.index + 2**32)
