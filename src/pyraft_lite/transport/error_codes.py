@@ -1,16 +1,12 @@
 """Translates errors of Raft to gRPC statuses and back."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, NoReturn
+from typing import NoReturn
 
 from grpc import StatusCode
 
+from grpc_lite.server.interface import CallContext
 from pyraft_lite.core import errors
 from pyraft_lite.runtime.transport import TransportError
-
-if TYPE_CHECKING:
-    from grpc_lite.server.interface import CallContext
 
 
 def transport_error(rpc: str, code: StatusCode, details: str) -> TransportError:
