@@ -200,7 +200,8 @@ class Replication:
                 self._send_heartbeat(peer)
         if now >= self._commit_notice_due:
             self._commit_notice_due = inf
-            self._send_commit_notices()
+            for peer in self.peers.values():
+                self._send_commit_notice(peer)
         self.send_entries_to_all()
 
     def schedule_commit_notice(self) -> None:
@@ -215,10 +216,6 @@ class Replication:
         """Sends the commit index to a follower now, if it got no message since the index advanced."""
         if server_id in self.peers:
             self._send_commit_notice(self.peers[server_id])
-
-    def _send_commit_notices(self) -> None:
-        for peer in self.peers.values():
-            self._send_commit_notice(peer)
 
     def _send_commit_notice(self, peer: Progress) -> None:
         if peer.mode is not Mode.STREAM or peer.sent_commit >= self._node.commit_index:
