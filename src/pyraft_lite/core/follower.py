@@ -109,8 +109,7 @@ class Follower(Role):
             return True
         if configurations.latest_index <= node.commit_index:
             return False
-        _, previous = configurations.at(configurations.latest_index - 1)
-        return node.own_membership.may_vote_in(previous)
+        return node.own_membership.may_vote_in(configurations.previous)
 
 
 def follow(node: RawNode, request: AppendEntriesRequest | InstallSnapshotRequest) -> None:
