@@ -11,7 +11,7 @@ from pyraft_lite.runtime.node_log import NodeLog
 from pyraft_lite.runtime.transport import Transport, TransportError
 
 START_TIME = 10.0
-"""Seconds that a new member may need until it answers."""
+"""Seconds that a new voter may need until it answers. A nonvoter gets a third, and is then added although it is down."""
 
 
 async def check_identity(
@@ -24,10 +24,11 @@ async def check_identity(
         ConfigurationError: another server answers, or a node of another cluster.
     """
     expected = Peer(change.server_id, change.address, me.cluster_id)
+    is_voter = change.command is ChangeCommand.ADD_VOTER or configuration.is_voter(change.server_id)
     try:
-        found, last_index = await _identify(transport, me, change.address)
+        found, last_index = await _identify(transport, me, change.address, START_TIME / (1 if is_voter else 3))
     except TransportError as error:
-        if change.command is ChangeCommand.ADD_VOTER or configuration.is_voter(change.server_id):
+        if is_voter:
             text = f"cannot add voter {change.server_id} at {change.address}: cannot be reached: {error}"
             raise CatchUpError(f"{text}; the configuration is unchanged") from error
         log.write(logging.WARNING, "adding a nonvoter that does not answer", peer=change.server_id, error=str(error))
@@ -39,10 +40,10 @@ async def check_identity(
     return replace(change, has_data=last_index > 0, disk_id=found.disk_id)
 
 
-async def _identify(transport: Transport, me: Peer, address: str) -> tuple[Peer, int]:
+async def _identify(transport: Transport, me: Peer, address: str, seconds: float) -> tuple[Peer, int]:
     """Asks who answers at ``address``. Waits for a node that is starting."""
     clock = asyncio.get_running_loop().time
-    patience = clock() + START_TIME
+    patience = clock() + seconds
     while True:
         try:
             return await transport.identify(address, me._replace(cluster_id=""))
