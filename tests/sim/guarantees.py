@@ -131,7 +131,7 @@ class ShopSimulation:
         """Lets the clients hear nothing for a moment, and breaks their connections. They retry what may have run."""
         network, host = self._world.loop.network, PROCESS.get().host
         end_cut = network.disturb(network.cut, [(each.host, host) for each in self._world.machines])
-        await asyncio.sleep(self._random.expovariate(3))
+        await asyncio.sleep(self._random.uniform(0, 1))
         network.break_connections(host)
         await asyncio.sleep(0)
         end_cut()

@@ -24,7 +24,7 @@ from pyraft_lite.sim import Violation
 from pyraft_lite.sim.faults import Kind
 from pyraft_lite.storage.commit_file import CommitFile
 from pyraft_lite.testing.world import loop
-from tests.sim.guarantees import run_shop
+from tests.sim import guarantees
 from tests.sim.mutants import nodes
 from tests.sim.mutants.mutant import NodeMutant, mutant
 from tests.sim.mutants.nodes import choose_faults
@@ -37,7 +37,7 @@ class ShopMutant(NodeMutant):
 
     def run(self, seed: int) -> None:
         try:
-            run_shop(seed)
+            guarantees.run_shop(seed)
         except Violation as violation:
             if violation.invariant in self.rules or violation.invariant == "NoException":
                 raise
@@ -64,10 +64,11 @@ def an_unknown_outcome_stays_open(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ObjectClient, "_settle", settle)
 
 
-@shop_mutant("G3")
+@shop_mutant("G3", budget=60)
 def the_last_attempt_decides(patch: pytest.MonkeyPatch) -> None:
     """A command is reported as rejected although an attempt before the rejected one has run."""
-    choose_faults(patch, {Kind.TRANSFER: 1})
+    choose_faults(patch, {Kind.TRANSFER: 1}, rate=0.1)
+    patch.setattr(guarantees, "SCENARIOS", guarantees.SCENARIOS[-1:])
     original = ObjectClient._final_error
 
     def final_error(client: ObjectClient, error, *, is_late: bool) -> Exception | None:
@@ -187,7 +188,7 @@ def no_timeout_is_no_time(patch: pytest.MonkeyPatch) -> None:
 @shop_mutant("G9")
 def a_backup_trusts_the_applied_index(patch: pytest.MonkeyPatch) -> None:
     """A backup ends at the applied index of a leader that is still replaying its log."""
-    choose_faults(patch, {Kind.BLACKOUT: 1})
+    choose_faults(patch, {Kind.BLACKOUT: 1}, rate=0.3, lasts=0.1)
     patch.setattr(CommitFile, "read", lambda _: Position())
     patch.setattr(fsm_runner, "BATCH_ENTRIES", 1)  # With these three, the replay of a short log takes time.
     patch.setattr(loop, "THREAD_DELAY", 0.005)
@@ -201,7 +202,7 @@ def a_backup_trusts_the_applied_index(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(backup, "_acknowledged", acknowledged)
 
 
-@shop_mutant("R26", "G4", "G10", "Liveness")
+@shop_mutant("R26", "G4", "G10", budget=80)
 def the_first_node_restores_alone(patch: pytest.MonkeyPatch) -> None:
     """The node whose address sorts first restores its backup if no other node answers."""
     choose_faults(patch, {Kind.LOST_DISK: 2, Kind.PARTITION: 3})
@@ -238,7 +239,7 @@ def a_restore_continues_at_the_index_of_its_backup(patch: pytest.MonkeyPatch) ->
     patch.setattr(bootstrap, "restored_index", lambda meta, _: meta.index)
 
 
-@shop_mutant("R26", "G11")
+@shop_mutant("R26", "G11", budget=120)
 def each_restore_jumps_equally_far(patch: pytest.MonkeyPatch) -> None:
     """The second restore of a backup issues the tokens of the first again."""
     patch.setattr(bootstrap, "restored_index", lambda meta, _: meta.index + 2**32)

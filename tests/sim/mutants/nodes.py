@@ -31,9 +31,9 @@ from tests.sim.mutants.mutant import NodeMutant, mutant
 nodes_mutant = partial(mutant, budget=120, kind=NodeMutant)
 
 
-def choose_faults(patch: pytest.MonkeyPatch, kinds: dict[Kind, float]) -> None:
+def choose_faults(patch: pytest.MonkeyPatch, kinds: dict[Kind, float], rate: float = 2.0, lasts: float = 2.0) -> None:
     """Lets many faults of a few kinds happen, for bugs that only several of them at once show."""
-    patch.setattr(simulation, "PROFILE", replace(simulation.PROFILE, kinds=kinds, faults=2.0, fault_lasts=2.0))
+    patch.setattr(simulation, "PROFILE", replace(simulation.PROFILE, kinds=kinds, faults=rate, fault_lasts=lasts))
 
 
 # -- disks -------------------------------------------------------------------------------------------------------------
