@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any, Protocol
 
 from grpc_lite import system
-from pyraft_lite.objects.errors import UpgradeNeededError
+from pyraft_lite.objects.errors import OutcomeUnknownError, UpgradeNeededError
 from pyraft_lite.objects.replicated import Replicated, command, query
 from pyraft_lite.objects.start import serve
 from pyraft_lite.objects.threads import BlockingCalls
@@ -73,6 +73,7 @@ class Hold:
     async def __aenter__(self) -> int:
         self._begin(is_blocking=False)
         self._block = asyncio.current_task()
+        self._cancellations = self._block.cancelling() if self._block else 0
         return await self._wait()
 
     async def __aexit__(self, kind: object, *_: object) -> None:
@@ -80,7 +81,8 @@ class Hold:
             if kind is not asyncio.CancelledError:  # The block has ended just before it was cancelled.
                 with suppress(asyncio.CancelledError):
                     await asyncio.sleep(0)
-            self._block.uncancel()
+            if self._block.uncancel() > self._cancellations:  # The program has cancelled the task, too.
+                raise asyncio.CancelledError
         await self._release()
 
     def __enter__(self) -> int:
@@ -107,7 +109,7 @@ class Hold:
                         async with asyncio.timeout(self._seconds / 3):
                             await self._turn()
         except BaseException as error:
-            await self._leave()
+            await asyncio.shield(self._leave())  # The task may be cancelled again.
             if isinstance(error, TimeoutError) and limit.expired():
                 raise self._timed_out() from None
             raise
@@ -124,7 +126,12 @@ class Hold:
         clock = asyncio.get_running_loop().time
         self._until = clock() + self._seconds
         self._attempt = asyncio.ensure_future(self._enter())
-        token: int | None = await asyncio.shield(self._attempt)
+        try:
+            token: int | None = await asyncio.shield(self._attempt)
+        except (OutcomeUnknownError, TimeoutError):
+            if not self._is_taken:  # The nodes have never answered, so their addresses may be wrong.
+                raise
+            token = None
         self._token, self._is_taken = token or 0, token is None
         return not self._is_taken and clock() < self._until  # The lease may expire while the response is on its way.
 
@@ -160,17 +167,18 @@ class Hold:
     async def _renew(self) -> None:
         """Renews the lock, and interrupts the block when the lease has expired, whatever the reason (G8)."""
         clock = asyncio.get_running_loop().time
+        pause = self._seconds / 3
         while clock() < self._until:
-            await asyncio.sleep(min(self._seconds / 3, self._until - clock()))
+            await asyncio.sleep(min(pause, self._until - clock()))
             began = clock()
             try:
                 async with asyncio.timeout_at(self._until):
                     if not await self._locks.renew(self._name, self._token, self._seconds):
                         break
-                self._until, self._cause = began + self._seconds, None
+                self._until, self._cause, pause = began + self._seconds, None, self._seconds / 3
             except Exception as error:
                 logger.warning("could not renew the lock %r: %r", self._name, error)
-                self._cause = error if str(error) else self._cause
+                self._cause, pause = error if str(error) else self._cause, self._seconds / 30
         self._is_lost = True
         if self._block is not None:
             self._block.cancel()

@@ -7,9 +7,9 @@ import pytest
 from msgspec import structs
 
 from pyraft_lite.core.configuration import Configuration, Server
-from pyraft_lite.core.effects import Join, Level, LogMessage, RestoreSnapshot, State, Stopped, StoreBackup
+from pyraft_lite.core.effects import Join, Level, LogMessage, RestoreBackup, State, Stopped
 from pyraft_lite.core.errors import ShutdownError
-from pyraft_lite.core.events import MISSING, BackupStored, Form, JoinEnded, StagedBackup, Stop
+from pyraft_lite.core.events import MISSING, BackupRestored, Form, JoinEnded, StagedBackup, Stop
 from pyraft_lite.core.formation import QUIET
 from pyraft_lite.core.messages import (
     AppendEntriesRequest,
@@ -127,7 +127,7 @@ def start(
     node.tick(after=QUIET)
     for _ in range(3):
         finish_round(node, *answers)
-        if node.of(Join) or node.of(StoreBackup) or node.core.log.last_index or node.stopped:
+        if node.of(Join) or node.of(RestoreBackup) or node.core.log.last_index or node.stopped:
             break
         node.tick_at_deadline()
     return node
@@ -217,7 +217,7 @@ def test_a_new_node_says_what_it_waits_for(
     assert state in formation.state
     assert node.core.log.last_index == 0
     assert not node.of(Join)
-    assert not node.of(StoreBackup)
+    assert not node.of(RestoreBackup)
 
 
 def test_only_the_first_node_begins_a_cluster_of_all() -> None:
@@ -286,7 +286,7 @@ def test_a_node_with_a_backup_among_empty_nodes_names_peers_json() -> None:
 
 def test_the_first_node_with_a_backup_restores_it_for_all_listed_nodes() -> None:
     node = start(introduction("B", backup="x"), introduction("C", backup=MISSING), backup="x")
-    (effect,) = node.of(StoreBackup)
+    (effect,) = node.of(RestoreBackup)
     assert [server.disk_id for server in effect.members.voters] == ["disk A", "disk B", "disk C"]
     assert effect.members.cluster_id.startswith("x-")
     for request in (IntroduceRequest(peer("B")), AppendEntriesRequest(3, peer("B")._replace(cluster_id="x-1"))):
@@ -294,8 +294,8 @@ def test_the_first_node_with_a_backup_restores_it_for_all_listed_nodes() -> None
     node.tick(after=10)
     assert not node.sent(IntroduceRequest)
     meta = SnapshotMeta("7-5000-1", 5000, 7, effect.members, 5000, 1)
-    node.step(BackupStored(meta))
-    assert node.of(RestoreSnapshot) == [RestoreSnapshot(meta)]
+    node.step(BackupRestored(meta))
+    assert node.core.commit_index == 5000
     assert node.core.own_membership.has_joined
     assert node.core.me.cluster_id == effect.members.cluster_id
     assert [(x.term, x.last_index, x.last_term) for _, x in node.sent(RequestPreVoteRequest)] == [(8, 5000, 7)] * 2
@@ -303,9 +303,9 @@ def test_the_first_node_with_a_backup_restores_it_for_all_listed_nodes() -> None
 
 def test_a_node_that_stops_while_it_stores_its_backup_stays_stopped() -> None:
     node = start(introduction("B"), introduction("C"), backup="x")
-    (effect,) = node.of(StoreBackup)
+    (effect,) = node.of(RestoreBackup)
     node.step(Stop())
-    node.step(BackupStored(SnapshotMeta("7-5000-1", 5000, 7, effect.members, 5000, 1)))
+    node.step(BackupRestored(SnapshotMeta("7-5000-1", 5000, 7, effect.members, 5000, 1)))
     assert node.core.state is State.SHUTDOWN
 
 

@@ -62,7 +62,7 @@ def test_a_call_without_a_quorum_says_why() -> None:
                 each.kill()
             with pytest.raises(OutcomeUnknownError, match="submit may have taken effect: no response within 1 s"):
                 await queue.submit("second")
-            with pytest.raises(TimeoutError, match="waiting was not sent: failed to connect"):
+            with pytest.raises(TimeoutError, match="waiting must first write an entry to settle an unknown outcome"):
                 await queue.waiting()
 
     play(story, [NODE])

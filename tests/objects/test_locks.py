@@ -279,3 +279,61 @@ def test_a_block_that_outlasts_its_lease_without_awaiting_learns_of_it() -> None
                 await compute(world, locks)
 
     play(story, [partial(server.run, Locks)])
+
+
+def test_holders_and_waiters_outlast_an_outage_that_is_shorter_than_the_lease() -> None:
+    """The first renewal times out, and so does a call of the waiter."""
+
+    async def wait(locks: Locks) -> int:
+        async with locks.hold("job") as token:
+            return token
+
+    async def story(world: World) -> None:
+        await world.form()
+        async with Locks.connect(world.target) as locks, Locks.connect(world.target) as other:
+            async with locks.hold("job") as token:
+                waiting = asyncio.create_task(wait(other))
+                await asyncio.sleep(9)
+                for machine in world.machines:
+                    machine.kill()
+                await asyncio.sleep(13)
+                await world.form()
+                await asyncio.sleep(30)
+                assert not waiting.done()
+            assert await waiting > token
+
+    play(story, [partial(server.run, Locks)])
+
+
+def test_a_waiter_that_is_cancelled_twice_keeps_no_lock() -> None:
+    async def story(world: World) -> None:
+        await world.form()
+        async with Locks.connect(world.target) as locks:
+            entering = asyncio.create_task(locks.hold("job").__aenter__())
+            for _ in range(3):
+                await asyncio.sleep(0)
+                entering.cancel()
+            await asyncio.sleep(5)
+            assert entering.cancelled()
+            assert await locks.holder("job") is None
+
+    play(story, [partial(server.run, Locks)])
+
+
+def test_a_lost_lock_does_not_swallow_the_cancellation_of_its_task() -> None:
+    async def work(locks: Locks) -> None:
+        async with locks.hold("job", seconds=3) as token:
+            await locks.release("job", token)
+            try:
+                await asyncio.sleep(60)
+            finally:
+                asyncio.current_task().cancel()  # A shutdown, while the block cleans up.
+                await asyncio.sleep(1)
+
+    async def story(world: World) -> None:
+        await world.form()
+        async with Locks.connect(world.target) as locks:
+            await asyncio.wait([working := asyncio.create_task(work(locks))])
+            assert working.cancelled()
+
+    play(story, [partial(server.run, Locks)])

@@ -149,8 +149,8 @@ class RestoreSnapshot(Action):
     meta: SnapshotMeta
 
 
-class StoreBackup(Action):
-    """Store a backup as the first snapshot of a new cluster with these members. Answered by BackupStored or Stop."""
+class RestoreBackup(Action):
+    """Store a backup as the first snapshot of a new cluster, and load it. Answered by BackupRestored or Stop."""
 
     backup: StagedBackup
     members: Configuration

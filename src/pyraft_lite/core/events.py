@@ -190,8 +190,8 @@ class Form(Event):
     backup: StagedBackup | None = None
 
 
-class BackupStored(Event):
-    """The snapshot of a StoreBackup effect is durable."""
+class BackupRestored(Event):
+    """The snapshot of a RestoreBackup effect is durable, and the state machine has loaded it."""
 
     meta: SnapshotMeta
 

@@ -11,7 +11,7 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from pyraft_lite.core.configuration import Configuration, Server
-from pyraft_lite.core.effects import Join, Level, StoreBackup
+from pyraft_lite.core.effects import Join, Level, RestoreBackup
 from pyraft_lite.core.events import MISSING, Form, JoinEnded, RpcFailed, RpcResponse
 from pyraft_lite.core.messages import IntroduceRequest, IntroduceResponse, Peer
 from pyraft_lite.core.recovery import is_restored_from
@@ -139,7 +139,7 @@ class Formation:
             self._decide_among_empty_nodes()
 
     def _decide_among_empty_nodes(self) -> None:
-        """Begins a cluster if this node is the first, or the first with a backup."""
+        """Bootstraps a cluster if this node is the first, or the first with a backup."""
         node = self._node
         staged = {address: answer.backup for address, answer in self._answers.items() if answer.backup}
         staged |= {node.me.address: self.backup.id} if self.backup else {}
@@ -254,7 +254,7 @@ class Formation:
             return
         self.is_restoring, self.state = True, f"restoring {self.backup.path}"
         node.log_message(Level.WARNING, f"beginning a new cluster with the state in {self.backup.path}")
-        node.emit(StoreBackup(self.backup, Configuration(servers, f"{self.backup.id}-{node.new_cluster_id()[:8]}")))
+        node.emit(RestoreBackup(self.backup, Configuration(servers, f"{self.backup.id}-{node.new_cluster_id()[:8]}")))
 
     # -- logs -----------------------------------------------------------------------------------------------------
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from pyraft_lite.core import messages
 from pyraft_lite.core.configuration import Configuration, Server
-from pyraft_lite.core.effects import Level, Removed, RestoreSnapshot
+from pyraft_lite.core.effects import Level, Removed
 from pyraft_lite.core.entry import ZERO_TIME, Entry, EntryType
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.core.events import Form, Receive
@@ -70,7 +70,7 @@ class OwnMembership:
         node.append([Entry(1, 1, EntryType.CONFIGURATION, members.encode(), appended_at=ZERO_TIME)])
         node.become_candidate()
 
-    def begin_restored_cluster(self, meta: SnapshotMeta) -> None:
+    def start_from_backup(self, meta: SnapshotMeta) -> None:
         """Continues from the first snapshot of a restored cluster, and asks its voters for their votes (R26)."""
         node = self._node
         if self.formation is None:  # The node has stopped.
@@ -79,7 +79,6 @@ class OwnMembership:
             node.set_hard_state(meta.term)
         node.drop_log(meta)
         node.snapshot, node.commit_index = meta, meta.index
-        node.emit(RestoreSnapshot(meta))
         self.check()
         node.become_candidate()
 

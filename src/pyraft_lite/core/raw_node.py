@@ -406,8 +406,8 @@ class RawNode:
                     formation.tick()
             case events.Form():
                 self.own_membership.form(event)
-            case events.BackupStored():
-                self.own_membership.begin_restored_cluster(event.meta)
+            case events.BackupRestored():
+                self.own_membership.start_from_backup(event.meta)
             case events.JoinEnded():
                 if formation:
                     formation.join_ended(event)

@@ -62,7 +62,7 @@ def restored_id(backup: SnapshotMeta) -> str:
 
 
 def is_restored_from(cluster_id: str, backup_id: str) -> bool:
-    """Returns whether a cluster began with the backup whose :func:`restored_id` is ``backup_id``."""
+    """Returns whether a cluster was restored from the backup whose :func:`restored_id` is ``backup_id``."""
     return cluster_id.rpartition("-")[0] == backup_id
 
 

@@ -261,10 +261,10 @@ class Node:
             self._snapshots = snapshots = FileSnapshotStore(self._options.directory)
             recover(self._options, store, snapshots)
             self._transport = GrpcTransport(tls=self._security.outgoing)
-            self._start = await choose_start(self._options, store, snapshots, self._fsm)
             self.raft = Raft(config, self._fsm, store, snapshots, self._transport)
             await self.raft.start()
             started.push_async_callback(self.raft.shutdown)
+            self._start = await choose_start(self._options, store, snapshots, self.raft)
             self._exit.push_async_callback(started.pop_all().aclose)
 
     async def _compare_clusters(self) -> None:

@@ -5,6 +5,7 @@ import json
 import logging
 import os
 from collections.abc import Collection
+from contextlib import ExitStack
 from pathlib import Path
 
 from pyraft_lite.core.configuration import Configuration, Server
@@ -14,8 +15,7 @@ from pyraft_lite.core.messages import IntroduceRequest, IntroduceResponse, Peer
 from pyraft_lite.core.recovery import restored_id
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.program.addresses import check_address
-from pyraft_lite.runtime import read_peers_json, recover_cluster
-from pyraft_lite.runtime.fsm import FSM, failure
+from pyraft_lite.runtime import Raft, read_peers_json, recover_cluster
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore
 from pyraft_lite.storage.backups import open_backup
 from pyraft_lite.storage.files import sync_directory
@@ -58,7 +58,7 @@ def recover(options: NodeOptions, store: JournaledStore, snapshots: FileSnapshot
 
 
 async def choose_start(
-    options: NodeOptions, store: JournaledStore, snapshots: FileSnapshotStore, fsm: FSM
+    options: NodeOptions, store: JournaledStore, snapshots: FileSnapshotStore, raft: Raft
 ) -> Form | None:
     """Returns how this node becomes a member if it is new; None if an operator adds it.
 
@@ -70,7 +70,7 @@ async def choose_start(
         step = "to replace it, stop all nodes, and empty their directories"
         logger.warning("--restore has no effect: %s already has data; %s", options.directory, step)
     elif options.restore:
-        backup = await asyncio.to_thread(_stage, options.restore, fsm, may_be_missing=bool(options.peers))
+        backup = await _stage(options.restore, raft, is_alone={*options.peers} <= {options.raft.local_address})
         return Form(options.peers or (options.raft.local_address,), may_begin=True, backup=backup)
     elif options.bootstrap and has_data:
         logger.warning("bootstrap has no effect: %s already has data", options.directory)
@@ -79,23 +79,20 @@ async def choose_start(
     return Form(options.peers or options.join, bool(options.peers)) if options.peers or options.join else None
 
 
-def _stage(backup: Path, fsm: FSM, *, may_be_missing: bool) -> StagedBackup:
-    """Checks that the state machine can load a backup. Nothing is stored until the listed nodes agree (R26).
-
-    The state machine keeps the state: the node will start from this backup, or from a snapshot of a cluster that did.
+async def _stage(backup: Path, raft: Raft, *, is_alone: bool) -> StagedBackup:
+    """Verifies a backup. Nothing is stored until the listed nodes agree (R26).
 
     Args:
-        may_be_missing: Tolerate a missing file, which a replaced machine does not need if its cluster exists.
+        is_alone: No listed node can have newer data. So the file must exist, and local queries see it at once.
     """
-    if may_be_missing and not os.path.exists(backup):
+    if not is_alone and not os.path.exists(backup):  # noqa: ASYNC240  # The node does not serve yet.
         logger.warning("--restore: %s is missing, so this node waits for one with a backup or data", backup)
         return StagedBackup(str(backup), MISSING)
-    with open_backup(backup) as (meta, state):
-        try:
-            fsm.restore(state)
-        except Exception as error:
-            raise failure(f"restore {backup}", error) from error
-    return StagedBackup(str(backup.absolute()), restored_id(meta))
+    with ExitStack() as opened:
+        meta, state = await asyncio.to_thread(opened.enter_context, open_backup(backup))
+        if is_alone:
+            await raft.preload(state, str(backup))
+    return StagedBackup(str(backup), restored_id(meta))
 
 
 async def can_be_spared(options: NodeOptions, error: DamagedError) -> bool:

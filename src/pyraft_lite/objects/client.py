@@ -3,9 +3,10 @@
 import asyncio
 import os
 import random
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import aclosing, asynccontextmanager, suppress
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from contextlib import aclosing, suppress
 from functools import partial
+from itertools import cycle
 from typing import Any, Self
 from weakref import WeakValueDictionary
 
@@ -37,6 +38,9 @@ MAX_IN_FLIGHT = 256
 _COMMAND_OVERHEAD = 200
 """Bytes of a command besides its arguments."""
 
+NODE_TIMEOUT = 0.5
+"""Seconds for which a watch waits for a given node, or for the leader, before it tries the other."""
+
 CLOSE_TIMEOUT = 1.0
 """Seconds that a client may take to end its session. If it fails, the nodes end the session later."""
 
@@ -45,42 +49,52 @@ class ClientSession:
     """A session of the client; see ``sessions``.
 
     Attributes:
-        abandoned: A command that the client has given up on, and that may still run.
-        ran: After the session is closed, the unconfirmed commands that have run, by number; None if that is unknown.
+        abandoned: The highest number of a command that the client has given up on, and that may still run.
+        confirmed: The nodes reject the commands below this number from now on (G2).
+        fences: An abandoned command of each method. A copy that confirms its own number does not run.
     """
 
-    opened = 0
-    abandoned: Command | None = None
-    ran: list[int] | None = None
+    opened = abandoned = 0
+    confirmed = 1
 
     def __init__(self) -> None:
         self.token = system.randbits(63)  # Others cannot guess it, so they cannot use the session.
         self.used_at = system.monotonic()
         self.last = 0
         self.in_flight: dict[int, asyncio.Event] = {}  # By number, in order. Set when the command has ended.
+        self.fences: dict[str, Command] = {}
+
+    @property
+    def unconfirmed(self) -> int:
+        """The lowest number whose response the client may still need."""
+        return next(iter(self.in_flight), self.last + 1)
+
+    async def wait_finished(self, number: int) -> None:
+        """Waits until no command up to this number is in flight, so that the next request confirms them."""
+        while self.unconfirmed <= number:
+            await self.in_flight[self.unconfirmed].wait()
 
     async def next_number(self) -> int:
         """Waits until the nodes can keep another response, and returns the number of the next command."""
-        while self.in_flight and self.last - next(iter(self.in_flight)) >= MAX_UNCONFIRMED - 1:
-            await next(iter(self.in_flight.values())).wait()
+        await self.wait_finished(max(self.last + 1 - MAX_UNCONFIRMED, self.abandoned))
         self.used_at = system.monotonic()
         self.last += 1
         self.in_flight[self.last] = asyncio.Event()
         return self.last
 
     def command(self, number: int, name: str, arguments: msgspec.Raw) -> Command:
-        fields = self.token, number, next(iter(self.in_flight)), name, arguments
+        fields = self.token, number, self.unconfirmed, name, arguments
         return SessionCommand(*fields, self.opened) if self.opened else Command(*fields)
 
-    def fence(self) -> Command | End:
-        """Returns a request after which no command of this session can run.
+    def abandon(self, command: Command) -> None:
+        self.abandoned = max(self.abandoned, command.number)
+        self.fences[command.method] = command
 
-        A session of the first format cannot be closed. But a command that confirms all numbers, including its own, does
-        not run, and makes the nodes reject the others.
-        """
-        if self.opened or self.abandoned is None:
-            return End(self.token, self.opened)
-        return msgspec.structs.replace(self.abandoned, confirmed=self.last + 1)
+    def confirm(self, number: int) -> None:
+        """Notes that the nodes have applied a request which confirms all numbers below this one."""
+        self.confirmed = max(self.confirmed, number)
+        if self.abandoned < self.confirmed:
+            self.fences.clear()
 
 
 class ObjectClient:
@@ -111,6 +125,7 @@ class ObjectClient:
         self._commands = CommandSender(self._method, self._node)
         self._session: ClientSession | None = None
         self._opening = asyncio.Lock()
+        self._settling = asyncio.Lock()
         self._in_flight = asyncio.Semaphore(MAX_IN_FLIGHT)
         self._any_node = SharedContext(partial(LeaderChannel, self.nodes, None, self._tls))  # For all watches.
         self._watched = WeakValueDictionary[tuple[str, bytes], SharedStream[bytes]]()  # By method and arguments.
@@ -128,8 +143,8 @@ class ObjectClient:
         for stream in [*self._watched.values()]:
             await stream.close()
         try:
-            if self._session is not None and (self._session.opened or self._session.abandoned):
-                end = msgspec.msgpack.encode(self._session.fence())
+            if self._session is not None and self._session.opened:
+                end = msgspec.msgpack.encode(End(self._session.token, self._session.opened))
                 with suppress(CallError):
                     await self._method("Command")(end, timeout=CLOSE_TIMEOUT, attempts=1)
         finally:
@@ -203,9 +218,8 @@ class ObjectClient:
             if method.is_command:
                 response = await self._run_command(method.name, msgspec.Raw(arguments), deadline)
             else:
-                if self._session is not None and self._session.abandoned and not method.is_local:
-                    async with self._before_sending(method.name, deadline):
-                        await self._settle(deadline)
+                if self._session is not None and not method.is_local:
+                    await self._settle(self._session, method.name, deadline)
                 query = Command(0, 0, 0, method.name, msgspec.Raw(arguments))
                 response, _ = await self._send("Query", query, deadline)
         return method.result_of(self._kind, response)
@@ -227,15 +241,19 @@ class ObjectClient:
         await self._check_loop()  # The stream ends with the connection.
 
     async def _follow(self, name: str, arguments: bytes) -> AsyncGenerator[bytes, None]:
-        """Yields the responses to a query. Any node serves this."""
+        """Yields the responses to a query. Any node serves this, and the leader does if the given ones fail."""
         after, last = 0, b""
+        clock = asyncio.get_running_loop().time
+        deadline = clock() + self.time_limit
         async with self._any_node as nodes:
-            follow = nodes.unary_stream(f"/{self._kind.__name__}/Watch")
-            while True:
+            for channel in cycle((nodes, nodes, self._channel)):
                 try:
-                    await nodes.wait_ready(self.time_limit)
+                    node = await channel.wait_ready(min(NODE_TIMEOUT, deadline - clock()))
                 except CallError:
+                    if clock() < deadline:
+                        continue
                     raise TimeoutError(f"no node answers within {self.time_limit:g} s: {nodes.failure}") from None
+                follow = node.unary_stream(f"/{self._kind.__name__}/Watch")
                 try:
                     async for data in follow(msgspec.msgpack.encode(Watch(after, name, msgspec.Raw(arguments)))):
                         after, response = msgspec.msgpack.decode(data, type=tuple[int, bytes])
@@ -246,23 +264,29 @@ class ObjectClient:
                     if error.code() not in RETRIED:
                         raise self._refusal(error) from None
                 await asyncio.sleep(FIRST_PAUSE)
+                deadline = clock() + self.time_limit
 
     async def _run_command(self, name: str, arguments: msgspec.Raw, deadline: float) -> Response:
         while True:
-            async with self._before_sending(name, deadline):
-                await self._settle(deadline)
-                session = await self._open_session(deadline)
-                number = await session.next_number()
             try:
-                response, attempts = await self._send_in(session, session.command(number, name, arguments), deadline)
+                async with asyncio.timeout_at(deadline), self._opening:
+                    session = await self._open_session(deadline)
+                    number = await session.next_number()
+            except TimeoutError as error:
+                raise TimeoutError(str(error) or self._not_sent(name)) from None
+            command = session.command(number, name, arguments)
+            try:
+                response, attempts = await self._send("Command", command, deadline, session)
             except OutcomeUnknownError as error:
-                if isinstance(error.__cause__, UpgradeNeededError):  # A leader can tell if another attempt ran.
+                if isinstance(error.__cause__, UpgradeNeededError):  # The leader can tell if another attempt ran.
                     with suppress(TimeoutError):
-                        async with self._before_sending(name, deadline):
-                            await self._settle(deadline)
-                    if session.ran is not None and number not in session.ran:
-                        raise error.__cause__ from None
+                        ran = await self._close_session(session, deadline)
+                        if ran is not None and number not in ran:
+                            raise error.__cause__ from None
                 raise
+            finally:
+                session.in_flight.pop(number).set()
+            session.confirm(command.confirmed)
             if response.error == RESPONSE_DROPPED:
                 raise CommandError(f"{name} ran, but the nodes have dropped its result")
             if response.error != SESSION_ENDED:
@@ -273,39 +297,36 @@ class ObjectClient:
                 raise OutcomeUnknownError(f"{name} may have taken effect: the session has ended")
             # It was sent once, and refused. So it has not run.
 
-    async def _send_in(self, session: ClientSession, command: Command, deadline: float) -> tuple[Response, int]:
-        """Sends a command, and tells its session when it is no longer in flight."""
-        try:
-            return await self._send("Command", command, deadline, command.method)
-        except (OutcomeUnknownError, asyncio.CancelledError):
-            session.abandoned = command
-            raise
-        finally:
-            session.in_flight.pop(command.number).set()
-
-    @asynccontextmanager
-    async def _before_sending(self, name: str, deadline: float) -> AsyncIterator[None]:
-        """Gives one call at a time the session, until its deadline."""
-        try:
-            async with asyncio.timeout_at(deadline), self._opening:
-                yield
-        except TimeoutError as error:
-            raise TimeoutError(str(error) or self._not_sent(name)) from None
-
-    async def _settle(self, deadline: float) -> None:
-        """Closes the session if it has an abandoned command, which then has run already, or never will (G2)."""
-        session = self._session
-        if session is None or session.abandoned is None:
+    async def _settle(self, session: ClientSession, query: str, deadline: float) -> None:
+        """Returns when each abandoned command has run already, or never will (G2)."""
+        if session.in_flight:
+            await asyncio.sleep(0)  # A call that has just been cancelled has yet to abandon its command.
+        if (last := session.abandoned) < session.confirmed:
             return
-        while session.in_flight:  # They need the session for their retries.
-            await next(iter(session.in_flight.values())).wait()
-        # The leader may reject a fence that copies the abandoned command, and rejects End in the first format.
-        for request in (session.fence(), End(session.token, session.opened)):
-            with suppress(UpgradeNeededError, ValueError):
-                response, _ = await self._send("Command", request, deadline)
-                session.ran = msgspec.msgpack.decode(response.result)
-                break
-        self._session = None
+        try:
+            async with asyncio.timeout_at(deadline), self._settling:
+                await session.wait_finished(last)
+                fences = [*session.fences.values()]
+                while fences and last >= session.confirmed:
+                    fence = msgspec.structs.replace(fences.pop(), number=last, confirmed=session.unconfirmed)
+                    with suppress(UpgradeNeededError, ValueError):  # The leader may lack this method.
+                        await self._send("Command", fence, deadline)
+                        session.confirm(fence.confirmed)
+                if last >= session.confirmed:
+                    await self._close_session(session, deadline)
+                    session.confirm(last + 1)
+        except TimeoutError as error:
+            reason = str(error) or self._not_sent(query)
+            raise TimeoutError(f"{reason}; {query} must first write an entry to settle an unknown outcome") from None
+
+    async def _close_session(self, session: ClientSession, deadline: float) -> list[int] | None:
+        """Returns the numbers of the unconfirmed commands that have run; None if the nodes do not tell."""
+        ran: list[int] | None = None
+        with suppress(ValueError):  # The first format cannot close sessions.
+            response, _ = await self._send("Command", End(session.token, session.opened), deadline)
+            ran = msgspec.msgpack.decode(response.result)
+            self._session = None if self._session is session else self._session
+        return ran
 
     def _not_sent(self, name: str) -> str:
         return f"{name} was not sent: {self._cause('there is no leader, or too many calls are in flight')}"
@@ -320,7 +341,7 @@ class ObjectClient:
 
     async def _open_session(self, deadline: float) -> ClientSession:
         session = self._session
-        is_idle = session is not None and not session.in_flight
+        is_idle = session is not None and not session.in_flight and not session.fences
         if session is None or (is_idle and system.monotonic() - session.used_at > SESSION_TIMEOUT / 2):
             session = ClientSession()
             response, _ = await self._send("Command", Command(session.token), deadline)
@@ -341,12 +362,12 @@ class ObjectClient:
         return RuntimeError(f"the nodes do not serve {self._kind.__name__}: {error}")
 
     async def _send(
-        self, name: str, request: Command | End, deadline: float, command: str = ""
+        self, name: str, request: Command | End, deadline: float, session: ClientSession | None = None
     ) -> tuple[Response, int]:
         """Sends a request until there is a response. Returns it, and how often the request may have reached the log.
 
         Args:
-            command: The name of the command in the request; "" if the request runs none.
+            session: Given if the request runs a command. The command is abandoned there if its outcome stays unknown.
 
         Raises:
             OutcomeUnknownError: There is no response, and an attempt may run the command. After all other errors, no
@@ -356,22 +377,28 @@ class ObjectClient:
         data = msgspec.msgpack.encode(request)
         clock = asyncio.get_running_loop().time
         attempts, pause = 0, SHORTEST_PAUSE
-        while True:
-            try:
-                response = await send(data, timeout=max(deadline - clock(), 0))
-                return msgspec.msgpack.decode(response, type=Response), attempts + 1
-            except CallError as error:
-                attempts += not error.had_no_effect
-                if error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED:
-                    pause = max(pause, FIRST_PAUSE)
-                if isinstance(error, RefusedError) and not attempts:
-                    raise TimeoutError(f"the call was not sent: {error.details()}") from None
-                if failure := self._final_error(error, is_late=clock() + 2 * pause > deadline):
-                    if attempts and command:
-                        raise OutcomeUnknownError(f"{command} may have taken effect: {failure}") from failure
-                    raise failure from None
-            await asyncio.sleep(pause * random.uniform(1, 1.25))
-            pause = min(2 * pause, LAST_PAUSE)
+        try:
+            while True:
+                attempts += 1
+                try:
+                    response = await send(data, timeout=max(deadline - clock(), 0))
+                    return msgspec.msgpack.decode(response, type=Response), attempts
+                except CallError as error:
+                    attempts -= error.had_no_effect
+                    if error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED:
+                        pause = max(pause, FIRST_PAUSE)
+                    if isinstance(error, RefusedError) and not attempts:
+                        raise TimeoutError(f"the call was not sent: {error.details()}") from None
+                    if failure := self._final_error(error, is_late=clock() + 2 * pause > deadline):
+                        raise failure from None
+                await asyncio.sleep(pause * random.uniform(1, 1.25))
+                pause = min(2 * pause, LAST_PAUSE)
+        except BaseException as error:
+            if attempts and session is not None and isinstance(request, Command):
+                session.abandon(request)
+                if isinstance(error, Exception):
+                    raise OutcomeUnknownError(f"{request.method} may have taken effect: {error}") from error
+            raise
 
     def _final_error(self, error: CallError, *, is_late: bool) -> Exception | None:
         """Returns why a call fails after this error; None if it is worth another attempt."""

@@ -110,5 +110,6 @@ def read_arguments(kind: type[Replicated], address: str, **options: Any) -> Node
         found,
         owns_process=False,
         directory=found.directory.absolute(),  # The program may change its own.
+        restore=found.restore and found.restore.absolute(),
         peers=found.peers and tuple(dict.fromkeys((*found.peers, found.raft.local_address))),
     )

@@ -84,7 +84,7 @@ class ObjectMachine:
         self.codec = StateCodec(self.state)
         self._is_interrupted = False
         self._time, self._time_from = 0.0, 0.0  # The time of the last entry, and when it ran.
-        self._index = 0  # Of the last entry since the start or the last restore.
+        self._index = 0  # Of the last entry that this process has applied.
         self._sessions = Sessions()
 
     def check(self, name: str, arguments: msgspec.Raw, *, is_command: bool) -> Method:
@@ -112,7 +112,7 @@ class ObjectMachine:
         return method
 
     def query(self, method: Method, arguments: msgspec.Raw, applied: int = 0) -> bytes:
-        """Runs a query, which sees the index and time of the latest entry (G5).
+        """Runs a query, which sees the latest index, and the time of the latest command (G5).
 
         Args:
             applied: The node's applied index, which this machine does not know after a restore.

@@ -61,5 +61,9 @@ class Timers:
         return members and f"timed commands ({', '.join(waiting)}) wait for a newer version on {members}"
 
     def _older_members(self, command: str) -> set[str]:
-        """Returns the members that lack a command, or timed commands altogether."""
-        return {*self._versions.lacking(command, 0), *self._versions.lacking(RULES, 3)}
+        """Returns the members that lack a command without parameters, or timed commands altogether."""
+        return {
+            each.node
+            for each in self._versions.announced
+            if each.commands.get(command) != 0 or each.commands.get(RULES, 1) < 3
+        }

@@ -4,7 +4,7 @@ import msgspec
 
 from grpc_lite import system
 from pyraft_lite.objects.errors import UpgradeNeededError
-from pyraft_lite.objects.messages import NEW_RULES, RULES, Command
+from pyraft_lite.objects.messages import NEW_RULES, RULES, Announcement, Command
 from pyraft_lite.objects.object_machine import ObjectMachine
 from pyraft_lite.runtime import Raft
 
@@ -31,15 +31,19 @@ class Versions:
         if self._machine.rules == 1:
             await self.adopt_rules()
 
-    def lacking(self, command: str, parameters: int) -> list[str]:
-        """Returns the ids of the members whose version lacks a command, or some of its parameters."""
-        announced = [self._machine.announced.get(server.id) for server in self._raft.configuration]
-        return [each.node for each in announced if each and each.commands.get(command, -1) < parameters]
+    @property
+    def announced(self) -> list[Announcement]:
+        """The latest announcement of each member that has made one."""
+        return [each for server in self._raft.configuration if (each := self._machine.announced.get(server.id))]
 
     def check(self, command: Command) -> None:
         """Rejects a command that a member lacks: that node could not run it, and would stop."""
-        if older := self.lacking(command.method, len(_ARGUMENTS.decode(command.arguments))):
-            raise UpgradeNeededError(f"{command.method} is not available until node {older[0]} has a newer version")
+        arguments = len(_ARGUMENTS.decode(command.arguments))
+        for each in self.announced:
+            if each.commands.get(command.method, -1) < arguments:
+                raise UpgradeNeededError(
+                    f"{command.method} is not available until node {each.node} has a newer version"
+                )
 
     async def adopt_rules(self, *, wait_for_all: bool = True) -> None:
         """Moves the cluster to the newest format version, unless a member lacks it.
@@ -47,8 +51,8 @@ class Versions:
         Args:
             wait_for_all: Do nothing until every member has announced its version.
         """
-        is_early = wait_for_all and any(server.id not in self._machine.announced for server in self._raft.configuration)
-        if self._machine.rules == 1 and not is_early and not self.lacking(RULES, 2):
+        is_early = wait_for_all and len(self.announced) < len(self._raft.configuration.servers)
+        if self._machine.rules == 1 and not is_early and all(x.commands.get(RULES, 1) > 1 for x in self.announced):
             session = system.randbits(63)
             for command in (Command(session), Command(session, 1, 1, NEW_RULES)):
                 await self._raft.apply(msgspec.msgpack.encode(command))

@@ -342,7 +342,7 @@ class NodeResponse(_message.Message):
     refused_clients: _builtins.int
     """How many clients the node has refused since its start, because too many were connected."""
     notice: _builtins.str
-    """What the application waits for although the cluster works, such as the upgrade of a member; otherwise empty."""
+    """A remark of the application for the verdict, such as timed commands that wait for an upgrade; otherwise empty."""
     @_builtins.property
     def silences(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
         """On the leader: seconds since each other member answered, by id."""

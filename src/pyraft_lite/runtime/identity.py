@@ -11,7 +11,7 @@ from pyraft_lite.runtime.node_log import NodeLog
 from pyraft_lite.runtime.transport import Transport, TransportError
 
 START_TIME = 10.0
-"""Seconds that a new voter may need until it answers. A nonvoter gets a third, and is then added although it is down."""
+"""Seconds that a new voter may need until it answers. A nonvoter gets a third, and is then added anyway."""
 
 
 async def check_identity(

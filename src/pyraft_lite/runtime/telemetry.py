@@ -31,7 +31,7 @@ class Telemetry:
         elections: How often this node was elected, by cause.
         removed: Set when this node was removed from its cluster.
         limits: The limits of operations in flight.
-        notice: Returns what the application waits for although the cluster works, for the status; or "".
+        notice: Returns a remark of the application for the status, or "".
     """
 
     _config: Config

@@ -57,8 +57,8 @@ def open_backup(path: Path) -> Iterator[tuple[SnapshotMeta, BinaryIO]]:
             meta, crc = parse_description(description, path)
             check_state(state, meta, crc, path)
         except (tarfile.TarError, LookupError, AttributeError, EOFError, BadGzipFile, zlib.error, LZMAError) as error:
-            text = "is no backup, or is damaged: expected a file of raftadmin backup, or the directory of a snapshot"
-            raise DamagedSnapshotError(f"{path} {text}") from error
+            expected = "a file of raftadmin backup, plain or in gzip, bzip2 or xz, or a directory in snapshots/"
+            raise DamagedSnapshotError(f"{path} is no backup, or is damaged: expected {expected}") from error
         except OSError as error:
-            raise StorageError(f"cannot read {path}: {error.strerror}") from error
+            raise StorageError(f"cannot read {error.filename or path}: {error.strerror}") from error
         yield meta, state

@@ -59,7 +59,7 @@ def a_retry_runs_again(patch: pytest.MonkeyPatch) -> None:
 def an_unknown_outcome_stays_open(patch: pytest.MonkeyPatch) -> None:
     """A command that the client has given up on may run after the client's next call."""
 
-    async def settle(client: ObjectClient, deadline: float) -> None: ...
+    async def settle(*_: object) -> None: ...
 
     patch.setattr(ObjectClient, "_settle", settle)
 
@@ -69,15 +69,15 @@ def the_last_attempt_decides(patch: pytest.MonkeyPatch) -> None:
     """A command is reported as rejected although an attempt before the rejected one has run."""
     choose_faults(patch, {Kind.TRANSFER: 1}, rate=0.1)
     patch.setattr(guarantees, "SCENARIOS", guarantees.SCENARIOS[-1:])
-    original = ObjectClient._final_error
+    original = ObjectClient._send
 
-    def final_error(client: ObjectClient, error, *, is_late: bool) -> Exception | None:
-        failure = original(client, error, is_late=is_late)
-        if isinstance(failure, UpgradeNeededError):
-            raise failure
-        return failure
+    async def send(client: ObjectClient, *arguments):
+        try:
+            return await original(client, *arguments)
+        except OutcomeUnknownError as error:
+            raise error.__cause__ if isinstance(error.__cause__, UpgradeNeededError) else error from None
 
-    patch.setattr(ObjectClient, "_final_error", final_error)
+    patch.setattr(ObjectClient, "_send", send)
 
 
 @shop_mutant("G3")

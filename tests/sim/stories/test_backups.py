@@ -4,10 +4,14 @@ import asyncio
 import shutil
 from functools import partial
 from pathlib import Path
+from random import Random
+from unittest.mock import patch
 
 import pytest
 
 from examples.counter import Counter
+from examples.kv_store import KeyValueStore
+from grpc_lite import system
 from grpc_lite.client.channel import Channel
 from pyraft_lite import CallError
 from pyraft_lite.admin.backup import save
@@ -38,6 +42,13 @@ async def back_up(world: World, file: Path) -> int:
     return machine.state.value
 
 
+async def until(condition) -> None:
+    """Waits for a state that lasts less than a millisecond."""
+    async with asyncio.timeout(60):
+        while not condition():  # noqa: ASYNC110  # No event tells.
+            await asyncio.sleep(0.0002)
+
+
 def wipe(machine: Machine, **options) -> None:
     machine.kill()
     shutil.rmtree(machine.directory)
@@ -60,7 +71,7 @@ def test_a_first_node_with_a_forgotten_flag_waits_for_its_cluster(tmp_path, is_m
         wipe(first, restore=tmp_path / ("missing" if is_missing else "saved"))
         first.start()
         await asyncio.sleep(60)
-        assert first.raft.last_index == 0
+        assert (first.raft.last_index, first.fsm.state.value) == (0, 0)
         await world.form()
         assert await add(world) == 22
 
@@ -120,6 +131,81 @@ def test_a_backup_that_is_replaced_while_it_is_staged_is_not_restored(tmp_path):
 
     (error,) = play(story, [NODE], 1).loop.errors
     assert "saved was replaced by a different backup" in str(error["exception"])
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_a_restore_survives_a_crash_at_any_step(tmp_path, seed):
+    random = Random(seed)
+
+    async def story(world: World) -> None:
+        await world.form()
+        await add(world, 3)
+        await back_up(world, tmp_path / "saved")
+        for machine in world.machines:
+            wipe(machine, restore=tmp_path / "saved")
+            machine.start()
+        first = world.machines[0]
+        await until(lambda: first.raft and "restoring" in first.raft.waits_for)
+        await asyncio.sleep(random.choice((0.001, 0.003, 0.01, 0.03)) * random.random())
+        for machine in random.choice(([first], world.machines)):
+            machine.kill(loses_power=True)
+        if random.random() < 0.3:
+            shutil.rmtree(first.directory)
+        await world.form()
+        assert await add(world) == 4
+
+    assert not play(story, [NODE], seed=seed).loop.errors
+
+
+@pytest.mark.parametrize("kills_leader", [False, True])
+def test_a_follower_survives_an_interrupted_snapshot(tmp_path, kills_leader):
+    async def story(world: World) -> None:
+        await world.form()
+        async with KeyValueStore.connect(world.target) as store:
+            await store.put("large", "x" * 3_000_000)
+        await save(world.target, None, 10, tmp_path / "saved")
+        first, second, _ = world.machines
+        for machine in world.machines:
+            wipe(machine)
+            machine.program = changed(program, restore=tmp_path / "saved")
+            machine.start()
+        await until(lambda: [*second.directory.glob("snapshots/*.tmp")])
+        first.kill() if kills_leader else world.loop.network.break_connections(second.host)
+        await asyncio.sleep(1)
+        assert second.process.is_alive
+        await world.form()
+
+    program = partial(server.run, KeyValueStore)
+    assert not play(story, [program]).loop.errors
+
+
+def test_a_backup_of_another_program_leaves_the_listed_nodes_empty(tmp_path):
+    async def story(world: World) -> None:
+        await world.form()
+        await add(world)
+        await back_up(world, tmp_path / "saved")
+        for machine in world.machines:
+            wipe(machine)
+            machine.program = machine.newest = changed(partial(server.run, KeyValueStore), restore=tmp_path / "saved")
+            machine.start()
+        await world.wait_for(lambda: world.loop.errors)
+        assert not [*world.machines[0].directory.glob("snapshots/*")]
+
+    (error,) = play(story, [NODE]).loop.errors
+    assert "has the field KeyValueStore.value" in str(error["exception"])
+
+
+def test_a_restore_warns_of_a_clock_that_is_behind_the_backup(tmp_path, caplog):
+    async def story(world: World) -> None:
+        await world.form()
+        await back_up(world, tmp_path / "saved")
+        for offset in (0, -86_400):
+            wipe(world.machines[0], restore=tmp_path / "saved")
+            with patch.object(system, "unix_time", lambda offset=offset: world.loop.unix_time() + offset):
+                await world.form()
+            assert ("the clock is behind" in caplog.text) == bool(offset)
+
+    play(story, [NODE], 1)
 
 
 def test_no_backup_comes_from_another_cluster_at_the_address_of_a_member(tmp_path):

@@ -11,7 +11,8 @@ import pytest
 
 from grpc_lite.client.channel import Channel
 from pyraft_lite import OutcomeUnknownError, Replicated, UpgradeNeededError, call_timeout, command, query
-from pyraft_lite.core.errors import NotLeaderError
+from pyraft_lite.core.errors import DiskFullError, NotLeaderError
+from pyraft_lite.core.leader import Leader
 from pyraft_lite.objects import server
 from pyraft_lite.objects.messages import RULES, Announcement, Command
 from pyraft_lite.objects.versions import Versions
@@ -113,6 +114,66 @@ def test_a_retry_that_is_rejected_does_not_hide_an_attempt_that_ran(has_run):
             with pytest.raises(OutcomeUnknownError if has_run else UpgradeNeededError, match="newer version"):
                 await paying
             assert await bank.times("rent") == has_run
+
+    play(story, [NODE])
+
+
+def test_a_query_right_after_a_cancellation_settles_the_outcome():
+    async def story(world: World) -> None:
+        await world.form()
+        async with Bank.connect(world.target, timeout=30) as bank:
+            await bank.pay("first")
+            paying = asyncio.create_task(bank.pay("rent"))
+            await asyncio.wait([paying], timeout=0.5)
+            paying.cancel()
+            delays.clear()
+            assert await bank.times("rent") == 0
+            await asyncio.sleep(10)
+            assert world.leader.fsm.state.paid == ["first"]
+
+    with delay_requests(delays := {b"rent": 6}):
+        play(story, [NODE])
+
+
+@pytest.mark.parametrize("with_known", [False, True])
+def test_an_abandoned_command_that_the_leader_lacks_is_settled_too(with_known):
+    """The leader is upgraded just after the query, and then receives the command."""
+
+    async def story(world: World) -> None:
+        await world.form()
+        await asyncio.sleep(2)
+        leader = world.leader
+
+        async def announce(**commands: int) -> None:
+            entry = msgspec.msgpack.encode(Announcement(leader.address, {RULES: 3, **commands}))
+            await leader.process.context.run(asyncio.create_task, leader.raft.apply(entry))
+
+        async with Bank.connect(world.target, timeout=30) as bank:
+            await bank.pay("first")
+            await announce(audit=1)
+            calls = [bank.audit("rent")] if with_known else []
+            with call_timeout(0.5):
+                errors = await asyncio.gather(*calls, bank.pay("rent"), return_exceptions=True)
+            assert {*map(type, errors)} == {OutcomeUnknownError}
+            delays.clear()
+            assert await bank.times("rent") == 0
+            await announce(audit=1, pay=1)
+            await asyncio.sleep(10)
+            assert await bank.pay("next") == 2
+
+    with delay_requests(delays := {b"rent": 6}):
+        play(story, [NODE])
+
+
+def test_a_cancelled_command_that_was_rejected_blocks_no_query():
+    async def story(world: World) -> None:
+        await world.form()
+        async with Bank.connect(world.target) as bank:
+            await bank.pay("first")
+            with patch.object(Leader, "_disk_error", lambda _: DiskFullError("a")):
+                with pytest.raises(TimeoutError):
+                    await asyncio.wait_for(bank.pay("rent"), 2)
+                assert await bank.times("first") == 1
 
     play(story, [NODE])
 

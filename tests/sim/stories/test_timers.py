@@ -121,7 +121,19 @@ def test_a_voter_that_dies_before_it_announces_its_version_stops_no_timer() -> N
     play(story, [NEW])
 
 
-def test_the_status_names_the_older_member_for_which_timers_wait(caplog: pytest.LogCaptureFixture) -> None:
+@dataclass
+class WithParameter(Replicated):
+    ticks: int = 0
+
+    @command
+    def tick(self, now: float) -> None: ...
+
+
+WithParameter.__name__ = "Clock"
+
+
+@pytest.mark.parametrize("old", [OLD, partial(server.run, WithParameter)], ids=["no command", "with a parameter"])
+def test_the_status_names_the_older_member_for_which_timers_wait(caplog: pytest.LogCaptureFixture, old) -> None:
     async def status(world: World) -> ClusterResponse:
         async with Channel(world.machines[0].address) as node:
             return await RaftStatusStub(node).Cluster(ClusterRequest())
@@ -145,7 +157,7 @@ def test_the_status_names_the_older_member_for_which_timers_wait(caplog: pytest.
         await world.wait_for(lambda: last.fsm.state.ticks)
         assert (await status(world)).verdict == "healthy, tolerates 1 failure"
 
-    assert not play(story, [OLD, NEW]).loop.errors
+    assert not play(story, [old, NEW]).loop.errors
 
 
 def test_a_node_stops_if_its_timers_die() -> None:

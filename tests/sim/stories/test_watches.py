@@ -1,15 +1,19 @@
 """Clients that watch a query get its newest result, whatever happens to the node that serves them."""
 
 import asyncio
+from contextlib import aclosing
 from functools import partial
 from itertools import permutations
 from math import inf
+
+import pytest
 
 from examples.counter import Counter
 from pyraft_lite.locks import Locks
 from pyraft_lite.objects import server
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
+from tests.sim.stories.harness import changed, remove
 
 
 def test_a_watcher_leaves_a_node_that_is_cut_off_from_the_others() -> None:
@@ -68,3 +72,23 @@ def test_all_watchers_of_a_client_leave_such_a_node_soon() -> None:
                 each.cancel()
 
     play(story, [partial(server.run, Locks)], seed=1)
+
+
+@pytest.mark.parametrize("fault", ["kill", "pause", "remove"])
+def test_a_watch_outlives_the_only_node_that_it_was_given(fault: str) -> None:
+    async def story(world: World) -> None:
+        await world.form()
+        given = world.followers[0]
+        async with Counter.connect(given.address, timeout=30) as counter, aclosing(counter.watch(Counter.read)) as seen:
+            assert await counter.add() == 1
+            while await anext(seen) < 1:
+                pass
+            if fault == "remove":
+                await remove(world, given)
+            else:
+                given.kill() if fault == "kill" else given.process.pause()
+            await asyncio.sleep(1)
+            assert await counter.add() == 2
+            assert await asyncio.wait_for(anext(seen), 30) == 2
+
+    play(story, [changed(partial(server.run, Counter), exit_on_shutdown=False)])
