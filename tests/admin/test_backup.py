@@ -35,6 +35,7 @@ from pyraft_lite.locks import Locks
 from pyraft_lite.objects.embedded import read_arguments
 from pyraft_lite.objects.object_machine import ObjectMachine
 from pyraft_lite.pb.raft_backup_pb2 import BackupPart
+from pyraft_lite.runtime.fsm_runner import BATCH_ENTRIES
 from pyraft_lite.storage import FileSnapshotStore
 from pyraft_lite.storage.backups import open_backup
 from pyraft_lite.testing import LocalCluster
@@ -96,7 +97,7 @@ class Slow(Replicated):
     @command
     def add(self) -> int:
         if os.environ.get("REPLAY_SLOWLY"):
-            time.sleep(0.04)
+            time.sleep(0.001)
         self.value += 1
         return self.value
 
@@ -106,16 +107,21 @@ class Slow(Replicated):
 
 
 def test_a_backup_during_a_replay_has_all_acknowledged_writes(addresses, tmp_path, monkeypatch):
+    """A node applies entries in batches, and can take a snapshot between two."""
+    writes = 5 * BATCH_ENTRIES
+
+    async def write():
+        async with Slow.connect(cluster.addresses, timeout=PATIENCE) as slow:
+            await asyncio.gather(*(slow.add() for _ in range(writes)))
+
     with LocalCluster(Slow, tmp_path / "cluster", size=1) as cluster:
-        with Slow.connect(cluster.addresses) as slow:
-            for _ in range(100):
-                slow.add()
+        asyncio.run(write())
         cluster.kill("a")
         monkeypatch.setenv("REPLAY_SLOWLY", "1")
         cluster.start("a")
         assert run("--timeout=60", cluster.addresses, "backup", tmp_path / "saved").endswith("\n0")
     with node(addresses[0], data=tmp_path / "a", restore=tmp_path / "saved", kind=Slow) as slow:
-        assert slow.read() == 100
+        assert slow.read() == writes
 
 
 def test_each_restore_of_a_backup_issues_higher_tokens(addresses, tmp_path):

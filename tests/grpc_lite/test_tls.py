@@ -85,7 +85,7 @@ EXPIRED = {"not_before": datetime.now(UTC) - timedelta(days=2), "not_after": dat
 async def test_both_sides_prove_who_they_are(
     authority: Authority, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("grpc_lite.tls._verify", lambda *_: (0, 0))  # An attacker does not check his own certificate.
+    monkeypatch.setattr("grpc_lite.tls._verify", lambda *_: (0, 0, b""))  # An attacker skips this check.
     client = authority.tls("client")
     stranger = Authority(tmp_path)
     async with serving(authority.tls("localhost")) as address:
