@@ -39,7 +39,7 @@ _COMMAND_OVERHEAD = 200
 """Bytes of a command besides its arguments."""
 
 NODE_TIMEOUT = 0.5
-"""Seconds for which a watch waits for a given node, or for the leader, before it tries the other."""
+"""Seconds for which a watch waits for one of the given nodes, or for the leader, before it tries the other way."""
 
 CLOSE_TIMEOUT = 1.0
 """Seconds that a client may take to end its session. If it fails, the nodes end the session later."""
@@ -250,7 +250,7 @@ class ObjectClient:
                 try:
                     node = await channel.wait_ready(min(NODE_TIMEOUT, deadline - clock()))
                 except CallError:
-                    if clock() < deadline:
+                    if clock() < deadline or channel is not nodes:
                         continue
                     raise TimeoutError(f"no node answers within {self.time_limit:g} s: {nodes.failure}") from None
                 follow = node.unary_stream(f"/{self._kind.__name__}/Watch")
