@@ -166,7 +166,8 @@ def test_a_runbook_repairs_a_cluster(
     cluster.authority.issue("node2", file="short", not_after=datetime.now(UTC) + timedelta(seconds=4))
     cluster.operate(FAULTS[heading])
     logs = refusal() + "".join(file.read_text() for file in cluster.directory.glob("node?/log"))
-    assert [line for line in blocks(heading, "text") if not is_alert(line) and line not in logs] == []
+    symptoms = [part for line in blocks(heading, "text") if not is_alert(line) for part in line.split("…")]
+    assert [part for part in symptoms if part not in logs] == []
     _, status = commands("Runbooks")
     # With these short timeouts, a busy machine may cause an election at any time.
     is_repaired = f"until {status} | grep 'healthy, tolerates 1 failure'; do sleep 0.1; done"
