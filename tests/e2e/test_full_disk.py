@@ -82,7 +82,8 @@ def test_full_disks_lose_no_word(cluster: MixedCluster) -> None:
     cluster.leader()
     cluster.start(leader)
     cluster.wait_for(lambda: words.add() is grpc.StatusCode.RESOURCE_EXHAUSTED, "the new leader refuses words, too")
-    for file in full:
+    for file in full:  # A fast machine has added so many words that they and their snapshot would fill the disk again.
+        subprocess.run(["mount", "-o", "remount,size=512m", file.parent], check=True)
         file.unlink()
     cluster.wait_for(lambda: words.add() is grpc.StatusCode.OK, "words are accepted again")
     assert {show(word.encode()) for word in words.added} <= set(cluster.wait_for_words())
