@@ -17,7 +17,7 @@ from grpc_lite.client.channel import Channel
 from grpc_lite.status import CallError
 from pyraft_lite import LeaderChannel, OutcomeUnknownError
 from pyraft_lite.objects.messages import Command, Response
-from pyraft_lite.objects.object_machine import ObjectMachine
+from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.sim import Violation
 from pyraft_lite.storage.backups import open_backup
 from raftexample.pb.example_pb2 import AddWordRequest, GetWordsRequest

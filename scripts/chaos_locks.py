@@ -5,7 +5,7 @@ from functools import partial
 from random import Random
 
 from pyraft_lite.locks import LockLostError
-from pyraft_lite.objects.client import ObjectClient
+from pyraft_lite.objects.client.calls import ObjectClient
 from pyraft_lite.objects.connection import Connection
 from pyraft_lite.sim import Violation
 from scripts.chaos_bank import Bank

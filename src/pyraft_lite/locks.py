@@ -12,10 +12,10 @@ from functools import partial
 from typing import Any, Protocol
 
 from grpc_lite import system
+from pyraft_lite.objects.client.threads import BlockingCalls
 from pyraft_lite.objects.errors import OutcomeUnknownError, UpgradeNeededError
 from pyraft_lite.objects.replicated import Replicated, command, query
 from pyraft_lite.objects.start import serve
-from pyraft_lite.objects.threads import BlockingCalls
 
 PATIENCE = 1.0
 """Seconds in which a client that has given up frees a lock that it gets too late."""

@@ -8,7 +8,7 @@ from typing import Any, Generic, TypeVar
 import pytest
 
 from pyraft_lite import Replicated, command
-from pyraft_lite.objects.object_machine import ObjectMachine
+from pyraft_lite.objects.server.machine import ObjectMachine
 from tests.objects.test_machine import Log, snapshot_of
 
 K = TypeVar("K")

@@ -13,7 +13,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from pyraft_lite import Replicated, command
-from pyraft_lite.objects.object_machine import ObjectMachine
+from pyraft_lite.objects.server.machine import ObjectMachine
 from tests.objects.test_machine import Log
 
 

@@ -10,7 +10,7 @@ import pytest
 from examples.counter import Counter
 from examples.kv_store import KeyValueStore
 from pyraft_lite.locks import Locks
-from pyraft_lite.objects import server
+from pyraft_lite.objects.server import serving
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
 from tests.sim.stories.harness import kill_unheard
@@ -74,4 +74,4 @@ def test_a_killed_leader_does_no_harm(kind: Any, use: Callable[..., Awaitable[No
         async with kind.connect(world.target.split(","), timeout=60) as client:
             await use(client, make_calls)
 
-    play(story, [partial(server.run, kind)])
+    play(story, [partial(serving.run, kind)])

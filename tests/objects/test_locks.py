@@ -16,8 +16,8 @@ import pytest
 from grpc_lite import system
 from pyraft_lite import Replicated
 from pyraft_lite.locks import Holder, LockLostError, Locks
-from pyraft_lite.objects import server
-from pyraft_lite.objects.threads import LoopThread
+from pyraft_lite.objects.client.threads import LoopThread
+from pyraft_lite.objects.server import serving
 from pyraft_lite.testing import LocalCluster, simulate
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
@@ -94,7 +94,7 @@ def test_clients_get_a_lock_in_the_order_in_which_they_came() -> None:
                     await asyncio.sleep(0.1)
         assert len(world.log) < 100
 
-    play(story, [partial(server.run, Locks)])
+    play(story, [partial(serving.run, Locks)])
     assert order == [*range(20)]
 
 
@@ -135,7 +135,7 @@ def test_a_client_that_gives_up_keeps_no_lock() -> None:
                         pass
                 assert await locks.holder(f"{number}") is None
 
-    play(story, [partial(server.run, Locks)])
+    play(story, [partial(serving.run, Locks)])
 
 
 def test_ctrl_c_leaves_no_lock_that_was_just_acquired(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -168,7 +168,7 @@ def test_the_end_of_a_block_tells_whether_it_had_the_lock() -> None:
                 for machine in world.machines:
                     machine.kill()
 
-    play(story, [partial(server.run, Locks)])
+    play(story, [partial(serving.run, Locks)])
 
 
 async def test_a_hold_that_is_used_wrongly_says_how() -> None:
@@ -241,7 +241,7 @@ def test_a_timeout_of_zero_takes_a_free_lock_and_waits_for_no_other() -> None:
                 async with locks.hold("other", timeout=1e-6):
                     pass
 
-    play(story, [partial(server.run, Locks)])
+    play(story, [partial(serving.run, Locks)])
 
 
 def test_a_block_is_interrupted_when_renewals_fail_with_any_error(caplog: pytest.LogCaptureFixture) -> None:
@@ -259,7 +259,7 @@ def test_a_block_is_interrupted_when_renewals_fail_with_any_error(caplog: pytest
         assert "is closed" in str(lost.value.__cause__)
         assert world.leader.fsm.state.holders["job"].until > world.loop.unix_time()
 
-    play(story, [partial(server.run, Locks)])
+    play(story, [partial(serving.run, Locks)])
     assert "could not renew the lock 'job'" in caplog.text
 
 
@@ -278,7 +278,7 @@ def test_a_block_that_outlasts_its_lease_without_awaiting_learns_of_it() -> None
             with pytest.raises(LockLostError):
                 await compute(world, locks)
 
-    play(story, [partial(server.run, Locks)])
+    play(story, [partial(serving.run, Locks)])
 
 
 def test_holders_and_waiters_outlast_an_outage_that_is_shorter_than_the_lease() -> None:
@@ -302,7 +302,7 @@ def test_holders_and_waiters_outlast_an_outage_that_is_shorter_than_the_lease() 
                 assert not waiting.done()
             assert await waiting > token
 
-    play(story, [partial(server.run, Locks)])
+    play(story, [partial(serving.run, Locks)])
 
 
 def test_a_waiter_that_is_cancelled_twice_keeps_no_lock() -> None:
@@ -317,7 +317,7 @@ def test_a_waiter_that_is_cancelled_twice_keeps_no_lock() -> None:
             assert entering.cancelled()
             assert await locks.holder("job") is None
 
-    play(story, [partial(server.run, Locks)])
+    play(story, [partial(serving.run, Locks)])
 
 
 def test_a_lost_lock_does_not_swallow_the_cancellation_of_its_task() -> None:
@@ -336,4 +336,4 @@ def test_a_lost_lock_does_not_swallow_the_cancellation_of_its_task() -> None:
             await asyncio.wait([working := asyncio.create_task(work(locks))])
             assert working.cancelled()
 
-    play(story, [partial(server.run, Locks)])
+    play(story, [partial(serving.run, Locks)])

@@ -15,8 +15,8 @@ from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.errors import to_exception
 from pyraft_lite.objects.messages import RESPONSE_DROPPED, SESSION_ENDED, Command, Response
 from pyraft_lite.objects.methods import Method
-from pyraft_lite.objects.object_machine import ObjectMachine
-from pyraft_lite.objects.sessions import MAX_SESSIONS, MAX_UNCONFIRMED, SESSION_TIMEOUT
+from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.server.sessions import MAX_SESSIONS, MAX_UNCONFIRMED, SESSION_TIMEOUT
 
 
 @dataclass

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from pyraft_lite.objects.client import MAX_IN_FLIGHT
-from pyraft_lite.objects.object_machine import ObjectMachine
+from pyraft_lite.objects.client.calls import MAX_IN_FLIGHT
+from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.testing import LocalCluster
 from tests.objects.test_sessions import Tally, connected
 

@@ -12,7 +12,7 @@ import pytest
 
 from pyraft_lite import Replicated
 from pyraft_lite.core.errors import StorageError
-from pyraft_lite.objects.object_machine import ObjectMachine
+from pyraft_lite.objects.server.machine import ObjectMachine
 from tests.objects.test_state import machine_with, restored
 
 

@@ -19,9 +19,9 @@ import pytest
 
 from examples.jobs import JobQueue
 from pyraft_lite import CommandError, Replicated, call_timeout, command, query
+from pyraft_lite.objects.client.threads import LoopThread
 from pyraft_lite.objects.connection import Connection
 from pyraft_lite.objects.memory import MemoryClient
-from pyraft_lite.objects.threads import LoopThread
 from pyraft_lite.testing import LocalCluster
 from tests.timing import growing_timeouts
 

@@ -6,7 +6,7 @@ import grpc
 import pytest
 
 from pyraft_lite.clients.leader_channel import NotSentError
-from pyraft_lite.objects.sending import CommandSender
+from pyraft_lite.objects.client.sending import CommandSender
 
 
 async def test_a_command_that_was_not_sent_in_time_says_so() -> None:

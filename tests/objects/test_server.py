@@ -18,10 +18,12 @@ from examples.counter import Counter
 from examples.jobs import JobQueue
 from pyraft_lite.core.errors import NotLeaderError
 from pyraft_lite.node.options import NodeOptions
-from pyraft_lite.objects import server
 from pyraft_lite.objects.messages import Announcement, SessionCommand
-from pyraft_lite.objects.object_machine import ObjectMachine
-from pyraft_lite.objects.server import ObjectService, _announce, run_program
+from pyraft_lite.objects.server import serving
+from pyraft_lite.objects.server.command_line import run_program
+from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.server.service import ObjectService
+from pyraft_lite.objects.server.serving import _announce
 from pyraft_lite.runtime import Config
 from pyraft_lite.testing.processes import begin_cluster
 from pyraft_lite.testing.simulation import play
@@ -36,7 +38,7 @@ OWN_FLAGS = {"--raft_id", "--address", "--raft_data_dir", "--raft_bootstrap", "-
 """The flags that only raft-example has."""
 
 
-NODE = partial(server.run, Counter)
+NODE = partial(serving.run, Counter)
 
 
 def play_members(story: Callable[[World], Coroutine[Any, Any, None]]) -> None:

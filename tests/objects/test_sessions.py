@@ -11,10 +11,10 @@ import pytest
 from grpc_lite.status import CallError
 from pyraft_lite import CommandError, OutcomeUnknownError, Replicated, UpgradeNeededError, command, query
 from pyraft_lite.core.errors import NotLeaderError
-from pyraft_lite.objects.client import ObjectClient
+from pyraft_lite.objects.client.calls import ObjectClient
 from pyraft_lite.objects.messages import RESPONSE_DROPPED, SESSION_ENDED, Command, End, SessionCommand
-from pyraft_lite.objects.object_machine import ObjectMachine
-from pyraft_lite.objects.sessions import MAX_RESPONSE_BYTES
+from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.server.sessions import MAX_RESPONSE_BYTES
 from pyraft_lite.testing import LocalCluster
 from tests.objects.test_machine import Account, Log
 

@@ -25,7 +25,7 @@ from hypothesis import strategies as st
 
 from pyraft_lite import Replicated, command, query
 from pyraft_lite.core.errors import RaftError
-from pyraft_lite.objects.object_machine import ObjectMachine
+from pyraft_lite.objects.server.machine import ObjectMachine
 
 T = TypeVar("T")
 

@@ -9,7 +9,7 @@ from threading import Event
 from typing import Any
 
 from pyraft_lite import Replicated, command
-from pyraft_lite.objects.threads import LoopThread
+from pyraft_lite.objects.client.threads import LoopThread
 from pyraft_lite.testing import LocalCluster
 
 

@@ -8,13 +8,13 @@ import pytest
 
 from examples import jobs
 from pyraft_lite import UpgradeNeededError
-from pyraft_lite.objects import server
+from pyraft_lite.objects.server import serving
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
 from tests.objects.newer_jobs import JobQueue
 from tests.sim.stories.harness import changed, elected
 
-OLD, NEW = (partial(server.run, kind) for kind in (jobs.JobQueue, JobQueue))
+OLD, NEW = (partial(serving.run, kind) for kind in (jobs.JobQueue, JobQueue))
 
 
 def test_a_new_command_waits_until_all_nodes_know_it() -> None:

@@ -17,8 +17,9 @@ from grpc_lite.server.server import AcceptedConnection
 from grpc_lite.status import CallError
 from pyraft_lite import OutcomeUnknownError
 from pyraft_lite.core.entry import NANOSECONDS
-from pyraft_lite.objects import client, sessions
+from pyraft_lite.objects.client import calls
 from pyraft_lite.objects.messages import Command
+from pyraft_lite.objects.server import sessions
 from pyraft_lite.sim import Violation
 from pyraft_lite.sim.faults import Fault
 from pyraft_lite.testing import check_linearizability
@@ -130,7 +131,7 @@ def idle_sessions_end() -> Iterator[None]:
     """Lets sessions end after SESSION_TIMEOUT."""
     with (
         patch.object(sessions, "SESSION_TIMEOUT", SESSION_TIMEOUT),
-        patch.object(client, "SESSION_TIMEOUT", SESSION_TIMEOUT),
+        patch.object(calls, "SESSION_TIMEOUT", SESSION_TIMEOUT),
     ):
         yield
 

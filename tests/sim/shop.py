@@ -13,9 +13,9 @@ from pyraft_lite.admin.backup import save
 from pyraft_lite.core import State
 from pyraft_lite.locks import LockLostError, Locks
 from pyraft_lite.node.options import NodeOptions
+from pyraft_lite.objects.client.sending import LARGE_COMMAND
 from pyraft_lite.objects.embedded import NodeClient
-from pyraft_lite.objects.object_machine import ObjectMachine
-from pyraft_lite.objects.sending import LARGE_COMMAND
+from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.sim import Violation
 from pyraft_lite.storage.backups import open_backup
 from pyraft_lite.testing.world.cluster import PATIENCE

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from pyraft_lite.clients.leader_channel import LeaderChannel
-from pyraft_lite.objects import server
+from pyraft_lite.objects.server import serving
 from pyraft_lite.testing import simulation
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
@@ -60,7 +60,7 @@ def test_a_node_that_is_added_again_before_it_ends_stays() -> None:
         assert world.is_settled
         assert follower.process is process
 
-    play(story, [partial(server.run, Ledger)])
+    play(story, [partial(serving.run, Ledger)])
 
 
 def test_no_socket_or_thread_outlives_a_simulation() -> None:
@@ -72,7 +72,7 @@ def test_no_socket_or_thread_outlives_a_simulation() -> None:
         await LeaderChannel(world.target).__aenter__()
         await asyncio.sleep(1)
 
-    assert not play(story, [partial(server.run, Ledger)]).loop.network.sockets
+    assert not play(story, [partial(serving.run, Ledger)]).loop.network.sockets
     assert threads.issuperset(threading.enumerate())
 
 

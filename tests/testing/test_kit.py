@@ -12,8 +12,8 @@ import pytest
 from examples.counter import Counter
 from examples.jobs import JobQueue
 from pyraft_lite import Replicated, command
-from pyraft_lite.objects.client import ObjectClient
-from pyraft_lite.objects.object_machine import ObjectMachine
+from pyraft_lite.objects.client.calls import ObjectClient
+from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.sim import Violation
 from pyraft_lite.testing import check_determinism, check_linearizability, simulate, simulation
 

@@ -1,8 +1,11 @@
-"""Replicated objects: the fields of a class are the state, and its methods are the service.
+"""Replicated classes: the fields of a class are the state, and its methods are the service.
 
-- ``replicated``: the base class, and the decorators of its methods
-- ``methods``: how arguments and results are encoded
-- ``object_machine``: the state machine, which runs each command once
-- ``client``: calls commands and queries on the leader
-- ``server``: runs a node
+Each line imports only those below it:
+
+- ``replicated``, ``start``: the public class, its decorators, and ``serve``
+- ``connection``, ``embedded``, ``memory``: what ``connect``, ``node`` and ``in_memory`` open
+- ``client``, ``server``: the two sides of a call
+- ``methods``: commands and queries, which both sides know
+- ``codec``: how values are encoded
+- ``base``, ``errors``, ``messages``
 """

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from threading import Lock
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from pyraft_lite.objects.threads import AwaitedCalls, BlockingCalls, Client, LoopThread
+from pyraft_lite.objects.client.threads import AwaitedCalls, BlockingCalls, Client, LoopThread
 
 S = TypeVar("S")
 

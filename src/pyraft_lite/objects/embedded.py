@@ -12,12 +12,13 @@ import msgspec
 from pyraft_lite.clients.targets import parse_target
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.node.options import NodeOptions
-from pyraft_lite.objects.client import ObjectClient
+from pyraft_lite.objects.base import Base
+from pyraft_lite.objects.client.calls import ObjectClient
 from pyraft_lite.objects.messages import Response
 from pyraft_lite.objects.methods import Method
-from pyraft_lite.objects.object_machine import ObjectMachine
-from pyraft_lite.objects.replicated import Replicated
-from pyraft_lite.objects.server import read_options, serving
+from pyraft_lite.objects.server.command_line import read_options
+from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.server.serving import serving
 
 
 class NodeClient:
@@ -27,7 +28,7 @@ class NodeClient:
         timeout: Seconds until a call fails.
     """
 
-    def __init__(self, kind: type[Replicated], options: NodeOptions, timeout: float) -> None:
+    def __init__(self, kind: type[Base], options: NodeOptions, timeout: float) -> None:
         self.nodes = ",".join({options.raft.local_address: None} | dict.fromkeys(options.peers or options.join))
         self._kind = kind
         self._options = options
@@ -92,7 +93,7 @@ class NodeClient:
                 await self._node.raft.wait_applied(self._client.index)
 
 
-def read_arguments(kind: type[Replicated], address: str, **options: Any) -> NodeOptions:
+def read_arguments(kind: type[Base], address: str, **options: Any) -> NodeOptions:
     """Returns the options of a node for the arguments of :meth:`Replicated.node`, which are flags of its program.
 
     Raises:

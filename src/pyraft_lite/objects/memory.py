@@ -7,10 +7,10 @@ from typing import Any, Self
 import msgspec
 
 from pyraft_lite.core.entry import NANOSECONDS, Entry, EntryType
+from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.messages import Command, Response
 from pyraft_lite.objects.methods import Method
-from pyraft_lite.objects.object_machine import ObjectMachine, log_error
-from pyraft_lite.objects.replicated import Replicated
+from pyraft_lite.objects.server.machine import ObjectMachine, log_error
 
 
 class MemoryClient:
@@ -22,7 +22,7 @@ class MemoryClient:
 
     nodes = "memory"
 
-    def __init__(self, kind: type[Replicated], clock: Callable[[], float]) -> None:
+    def __init__(self, kind: type[Base], clock: Callable[[], float]) -> None:
         self._kind = kind
         self._clock = clock
         self._machine = ObjectMachine(kind)

@@ -1,6 +1,14 @@
 """What clients and nodes send each other, and what stands in the log."""
 
+from typing import TypeAlias
+
 import msgspec
+
+SESSION_TIMEOUT = 3600.0
+"""Seconds without a command, by the clock of the log, after which a session ends."""
+
+MAX_UNCONFIRMED = 1000
+"""Responses that a session keeps."""
 
 SESSION_ENDED = "session expired"
 """The ``error`` of a command whose session has ended. By the rules 1, it may have run before."""
@@ -98,6 +106,10 @@ class Failure(msgspec.Struct, array_like=True, frozen=True):
     code: int
     details: str
     had_no_effect: bool | None = None
+
+
+Outcome: TypeAlias = bytes | Failure
+"""The response to a command, or the reason why there is none."""
 
 
 class Response(msgspec.Struct, array_like=True, frozen=True):

@@ -7,6 +7,6 @@ from pyraft_lite.program.signals import exit_on_signals
 def serve(kind: type[Replicated]) -> None:
     """Runs a node of a replicated object, as the command line says. ``--help`` lists the arguments."""
     exit_on_signals()
-    from pyraft_lite.objects.server import run_program  # Imports gRPC, which takes time.
+    from pyraft_lite.objects.server.command_line import run_program  # Imports gRPC, which takes time.
 
     run_program(kind)

@@ -13,13 +13,13 @@ from unittest.mock import patch
 import msgspec
 
 from pyraft_lite.core.entry import Entry
-from pyraft_lite.objects.classes import attributes_of
-from pyraft_lite.objects.client import ObjectClient
+from pyraft_lite.objects.client.calls import ObjectClient
+from pyraft_lite.objects.codec.classes import attributes_of
 from pyraft_lite.objects.errors import OutcomeUnknownError, to_exception
 from pyraft_lite.objects.messages import NEW_RULES, Command, Response, decode_entry
 from pyraft_lite.objects.methods import Method
-from pyraft_lite.objects.object_machine import ObjectMachine
 from pyraft_lite.objects.replicated import Replicated
+from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.sim import Violation
 from pyraft_lite.sim.linearizability import ILLEGAL, UNKNOWN, Operation, check
 from pyraft_lite.testing.simulation import Client, run_object

@@ -14,8 +14,8 @@ from tempfile import TemporaryDirectory
 from typing import Any, Generic, TypeVar, cast
 
 from pyraft_lite.core import Settings
-from pyraft_lite.objects import server
 from pyraft_lite.objects.replicated import Replicated
+from pyraft_lite.objects.server import serving
 from pyraft_lite.sim import Profile, Violation
 from pyraft_lite.sim.explain import find_causes
 from pyraft_lite.sim.faults import Fault, draw_plan
@@ -82,7 +82,7 @@ def run_object(
     if earlier is not None and earlier.__name__ != kind.__name__:
         raise ValueError(f"{earlier.__name__} cannot be an earlier version of {kind.__name__}: it has another name")
     versions: list[type[Replicated]] = [earlier, kind] if earlier else [kind]
-    programs = [partial(server.run, each) for each in versions]
+    programs = [partial(serving.run, each) for each in versions]
     return Run(programs, partial(kind.connect, timeout=inf), client, seed, only)
 
 

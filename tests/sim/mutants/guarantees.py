@@ -10,13 +10,13 @@ from pyraft_lite import OutcomeUnknownError, UpgradeNeededError, locks
 from pyraft_lite.admin import backup
 from pyraft_lite.core.entry import Position
 from pyraft_lite.core.formation import Formation
-from pyraft_lite.objects import sending
-from pyraft_lite.objects.client import ObjectClient
+from pyraft_lite.objects.client import sending
+from pyraft_lite.objects.client.calls import ObjectClient
 from pyraft_lite.objects.messages import TIMERS
-from pyraft_lite.objects.object_machine import ObjectMachine
 from pyraft_lite.objects.replicated import Log
-from pyraft_lite.objects.timers import Timers
-from pyraft_lite.objects.watching import WatchedQueries
+from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.server.timers import Timers
+from pyraft_lite.objects.server.watching import WatchedQueries
 from pyraft_lite.pb.raft_admin_pb2 import AppliedIndexRequest, VerifyLeaderRequest
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
 from pyraft_lite.runtime import bootstrap, fsm_runner

@@ -15,8 +15,8 @@ from grpc_lite import system
 from grpc_lite.client.channel import Channel
 from pyraft_lite import CallError
 from pyraft_lite.admin.backup import save
-from pyraft_lite.objects import server
-from pyraft_lite.objects.object_machine import ObjectMachine
+from pyraft_lite.objects.server import serving
+from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.pb.raft_backup_pb2 import BackupRequest
 from pyraft_lite.pb.raft_backup_pb2_grpc import RaftBackupStub
 from pyraft_lite.storage.backups import open_backup
@@ -25,7 +25,7 @@ from pyraft_lite.testing.world.cluster import World
 from pyraft_lite.testing.world.machines import Machine
 from tests.sim.stories.harness import changed
 
-NODE = partial(server.run, Counter)
+NODE = partial(serving.run, Counter)
 
 
 async def add(world: World, times: int = 1) -> int:
@@ -175,7 +175,7 @@ def test_a_follower_survives_an_interrupted_snapshot(tmp_path, kills_leader):
         assert second.process.is_alive
         await world.form()
 
-    program = partial(server.run, KeyValueStore)
+    program = partial(serving.run, KeyValueStore)
     assert not play(story, [program]).loop.errors
 
 
@@ -186,7 +186,7 @@ def test_a_backup_of_another_program_leaves_the_listed_nodes_empty(tmp_path):
         await back_up(world, tmp_path / "saved")
         for machine in world.machines:
             wipe(machine)
-            machine.program = machine.newest = changed(partial(server.run, KeyValueStore), restore=tmp_path / "saved")
+            machine.program = machine.newest = changed(partial(serving.run, KeyValueStore), restore=tmp_path / "saved")
             machine.start()
         await world.wait_for(lambda: world.loop.errors)
         assert not [*world.machines[0].directory.glob("snapshots/*")]

@@ -13,9 +13,10 @@ from grpc_lite.client.channel import Channel
 from pyraft_lite import OutcomeUnknownError, Replicated, UpgradeNeededError, call_timeout, command, query
 from pyraft_lite.core.errors import DiskFullError, NotLeaderError
 from pyraft_lite.core.leader import Leader
-from pyraft_lite.objects import server
 from pyraft_lite.objects.messages import RULES, Announcement, Command
-from pyraft_lite.objects.versions import Versions
+from pyraft_lite.objects.server import serving
+from pyraft_lite.objects.server.service import ObjectService
+from pyraft_lite.objects.server.versions import Versions
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
 from tests.sim.stories.harness import operate
@@ -46,12 +47,12 @@ class Bank(Replicated):
     def idle(self) -> None: ...
 
 
-NODE = partial(server.run, Bank)
+NODE = partial(serving.run, Bank)
 
 
 def delay_requests(delays: dict[bytes, float]):
     """Lets requests that contain a text reach the leader late, as a proxy may: also after their clients gave up."""
-    commands = server.ObjectService.commands
+    commands = ObjectService.commands
 
     async def receive(service, request, context):
         async def work():
@@ -60,7 +61,7 @@ def delay_requests(delays: dict[bytes, float]):
 
         return await asyncio.shield(work())
 
-    return patch.object(server.ObjectService, "commands", receive)
+    return patch.object(ObjectService, "commands", receive)
 
 
 @pytest.mark.parametrize("ask", ["times", "audit"])

@@ -8,7 +8,7 @@ import pytest
 
 from examples.counter import Counter
 from grpc_lite.addresses import connect
-from pyraft_lite.objects import server
+from pyraft_lite.objects.server import serving
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import PATIENCE, World
 from pyraft_lite.testing.world.machines import Machine
@@ -41,7 +41,7 @@ async def until(machine: Machine, answer: str = "ok") -> None:
 
 def serve_probes(world: World) -> None:
     for each in world.machines:
-        each.program = changed(partial(server.run, Counter), http_address=f"{each.host}:{PORT}")
+        each.program = changed(partial(serving.run, Counter), http_address=f"{each.host}:{PORT}")
 
 
 def test_nodes_can_start_one_after_the_other() -> None:
@@ -60,7 +60,7 @@ def test_nodes_can_start_one_after_the_other() -> None:
                 await until(machine)
                 machine.kill(loses_power=True)
 
-    play(story, [partial(server.run, Counter)])
+    play(story, [partial(serving.run, Counter)])
 
 
 def test_nodes_that_lose_their_disks_one_after_the_other_keep_the_data() -> None:
@@ -79,7 +79,7 @@ def test_nodes_that_lose_their_disks_one_after_the_other_keep_the_data() -> None
                 machine.start()
             assert await counter.add() == 2
 
-    play(story, [partial(server.run, Counter)])
+    play(story, [partial(serving.run, Counter)])
 
 
 def test_a_node_that_waits_for_a_snapshot_or_a_leader_is_not_ready(caplog: pytest.LogCaptureFixture) -> None:

@@ -12,8 +12,8 @@ from grpc_lite import system
 from grpc_lite.client.channel import Channel
 from pyraft_lite import Replicated, command, query
 from pyraft_lite.locks import Locks
-from pyraft_lite.objects import server
-from pyraft_lite.objects.timers import Timers
+from pyraft_lite.objects.server import serving
+from pyraft_lite.objects.server.timers import Timers
 from pyraft_lite.pb.raft_status_pb2 import ClusterRequest, ClusterResponse
 from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.testing.simulation import play
@@ -34,7 +34,7 @@ def test_a_clock_that_was_ahead_for_a_moment_does_not_stop_the_timers() -> None:
             async with locks.hold("job", timeout=15):  # The clock of the log advances at half speed.
                 pass
 
-    play(story, [partial(server.run, Locks)])
+    play(story, [partial(serving.run, Locks)])
 
 
 @dataclass
@@ -68,7 +68,7 @@ def test_errors_of_timed_commands_are_logged_and_stop_nothing(caplog: pytest.Log
                 if rings > 2:
                     return
 
-    play(story, [partial(server.run, Alarms)])
+    play(story, [partial(serving.run, Alarms)])
     errors = (
         "the condition of the timed command warn raised ZeroDivisionError",
         "the condition of the timed command quit raised SystemExit",
@@ -92,8 +92,8 @@ class Clock(Replicated):
         self.ticks += 1
 
 
-OLD = partial(server.run, make_dataclass("Clock", [("ticks", int, 0)], bases=(Replicated,)))
-NEW = partial(server.run, Clock)
+OLD = partial(serving.run, make_dataclass("Clock", [("ticks", int, 0)], bases=(Replicated,)))
+NEW = partial(serving.run, Clock)
 
 
 def test_a_member_that_has_never_started_stops_no_timer() -> None:
@@ -132,7 +132,7 @@ class WithParameter(Replicated):
 WithParameter.__name__ = "Clock"
 
 
-@pytest.mark.parametrize("old", [OLD, partial(server.run, WithParameter)], ids=["no command", "with a parameter"])
+@pytest.mark.parametrize("old", [OLD, partial(serving.run, WithParameter)], ids=["no command", "with a parameter"])
 def test_the_status_names_the_older_member_for_which_timers_wait(caplog: pytest.LogCaptureFixture, old) -> None:
     async def status(world: World) -> ClusterResponse:
         async with Channel(world.machines[0].address) as node:

@@ -10,7 +10,7 @@ import pytest
 
 from examples.counter import Counter
 from pyraft_lite.locks import Locks
-from pyraft_lite.objects import server
+from pyraft_lite.objects.server import serving
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
 from tests.sim.stories.harness import changed, remove
@@ -39,7 +39,7 @@ def test_a_watcher_leaves_a_node_that_is_cut_off_from_the_others() -> None:
             watching.cancel()
         assert seen == sorted({*seen})
 
-    play(story, [partial(server.run, Counter)])
+    play(story, [partial(serving.run, Counter)])
 
 
 def test_all_watchers_of_a_client_leave_such_a_node_soon() -> None:
@@ -71,7 +71,7 @@ def test_all_watchers_of_a_client_leave_such_a_node_soon() -> None:
             for each in watching:
                 each.cancel()
 
-    play(story, [partial(server.run, Locks)], seed=1)
+    play(story, [partial(serving.run, Locks)], seed=1)
 
 
 @pytest.mark.parametrize("fault", ["kill", "pause", "remove"])
@@ -91,4 +91,4 @@ def test_a_watch_outlives_the_only_node_that_it_was_given(fault: str) -> None:
             assert await counter.add() == 2
             assert await asyncio.wait_for(anext(seen), 30) == 2
 
-    play(story, [changed(partial(server.run, Counter), exit_on_shutdown=False)])
+    play(story, [changed(partial(serving.run, Counter), exit_on_shutdown=False)])

@@ -15,7 +15,7 @@ from pyraft_lite.core import Settings
 from pyraft_lite.core.entry import Entry
 from pyraft_lite.node.node import Node
 from pyraft_lite.node.options import NodeOptions
-from pyraft_lite.objects.object_machine import ObjectMachine
+from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.runtime import FSM, Config, Raft
 from pyraft_lite.storage import JournaledStore
 from pyraft_lite.testing.world.disks import Disks, InterruptedJournal, Writing

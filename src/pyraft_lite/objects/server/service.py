@@ -1,64 +1,43 @@
-"""Runs a node of a replicated object."""
+"""The gRPC service of a replicated class."""
 
 import asyncio
-import logging
-from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import aclosing, asynccontextmanager
+from collections.abc import AsyncIterator
+from contextlib import aclosing
 from functools import partial
 from typing import Any, cast
 
-import click
 import grpc
 import msgspec
 
 from grpc_lite.messages import MAX_MESSAGE_BYTES
 from grpc_lite.server.interface import CallContext, HandlerRegistry
 from grpc_lite.status import CallError
-from pyraft_lite.clients.leader_channel import LeaderChannel
-from pyraft_lite.core.errors import OtherNodeError, RaftError
-from pyraft_lite.node.node import Node
-from pyraft_lite.node.options import NodeOptions
-from pyraft_lite.node.program import node_flags, options_flags
+from pyraft_lite.core.errors import RaftError
 from pyraft_lite.objects.errors import UpgradeNeededError
 from pyraft_lite.objects.messages import (
     REPORT_EFFECTS,
-    RULES,
     Announcement,
     Command,
     End,
     Failure,
+    Outcome,
     Response,
     SessionCommand,
     Watch,
     add_tag,
 )
 from pyraft_lite.objects.methods import Method
-from pyraft_lite.objects.object_machine import ObjectMachine
-from pyraft_lite.objects.replicated import Replicated
-from pyraft_lite.objects.sending import Outcome
-from pyraft_lite.objects.timers import Timers
-from pyraft_lite.objects.versions import Versions
-from pyraft_lite.objects.watching import WatchedQueries
-from pyraft_lite.program.flags import Address, NodeId, Program, UserPath, add_flags
+from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.server.versions import Versions
+from pyraft_lite.objects.server.watching import WatchedQueries
 from pyraft_lite.runtime import Applied, Raft
 from pyraft_lite.runtime.operations import resolve_future
 from pyraft_lite.transport.error_codes import status_code
-
-logger = logging.getLogger("node")
 
 _REQUEST = Command | SessionCommand | End
 
 _REFUSALS = CallError, RaftError, ValueError
 """What a command may raise before it is in the log."""
-
-_TIMEOUT = 5.0
-"""Seconds until an attempt to reach the leader fails, and the log says why."""
-
-MAX_WATCHERS = 10_000
-"""Most queries that clients of a node watch at a time."""
-
-_PAUSE = 0.5
-"""Seconds between two attempts to join a cluster."""
 
 
 class ObjectService:
@@ -197,106 +176,8 @@ def _decode(request: bytes, kind: Any) -> Any:
         raise ValueError(f"malformed request: {error}") from None
 
 
-def run_program(kind: type[Replicated]) -> None:
-    """See :func:`~pyraft_lite.objects.start.serve`."""
-
-    _command(kind, node_flags(apply_on_loop=True)(partial(run, kind)))()
-
-
-async def run(kind: type[Replicated], options: NodeOptions) -> None:
-    """Runs a node of the object until it stops."""
-    async with serving(kind, options) as node:
-        await node.run()
-
-
-def read_options(kind: type[Replicated], arguments: Sequence[str]) -> NodeOptions:
-    """Returns the options of a node for the arguments that its program accepts.
-
-    Raises:
-        ValueError: An argument is unknown or invalid.
-    """
-    command = _command(kind, options_flags(apply_on_loop=True)(lambda options: options))
-    try:
-        options: NodeOptions = command.main(arguments, kind.__name__, standalone_mode=False, auto_envvar_prefix=None)
-    except click.ClickException as error:
-        raise ValueError(error.format_message()) from None
-    return options
-
-
-def _command(kind: type[Replicated], main: Callable[..., Any]) -> click.Command:
-    parameters = (
-        click.argument("address", type=Address(), envvar="RAFT_ADDRESS"),
-        click.option("--data", "directory", type=UserPath(), required=True, help="The directory for the node's data."),
-        click.option("--bootstrap", is_flag=True, help="Begin a new cluster with this node."),
-        click.option(
-            "--id", "node_id", type=NodeId(), help="The node's id in the cluster; never change it.  [ADDRESS]"
-        ),
-    )
-    text = f"Runs a node of {kind.__name__} that peers and clients reach at ADDRESS."
-    decorate = click.command(kind.__name__, cls=Program, help=text, context_settings={"show_default": True})
-    return decorate(add_flags(main, *parameters))
-
-
-@asynccontextmanager
-async def serving(
-    kind: type[Replicated], options: NodeOptions, machine: ObjectMachine | None = None
-) -> AsyncIterator[Node]:
-    """Starts a node of the object, whose :meth:`Node.run` then serves it."""
-    machine = machine or ObjectMachine(kind, rules=1)
-    async with _with_way_out(), Node(options, machine) as node:
-        me = options.raft
-        listed = options.peers or options.join or ((me.local_address,) if options.bootstrap or options.restore else ())
-        others = [server.address for server in node.raft.configuration if server.id != me.local_id]
-        known = [*others, me.local_address] if node.raft.configuration else []  # This node may have moved.
-        if not (known or listed):
-            raise RaftError(f"{options.directory} has no data: use --peers with all nodes, --bootstrap or --join")
-        announced = asyncio.Event()
-        node.raft.before_join = announced.wait  # The leader refuses commands that a member does not know.
-        service = ObjectService(node.raft, machine)
-        add_to_server = partial(_add_to_server, kind.__name__)
-        node.add_service(kind.__name__, service, add_to_server, streams=MAX_WATCHERS, peers_only=["Announce"])
-        commands = {each.name: each.parameters for each in machine.methods.values() if each.is_command}
-        announcement = Announcement(options.raft.local_id, commands | {RULES: 3})
-
-        async def announce() -> None:
-            await _announce(kind.__name__, options, announcement, known or listed)
-            announced.set()
-
-        timers = Timers(node.raft, machine, service.versions)
-        node.raft.notice = timers.notice
-        node.raft.supervise("announcing this node's version", announce())
-        node.raft.supervise("running timed commands", timers.run())
-        yield node
-
-
-@asynccontextmanager
-async def _with_way_out() -> AsyncIterator[None]:
-    try:
-        yield
-    except OtherNodeError as error:
-        step = "if the node has moved, keep its id with --id; if this is a copy, use an empty directory"
-        raise RaftError(f"{error}; {step}") from error
-
-
-async def _announce(name: str, options: NodeOptions, announcement: Announcement, nodes: Sequence[str]) -> None:
-    """Tells the leader the version of this node, as soon as there is a leader."""
-    request, reported = msgspec.msgpack.encode(announcement), ""
-    while True:
-        try:
-            async with LeaderChannel(nodes, tls=options.security.outgoing) as channel:
-                await channel.unary_unary(f"/{name}/Announce")(request, timeout=_TIMEOUT)
-                return
-        except CallError as error:
-            reason = channel.failure or str(error)
-        except ValueError as error:  # No name can be resolved yet.
-            reason = str(error)
-        if reason != reported:
-            logger.warning("could not reach the leader: %s; trying again", reason)
-            reported = reason
-        await asyncio.sleep(_PAUSE)
-
-
-def _add_to_server(name: str, service: ObjectService, server: HandlerRegistry) -> None:
+def add_to_server(name: str, service: ObjectService, server: HandlerRegistry) -> None:
+    """Registers the service under the name of its class."""
     methods = {
         "Announce": grpc.unary_unary_rpc_method_handler(service.announce),
         "Command": grpc.unary_unary_rpc_method_handler(service.command),

@@ -11,7 +11,7 @@ from grpc_lite import system
 from pyraft_lite.core.effects import RoleChanged, State
 from pyraft_lite.node.services.watches import Watches
 from pyraft_lite.objects.messages import Watch
-from pyraft_lite.objects.object_machine import ObjectMachine
+from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.runtime import Raft
 
 PAUSES = 9

@@ -1,4 +1,4 @@
-"""Decodes a state that :mod:`encoder <pyraft_lite.objects.encoder>` has encoded, perhaps in an older version.
+"""Decodes a state that :mod:`encoder <pyraft_lite.objects.codec.encoder>` has encoded, perhaps in an older version.
 
 Nothing that the data names is called, but ``__new__`` and ``__setstate__`` of classes, and data types of the standard
 library.
@@ -15,8 +15,8 @@ from zoneinfo import ZoneInfo
 import msgspec
 
 from pyraft_lite.core.errors import StorageError
-from pyraft_lite.objects import encoder as tags
-from pyraft_lite.objects.classes import Lost, Names, changes_of, defaults_of
+from pyraft_lite.objects.codec import encoder as tags
+from pyraft_lite.objects.codec.classes import Lost, Names, changes_of, defaults_of
 
 _CONTAINERS = frozenset((list, dict))
 

@@ -26,7 +26,7 @@ from zoneinfo import ZoneInfo
 
 import msgspec
 
-from pyraft_lite.objects.classes import (
+from pyraft_lite.objects.codec.classes import (
     STANDARD,
     Names,
     attributes_of,

@@ -4,14 +4,10 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-SESSION_TIMEOUT = 3600.0
-"""Seconds without a command, by the clock of the log, after which a session ends."""
+from pyraft_lite.objects.messages import MAX_UNCONFIRMED, SESSION_TIMEOUT
 
 MAX_SESSIONS = 10_000
 """Most sessions. A further one ends the session that has been idle the longest."""
-
-MAX_UNCONFIRMED = 1000
-"""Responses that a session keeps."""
 
 MAX_RESPONSE_BYTES = 16 * 1024 * 1024
 """Size of the responses of all sessions. Above it, half of their content is dropped, beginning with idle sessions."""

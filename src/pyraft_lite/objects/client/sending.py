@@ -2,17 +2,13 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TypeAlias
 
 import grpc
 import msgspec
 
 from grpc_lite.status import CallError
 from pyraft_lite.core.errors import NotLeaderError, TransferInProgressError
-from pyraft_lite.objects.messages import REPORT_EFFECTS, Failure
-
-Outcome: TypeAlias = bytes | Failure
-"""The response to a command, or the reason why there is none."""
+from pyraft_lite.objects.messages import REPORT_EFFECTS, Outcome
 
 MOST_COMMANDS = 64
 LARGE_COMMAND = 32 * 1024

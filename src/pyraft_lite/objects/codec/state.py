@@ -8,10 +8,10 @@ from typing import Any
 
 import msgspec
 
-from pyraft_lite.objects.classes import Names, attributes_of, defaults_of
-from pyraft_lite.objects.decoder import Decoder
-from pyraft_lite.objects.encoder import Encoder, find_path
-from pyraft_lite.objects.replicated import Replicated
+from pyraft_lite.objects.base import Base
+from pyraft_lite.objects.codec.classes import Names, attributes_of, defaults_of
+from pyraft_lite.objects.codec.decoder import Decoder
+from pyraft_lite.objects.codec.encoder import Encoder, find_path
 
 logger = logging.getLogger("node")
 
@@ -26,14 +26,14 @@ class StateCodec:
         TypeError: One of its fields cannot be stored.
     """
 
-    def __init__(self, example: Replicated) -> None:
+    def __init__(self, example: Base) -> None:
         self._kind = type(example)
         self._names = Names(self._kind)
         self._made = self._find_made(example)
         self._sizes = {name: _sizes_of(value) for name, value in self._made.items()}
         self._constants = self._encode_constants()
 
-    def encode(self, state: Replicated, check: Callable[[], object] = bool) -> tuple[bytes, ...]:
+    def encode(self, state: Base, check: Callable[[], object] = bool) -> tuple[bytes, ...]:
         """Returns the parts of the encoded object, which are MessagePack. Calls ``check`` again and again.
 
         Raises:
@@ -52,7 +52,7 @@ class StateCodec:
         self._check_made(state, parts)
         return parts
 
-    def _check_made(self, state: Replicated, parts: Sequence[bytes]) -> None:
+    def _check_made(self, state: Base, parts: Sequence[bytes]) -> None:
         """Warns if ``__post_init__`` does not restore what commands have put into an attribute. Checks that once."""
         now = {name: _sizes_of(getattr(state, name, None)) for name in self._sizes}
         changed = [name for name, sizes in now.items() if sizes != self._sizes[name]]
@@ -97,7 +97,7 @@ class StateCodec:
         if Encoder(self._names).encode_root(state, stored) != before:
             Decoder(self._names, parts, state).decode()
 
-    def _find_made(self, example: Replicated) -> dict[str, Any]:
+    def _find_made(self, example: Base) -> dict[str, Any]:
         """Returns the attributes of a new object that cannot be stored."""
         found = {}
         for name, value in _state_of(example).items():
@@ -115,7 +115,7 @@ class StateCodec:
     def _encode_constants(self) -> dict[str, tuple[bytes, ...]]:
         """Encodes the attributes of the class, as far as they can be encoded."""
         found = {}
-        for kind in self._kind.__mro__[: self._kind.__mro__.index(Replicated)]:
+        for kind in self._kind.__mro__[: self._kind.__mro__.index(Base) - 1]:
             for name, value in vars(kind).items():
                 if not name.startswith("__"):
                     with suppress(TypeError):
@@ -128,7 +128,7 @@ def _sizes_of(value: object) -> list[int]:
     return [len(each) for each in (value, *getattr(value, "__dict__", {}).values()) if isinstance(each, Sized)]
 
 
-def _state_of(state: Replicated) -> dict[str, Any]:
+def _state_of(state: Base) -> dict[str, Any]:
     attributes = {**attributes_of(state)}
     attributes.pop("log", None)
     return attributes

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple, get_args, get_origin, get_type_hints
 import msgspec
 
 from pyraft_lite.core.errors import StorageError
-from pyraft_lite.objects.replicated import Replicated
+from pyraft_lite.objects.base import Base
 from pyraft_lite.runtime.fsm import Sink
 
 _decode = msgspec.msgpack.decode
@@ -39,7 +39,7 @@ class ObjectSnapshot(NamedTuple):
     """
 
     parts: tuple[bytes, ...]
-    kind: type[Replicated] | None = None
+    kind: type[Base] | None = None
 
     def persist(self, sink: Sink) -> None:
         """Writes the snapshot. First checks that it can be restored, since the log before it will be deleted."""

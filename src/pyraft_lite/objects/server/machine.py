@@ -17,7 +17,9 @@ import msgspec
 from grpc_lite import system
 from pyraft_lite.core.entry import NANOSECONDS, Entry
 from pyraft_lite.core.errors import RaftError, StorageError
-from pyraft_lite.objects.classes import check_declaration, defaults_of
+from pyraft_lite.objects.base import Base, Log
+from pyraft_lite.objects.codec.classes import check_declaration, defaults_of
+from pyraft_lite.objects.codec.state import StateCodec
 from pyraft_lite.objects.errors import CommandError, UpgradeNeededError, describe
 from pyraft_lite.objects.messages import (
     NEW_RULES,
@@ -35,10 +37,8 @@ from pyraft_lite.objects.messages import (
 )
 from pyraft_lite.objects.methods import Method, methods_of
 from pyraft_lite.objects.methods import encode as encode_value
-from pyraft_lite.objects.object_snapshot import ObjectSnapshot, split_snapshot
-from pyraft_lite.objects.replicated import Log, Replicated
-from pyraft_lite.objects.sessions import Session, Sessions
-from pyraft_lite.objects.state_codec import StateCodec
+from pyraft_lite.objects.server.sessions import Session, Sessions
+from pyraft_lite.objects.server.snapshot import ObjectSnapshot, split_snapshot
 from pyraft_lite.program.logs import escape_control
 
 SECONDS_PER_OBJECT = 2e-6
@@ -73,7 +73,7 @@ class ObjectMachine:
         TypeError: The class is declared wrongly, or a field of the object cannot be stored.
     """
 
-    def __init__(self, kind: type[Replicated], rules: int = 2) -> None:
+    def __init__(self, kind: type[Base], rules: int = 2) -> None:
         check_declaration(kind)
         self.methods = methods_of(kind)
         self.announced: dict[str, Announcement] = {}

@@ -9,8 +9,8 @@ import msgspec
 from grpc_lite import system
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.objects.messages import RULES
-from pyraft_lite.objects.object_machine import ObjectMachine, log_error
-from pyraft_lite.objects.versions import Versions
+from pyraft_lite.objects.server.machine import ObjectMachine, log_error
+from pyraft_lite.objects.server.versions import Versions
 from pyraft_lite.runtime import Raft, State
 
 LONGEST_PAUSE = 1.0

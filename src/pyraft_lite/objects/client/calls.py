@@ -20,13 +20,22 @@ from pyraft_lite.clients.leader_channel import FIRST_PAUSE, RETRIED, LeaderChann
 from pyraft_lite.clients.targets import parse_target
 from pyraft_lite.core.entry import ENTRY_OVERHEAD, check_size
 from pyraft_lite.core.errors import CommandTooLargeError
+from pyraft_lite.objects.client.sending import REJECTIONS, CommandSender
+from pyraft_lite.objects.client.sharing import SharedContext, SharedStream
+from pyraft_lite.objects.client.timeouts import CALL_TIMEOUT
 from pyraft_lite.objects.errors import CommandError, OutcomeUnknownError, UpgradeNeededError
-from pyraft_lite.objects.messages import RESPONSE_DROPPED, SESSION_ENDED, Command, End, Response, SessionCommand, Watch
+from pyraft_lite.objects.messages import (
+    MAX_UNCONFIRMED,
+    RESPONSE_DROPPED,
+    SESSION_ENDED,
+    SESSION_TIMEOUT,
+    Command,
+    End,
+    Response,
+    SessionCommand,
+    Watch,
+)
 from pyraft_lite.objects.methods import Method
-from pyraft_lite.objects.replicated import CALL_TIMEOUT
-from pyraft_lite.objects.sending import REJECTIONS, CommandSender
-from pyraft_lite.objects.sessions import MAX_UNCONFIRMED, SESSION_TIMEOUT
-from pyraft_lite.objects.sharing import SharedContext, SharedStream
 from pyraft_lite.program.security import tls_from_environment
 
 SHORTEST_PAUSE, LAST_PAUSE = 0.02, 1.6

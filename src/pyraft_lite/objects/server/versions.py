@@ -5,7 +5,7 @@ import msgspec
 from grpc_lite import system
 from pyraft_lite.objects.errors import UpgradeNeededError
 from pyraft_lite.objects.messages import NEW_RULES, RULES, Announcement, Command
-from pyraft_lite.objects.object_machine import ObjectMachine
+from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.runtime import Raft
 
 _ARGUMENTS = msgspec.msgpack.Decoder(list[msgspec.Raw])

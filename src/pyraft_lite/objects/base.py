@@ -1,0 +1,33 @@
+"""What a node knows of every replicated class."""
+
+from random import Random
+
+
+class Log:
+    """The place of a command in the log; in a query, the latest place. All nodes see the same values.
+
+    Attributes:
+        index: The number of the command; later commands have higher ones.
+        time: When the leader received the command, in seconds since 1970. It never goes back.
+    """
+
+    def __init__(self, index: int = 0, time: float = 0.0) -> None:
+        self.index = index
+        self.time = time
+        self._random: Random | None = None
+
+    def random(self) -> float:
+        """Returns a random number from 0 to 1. Do not use it for secrets, since everyone can predict it."""
+        if self._random is None:
+            self._random = Random(self.index)
+        return self._random.random()
+
+
+class Base:
+    """The base of :class:`~pyraft_lite.Replicated`.
+
+    Attributes:
+        log: The command that runs.
+    """
+
+    log: Log = Log()

@@ -1,0 +1,97 @@
+"""Runs a node of a replicated class."""
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from functools import partial
+
+import msgspec
+
+from grpc_lite.status import CallError
+from pyraft_lite.clients.leader_channel import LeaderChannel
+from pyraft_lite.core.errors import OtherNodeError, RaftError
+from pyraft_lite.node.node import Node
+from pyraft_lite.node.options import NodeOptions
+from pyraft_lite.objects.base import Base
+from pyraft_lite.objects.messages import (
+    RULES,
+    Announcement,
+)
+from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.server.service import ObjectService, add_to_server
+from pyraft_lite.objects.server.timers import Timers
+
+logger = logging.getLogger("node")
+
+_TIMEOUT = 5.0
+"""Seconds until an attempt to reach the leader fails, and the log says why."""
+
+MAX_WATCHERS = 10_000
+"""Most queries that clients of a node watch at a time."""
+
+_PAUSE = 0.5
+"""Seconds between two attempts to join a cluster."""
+
+
+async def run(kind: type[Base], options: NodeOptions) -> None:
+    """Runs a node of the object until it stops."""
+    async with serving(kind, options) as node:
+        await node.run()
+
+
+@asynccontextmanager
+async def serving(kind: type[Base], options: NodeOptions, machine: ObjectMachine | None = None) -> AsyncIterator[Node]:
+    """Starts a node of the object, whose :meth:`Node.run` then serves it."""
+    machine = machine or ObjectMachine(kind, rules=1)
+    async with _with_way_out(), Node(options, machine) as node:
+        me = options.raft
+        listed = options.peers or options.join or ((me.local_address,) if options.bootstrap or options.restore else ())
+        others = [server.address for server in node.raft.configuration if server.id != me.local_id]
+        known = [*others, me.local_address] if node.raft.configuration else []  # This node may have moved.
+        if not (known or listed):
+            raise RaftError(f"{options.directory} has no data: use --peers with all nodes, --bootstrap or --join")
+        announced = asyncio.Event()
+        node.raft.before_join = announced.wait  # The leader refuses commands that a member does not know.
+        service = ObjectService(node.raft, machine)
+        add = partial(add_to_server, kind.__name__)
+        node.add_service(kind.__name__, service, add, streams=MAX_WATCHERS, peers_only=["Announce"])
+        commands = {each.name: each.parameters for each in machine.methods.values() if each.is_command}
+        announcement = Announcement(options.raft.local_id, commands | {RULES: 3})
+
+        async def announce() -> None:
+            await _announce(kind.__name__, options, announcement, known or listed)
+            announced.set()
+
+        timers = Timers(node.raft, machine, service.versions)
+        node.raft.notice = timers.notice
+        node.raft.supervise("announcing this node's version", announce())
+        node.raft.supervise("running timed commands", timers.run())
+        yield node
+
+
+@asynccontextmanager
+async def _with_way_out() -> AsyncIterator[None]:
+    try:
+        yield
+    except OtherNodeError as error:
+        step = "if the node has moved, keep its id with --id; if this is a copy, use an empty directory"
+        raise RaftError(f"{error}; {step}") from error
+
+
+async def _announce(name: str, options: NodeOptions, announcement: Announcement, nodes: Sequence[str]) -> None:
+    """Tells the leader the version of this node, as soon as there is a leader."""
+    request, reported = msgspec.msgpack.encode(announcement), ""
+    while True:
+        try:
+            async with LeaderChannel(nodes, tls=options.security.outgoing) as channel:
+                await channel.unary_unary(f"/{name}/Announce")(request, timeout=_TIMEOUT)
+                return
+        except CallError as error:
+            reason = channel.failure or str(error)
+        except ValueError as error:  # No name can be resolved yet.
+            reason = str(error)
+        if reason != reported:
+            logger.warning("could not reach the leader: %s; trying again", reason)
+            reported = reason
+        await asyncio.sleep(_PAUSE)
