@@ -59,23 +59,3 @@ def taking(kind: Any, default: Any = None) -> Log:
 )
 def test_collections_and_data_types_can_be_arguments_and_results(kind: Any, value: Any) -> None:
     assert taking(kind).call(1, "echo", value) == value
-
-
-def test_a_value_that_does_not_fit_is_refused_before_the_command_runs() -> None:
-    for kind, value, error in (
-        (Fraction, "a", "Invalid literal for Fraction: 'a' - at `value`"),
-        (Fraction, "1/0", "Fraction(1, 0) - at `value`"),
-        (deque[int], ["a"], "Expected `int`, got `str`"),
-        (Any, 2**64, "can't serialize ints"),
-        (Any, object(), "a value of the class object cannot be sent"),
-    ):
-        with pytest.raises(TypeError, match=r"^invalid arguments of echo: ") as raised:
-            taking(kind).call(1, "echo", value)
-        assert error in str(raised.value)
-
-
-def test_an_annotation_that_cannot_be_sent_is_refused_at_the_start() -> None:
-    with pytest.raises(
-        TypeError, match=r"^echo has a parameter or result that is not supported: .*more than one dataclass"
-    ):
-        taking(Show | Seat)

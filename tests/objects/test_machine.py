@@ -13,7 +13,14 @@ from pyraft_lite import CommandError, Replicated, UpgradeNeededError, command, q
 from pyraft_lite.core.entry import NANOSECONDS, Entry, EntryType
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.errors import to_exception
-from pyraft_lite.objects.messages import RESPONSE_DROPPED, SESSION_ENDED, Command, Response
+from pyraft_lite.objects.messages import (
+    RESPONSE_DROPPED,
+    SESSION_ENDED,
+    ClusterVersion,
+    Command,
+    Response,
+    decode_response,
+)
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.objects.server.sessions import MAX_SESSIONS, MAX_UNCONFIRMED, SESSION_TIMEOUT
@@ -65,14 +72,14 @@ class Log:
 
     def apply_data(self, data: bytes) -> Response:
         entry = Entry(next(self._indexes), 1, EntryType.COMMAND, data, appended_at=int(self.time * NANOSECONDS))
-        return msgspec.msgpack.decode(self.machine.apply(entry), type=Response)
+        return decode_response(self.machine.apply(entry))
 
     def call(self, number: int, name: str, *args: object, confirmed: int = 0, **kwargs: object) -> Any:
         """Returns the result of a command, or the exception as a tuple."""
         method = self.machine.methods[name]
         arguments = msgspec.Raw(method.encode_arguments(args, kwargs))
         response = self.apply(Command(self.session, number, confirmed, name, arguments))
-        return (response.error, *response.details) if response.error else method.decode_result(response.result)
+        return (response.error, *response.details) if response.error else method.decode_result(response)
 
 
 @pytest.fixture
@@ -123,9 +130,15 @@ def test_the_session_that_was_idle_the_longest_makes_room(log: Log) -> None:
     assert log.call(1, "deposit", 1) == (SESSION_ENDED,)
 
 
-def test_a_command_that_calls_another_fails() -> None:
-    log = Log(ObjectMachine(Careless))
-    assert log.call(1, "call_another")[0] == "TypeError"
+@pytest.mark.parametrize("version", [ClusterVersion.FIRST, ClusterVersion.EXACT_STATE])
+def test_a_command_that_called_another_before_version_4_still_fails_in_a_replay(version) -> None:
+    log = Log(ObjectMachine(Careless, version))
+    assert log.call(1, "call_another") == (
+        "TypeError",
+        "halve must be called on the object that Careless.connect returns; for use in other commands, "
+        "move its code to a method without decorator",
+    )
+    assert log.machine.state.count == 0
 
 
 def test_an_exception_reaches_the_caller_and_changes_no_later_command(log: Log) -> None:
@@ -194,7 +207,7 @@ def test_a_recursion_error_of_a_query_reaches_its_caller() -> None:
     [("halve", (), "Careless.count does not match"), ("rename", (3,), "Careless.names does not match")],
 )
 def test_by_the_older_rules_a_state_must_match_its_annotations(method, arguments, text):
-    log = Log(ObjectMachine(Careless, rules=1))
+    log = Log(ObjectMachine(Careless, ClusterVersion.FIRST))
     snapshot_of(log.machine)
     log.call(1, method, *arguments)
     with pytest.raises(TypeError, match=text):
@@ -249,7 +262,7 @@ def test_a_new_version_reads_old_snapshots_and_an_old_one_refuses_new_fields(log
 def test_a_command_that_this_version_lacks_stops_the_node(log: Log) -> None:
     with pytest.raises(StorageError, match="a command that this version of the program lacks: 'withdraw'; install"):
         log.apply(Command(log.session, 1, method="withdraw"))
-    with pytest.raises(StorageError, match="lacks: invalid arguments of deposit: Expected `array` of at most length 2"):
+    with pytest.raises(StorageError, match=r"lacks: .* version of deposit: it has only 2 parameters"):
         log.apply(Command(log.session, 1, method="deposit", arguments=msgspec.Raw(b"\x93\x01\xc2\x01")))
 
 
@@ -266,7 +279,7 @@ def test_an_entry_that_is_no_command_has_no_effect(log: Log, data: bytes) -> Non
         ("deposit", b"\x91\xa1x", "invalid arguments of deposit: Expected `int`, got `str` - at `amount`"),
         ("keep", b"\x91" * 101 + b"\xc0", "nested more than 100 levels deep"),
         ("keep", b"\x81\xa1x" * 101 + b"\xc0", "nested more than 100 levels deep"),
-        ("keep", b"\x91" * 2000 + b"\xc0", "malformed arguments"),
+        ("keep", b"\x91" * 2000 + b"\xc0", "nested more than 100 levels deep"),
         ("keep", b"", "invalid arguments of keep"),
     ],
 )
@@ -297,7 +310,7 @@ def test_what_passes_the_check_can_be_decoded_on_every_node(log: Log) -> None:
 
 def test_arguments_are_checked_where_the_call_is_written() -> None:
     method = ObjectMachine(Account).methods["deposit"]
-    with pytest.raises(TypeError, match="invalid arguments of deposit: Expected `int`, got `str` - at `amount`"):
+    with pytest.raises(TypeError, match="invalid arguments of deposit: amount: expected int, got str"):
         method.encode_arguments(("5",), {})
     with pytest.raises(TypeError, match="missing a required argument: 'amount'"):
         method.encode_arguments((), {})

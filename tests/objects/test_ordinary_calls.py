@@ -79,7 +79,7 @@ def test_threads_share_a_connection(cluster: LocalCluster) -> None:
         with pytest.raises(ValueError, match="taken") as raised:
             seats.take(100, "Bob")
         assert raised.value.args == ("taken", 100)
-        with pytest.raises(TypeError, match="Expected `int`, got `str` - at `seat`"):
+        with pytest.raises(TypeError, match="seat: expected int, got str"):
             seats.take("first", "Bob")
     with pytest.raises(RuntimeError, match="the connection to Seats is closed"):
         seats.guests()

@@ -18,7 +18,7 @@ from examples.counter import Counter
 from examples.jobs import JobQueue
 from pyraft_lite.core.errors import NotLeaderError
 from pyraft_lite.node.options import NodeOptions
-from pyraft_lite.objects.messages import Announcement, SessionCommand
+from pyraft_lite.objects.messages import ClusterVersion, Member, SessionCommand
 from pyraft_lite.objects.server import serving
 from pyraft_lite.objects.server.command_line import run_program
 from pyraft_lite.objects.server.machine import ObjectMachine
@@ -90,10 +90,10 @@ def test_a_new_node_does_not_take_the_id_of_another(caplog):
 
 
 async def test_a_new_leader_first_applies_the_rules_of_earlier_ones():
-    machine, raft = ObjectMachine(Counter, rules=1), ScriptedRaft()
+    machine, raft = ObjectMachine(Counter, ClusterVersion.FIRST), ScriptedRaft()
 
     def read_index() -> int:
-        machine.rules = 2  # What the log says.
+        machine.version = ClusterVersion.EXACT_CALLS  # What the log says.
         return 0
 
     raft.outcomes = {"read_index": read_index, "apply": NotLeaderError()}
@@ -109,7 +109,7 @@ async def test_a_node_waits_for_names_that_are_not_known_yet(tmp_path, monkeypat
 
     monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
     options = NodeOptions(raft=Config(local_id="a", local_address="a:1"), directory=tmp_path, listen="a:1")
-    announcing = asyncio.create_task(_announce("Counter", options, Announcement("a", {}), ["b:1"]))
+    announcing = asyncio.create_task(_announce("Counter", options, Member("a", 1, {}), ["b:1"]))
     while "could not reach the leader: cannot resolve b:1; trying again" not in caplog.messages:  # noqa: ASYNC110
         await asyncio.sleep(0.01)
     assert not announcing.done()

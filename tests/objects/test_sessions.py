@@ -4,6 +4,7 @@ import asyncio
 import os
 import threading
 from dataclasses import dataclass, field
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -12,7 +13,8 @@ from grpc_lite.status import CallError
 from pyraft_lite import CommandError, OutcomeUnknownError, Replicated, UpgradeNeededError, command, query
 from pyraft_lite.core.errors import NotLeaderError
 from pyraft_lite.objects.client.calls import ObjectClient
-from pyraft_lite.objects.messages import RESPONSE_DROPPED, SESSION_ENDED, Command, End, SessionCommand
+from pyraft_lite.objects.client.proxy import make_proxy
+from pyraft_lite.objects.messages import RESPONSE_DROPPED, SESSION_ENDED, ClusterVersion, Command, End, SessionCommand
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.objects.server.sessions import MAX_RESPONSE_BYTES
 from pyraft_lite.testing import LocalCluster
@@ -110,11 +112,9 @@ async def test_values_that_are_too_large_are_refused_at_once(cluster):
             await tally.read()
 
 
-async def test_exceptions_that_cannot_be_made_again_keep_their_text(cluster):
+async def test_a_built_in_exception_with_its_own_fields_keeps_its_text(cluster):
     async with Tally.connect(cluster.addresses) as tally:
-        with pytest.raises(
-            CommandError, match="UnicodeDecodeError: 'utf-8' codec can't decode byte 0xff in position 0"
-        ):
+        with pytest.raises(UnicodeDecodeError, match="'utf-8' codec can't decode byte 0xff in position 0"):
             await tally.decode(b"\xff")
 
 
@@ -122,6 +122,9 @@ class Channel:
     """Answers with what a test prepares: errors are raised, other values returned."""
 
     failure = ""
+
+    def connection(self):
+        return SimpleNamespace(address="localhost:1")
 
     def __init__(self, machine, *outcomes):
         self.log = Log(machine)
@@ -150,9 +153,7 @@ async def connected(machine, *outcomes):
     client = ObjectClient(type(machine.state), "localhost:1", 10, None)
     client._loop, client._process = asyncio.get_running_loop(), os.getpid()
     client._channel = Channel(machine, *outcomes)
-    account = object.__new__(type(machine.state))
-    account.__dict__["_client"] = client
-    return account
+    return make_proxy(type(machine.state), client)
 
 
 def unavailable(details):
@@ -215,7 +216,7 @@ def test_responses_take_limited_memory_but_their_commands_never_run_again():
 
 def test_a_parameter_that_the_leader_lacks_needs_an_upgrade():
     machine = ObjectMachine(Account)
-    with pytest.raises(UpgradeNeededError, match="deposit has only 2 parameters in the version of the leader"):
+    with pytest.raises(UpgradeNeededError, match="different version of deposit: it has only 2 parameters"):
         machine.check("deposit", msgspec.Raw(msgspec.msgpack.encode((1, False, 3))), is_command=True)
 
 
@@ -223,8 +224,8 @@ def test_a_parameter_that_the_leader_lacks_needs_an_upgrade():
 
 
 def test_clusters_change_the_rules_when_the_log_says_so():
-    log = Log(ObjectMachine(Account, rules=1))
+    log = Log(ObjectMachine(Account, ClusterVersion.FIRST))
     assert log.apply(SessionCommand(log.session, 1, 1, "deposit", msgspec.Raw(b"\x91\x05"), 1)).error == "ValueError"
     assert log.apply(Command(log.session, 1, 1, "(rules 2)")).error == ""
-    assert log.machine.rules == 2
+    assert log.machine.version is ClusterVersion.EXACT_STATE
     assert log.call(2, "deposit", 5) == 5

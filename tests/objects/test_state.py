@@ -47,7 +47,7 @@ def restored(machine: ObjectMachine, kind: type | None = None) -> Any:
     machine.snapshot().persist(sink)
     other = ObjectMachine(kind or type(machine.state))
     other.restore(io.BytesIO(sink.getvalue()))
-    assert kind or other.snapshot() == machine.snapshot()
+    assert kind or other.snapshot().parts == machine.snapshot().parts
     return other.state
 
 

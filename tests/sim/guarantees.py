@@ -13,7 +13,8 @@ import msgspec
 
 from grpc_lite.status import CallError
 from pyraft_lite import LeaderChannel
-from pyraft_lite.objects.messages import RULES, Announcement
+from pyraft_lite.objects.messages import ClusterVersion, Member
+from pyraft_lite.objects.server.legacy import to_announcement
 from pyraft_lite.sim import Violation
 from pyraft_lite.sim.faults import Fault
 from pyraft_lite.testing.simulation import draw_faults, draw_profile, play
@@ -144,12 +145,12 @@ class ShopSimulation:
             await asyncio.sleep(0.5)
         if self._scenario == "silent standby":
             return
-        commands = {name: each.parameters for name, each in self._world.machines[0].fsm.methods.items()} | {RULES: 3}
+        commands = {name: each.parameters for name, each in self._world.machines[0].fsm.methods.items()}
 
         async def announce() -> None:
             version = commands | {"rush_order": self._random.choice((0, 1))}
             with suppress(CallError):
-                request = msgspec.msgpack.encode(Announcement("standby", version))
+                request = msgspec.msgpack.encode(to_announcement(Member("standby", ClusterVersion.TIMERS, version)))
                 await leader.unary_unary("/Shop/Announce")(request, timeout=0.1)
 
         async with LeaderChannel(self._world.target) as leader:

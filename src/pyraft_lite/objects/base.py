@@ -2,6 +2,9 @@
 
 from random import Random
 
+NO_CALLS, QUERIES, ALL_CALLS = range(3)
+"""Which of its own methods the code that runs on the state may call. Snapshots may have these numbers."""
+
 
 class Log:
     """The place of a command in the log; in a query, the latest place. All nodes see the same values.
@@ -10,6 +13,8 @@ class Log:
         index: The number of the command; later commands have higher ones.
         time: When the leader received the command, in seconds since 1970. It never goes back.
     """
+
+    _may_call = NO_CALLS
 
     def __init__(self, index: int = 0, time: float = 0.0) -> None:
         self.index = index

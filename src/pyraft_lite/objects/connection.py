@@ -3,8 +3,9 @@
 import asyncio
 from collections.abc import Callable
 from threading import Lock
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
+from pyraft_lite.objects.client.proxy import make_proxy
 from pyraft_lite.objects.client.threads import AwaitedCalls, BlockingCalls, Client, LoopThread
 
 S = TypeVar("S")
@@ -119,6 +120,13 @@ class Connection(Generic[S]):
         self._is_open.release()
 
     def _object(self, client: Any) -> S:
-        connected = self._kind.__new__(self._kind)
-        connected.__dict__["_client"] = client
-        return connected
+        return cast(S, make_proxy(self._kind, client))
+
+
+class InMemory(Connection[S]):
+    """The connection to an object in this process, whose fields a test can read and set."""
+
+    @property
+    def state(self) -> S:
+        """The object that has the fields, once the context was entered."""
+        return cast(S, cast(Any, self._client).state)

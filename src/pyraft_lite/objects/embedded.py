@@ -14,7 +14,7 @@ from pyraft_lite.core.errors import RaftError
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.client.calls import ObjectClient
-from pyraft_lite.objects.messages import Response
+from pyraft_lite.objects.messages import ClusterVersion, decode_response
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.server.command_line import read_options
 from pyraft_lite.objects.server.machine import ObjectMachine
@@ -38,7 +38,7 @@ class NodeClient:
 
     async def __aenter__(self) -> Self:
         async with self._exit as starting:
-            self._machine = ObjectMachine(self._kind, rules=1)
+            self._machine = ObjectMachine(self._kind, ClusterVersion.FIRST)
             self._node = await starting.enter_async_context(serving(self._kind, self._options, self._machine))
             self._running = asyncio.create_task(self._node.run())
             serves = asyncio.create_task(self._node.is_serving.wait())
@@ -75,7 +75,7 @@ class NodeClient:
             )
         if method.is_local:
             response = self._machine.query(method, msgspec.Raw(arguments), self._node.raft.applied_index)
-            return method.result_of(self._kind, msgspec.msgpack.decode(response, type=Response))
+            return method.result_of(self._kind, decode_response(response))
         if not method.is_command:
             return await self._client.call(method, arguments)
         try:

@@ -12,15 +12,22 @@ class OutcomeUnknownError(Exception):
 
 
 class CommandError(Exception):
-    """A command or query raised an exception whose class the client does not know."""
+    """A command or query ran, but its result or its exception cannot be sent.
+
+    Exceptions from other modules than that of the replicated class are instances of this class, too.
+    """
 
 
 class UpgradeNeededError(Exception):
-    """A node lacks the command, the query or one of its parameters. The call has not run."""
+    """A node lacks the method, or a part of its arguments. The call has not run."""
+
+
+class RemoteTraceback(Exception):
+    """The cause of an exception that a command or query raised: its traceback on the node."""
 
 
 def to_exception(kind: type[Any], name: str, details: Sequence[Any]) -> Exception:
-    """Returns the exception that a method raised, if its class is built-in or in the module of the object's class."""
+    """Returns an exception as 0.11 did: as itself only if its class is built-in or in the module of ``kind``."""
     for module in (sys.modules.get(kind.__module__), builtins, sys.modules[__name__]):
         found = getattr(module, name, None)
         # A coroutine cannot raise StopIteration.

@@ -8,9 +8,9 @@ import msgspec
 
 from pyraft_lite.core.entry import NANOSECONDS, Entry, EntryType
 from pyraft_lite.objects.base import Base
-from pyraft_lite.objects.messages import Command, Response
+from pyraft_lite.objects.messages import Command, decode_response
 from pyraft_lite.objects.methods import Method
-from pyraft_lite.objects.server.machine import ObjectMachine, log_error
+from pyraft_lite.objects.server.machine import ObjectMachine, limit_response, log_error
 
 
 class MemoryClient:
@@ -29,6 +29,10 @@ class MemoryClient:
         self._index = 0
         self._changed = asyncio.Event()
 
+    @property
+    def state(self) -> Base:
+        return self._machine.state
+
     async def __aenter__(self) -> Self:
         return self
 
@@ -38,18 +42,18 @@ class MemoryClient:
     async def ready(self, timeout: float) -> None: ...
 
     async def watch(self, method: Method, arguments: bytes) -> AsyncGenerator[Any, None]:
-        last = b""
+        encoded, last = self._checked(method, arguments), b""
         while True:
             self._changed.clear()
-            response = self._machine.query(method, msgspec.Raw(arguments))
+            response = limit_response(self._machine.query(method, encoded), "query")
             if response != last:
                 last = response
-                yield method.result_of(self._kind, msgspec.msgpack.decode(response, type=Response))
+                yield method.result_of(self._kind, decode_response(response))
             else:
                 await self._changed.wait()
 
     async def call(self, method: Method, arguments: bytes) -> Any:
-        encoded = msgspec.Raw(arguments)
+        encoded = self._checked(method, arguments)
         time = self._clock()
         for command in self._machine.due(time):
             self._index += 1
@@ -64,4 +68,11 @@ class MemoryClient:
             self._changed.set()
         else:
             response = self._machine.query(method, encoded)
-        return method.result_of(self._kind, msgspec.msgpack.decode(response, type=Response))
+        response = limit_response(response, "command" if method.is_command else "query")
+        return method.result_of(self._kind, decode_response(response))
+
+    def _checked(self, method: Method, arguments: bytes) -> msgspec.Raw:
+        """Runs the checks of a client and of a leader."""
+        method.check_size(arguments)
+        self._machine.check(method.name, msgspec.Raw(arguments), is_command=method.is_command)
+        return msgspec.Raw(arguments)

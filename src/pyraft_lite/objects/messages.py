@@ -1,5 +1,6 @@
 """What clients and nodes send each other, and what stands in the log."""
 
+from enum import IntEnum
 from typing import TypeAlias
 
 import msgspec
@@ -11,24 +12,30 @@ MAX_UNCONFIRMED = 1000
 """Responses that a session keeps."""
 
 SESSION_ENDED = "session expired"
-"""The ``error`` of a command whose session has ended. By the rules 1, it may have run before."""
+"""The ``error`` of a command whose session has ended. In cluster version 1, it may have run before."""
 
 RESPONSE_DROPPED = "response dropped"
 """The ``error`` of a command that has run before, and whose response was dropped."""
 
-RULES = "(rules)"
-"""In an announcement, a command with this name tells the newest rules that the node knows. No method can have it."""
-
-NEW_RULES = "(rules 2)"
-"""The method of the command from which on all nodes follow the rules 2. Nodes that do not know them stop there.
-
-By the rules 1, a snapshot has the fields of the object as their annotations say, by the rules 2 as they are. By the
-rules 2, clients can end their sessions, whose names differ for ever.
-"""
+WAITS = "waiting for a new cluster version"
+"""Starts the rejection of a call that the client retries until its timeout."""
 
 
-TIMERS = "(timers)"
-"""In place of a node, an announcement with this name holds the number of each timed command that ran last."""
+class ClusterVersion(IntEnum):
+    """What nodes do with entries and snapshots. A version takes effect through the log, once all members know it."""
+
+    FIRST = 1
+    """Snapshots have the fields as their annotations say."""
+    EXACT_STATE = 2
+    """Snapshots have the fields as they are. Clients can close sessions, and session ids are never reused."""
+    TIMERS = 3
+    """A member knows timed commands. The cluster needs no switch for them."""
+    EXACT_CALLS = 4
+    """Arguments have their classes, and a command can call others."""
+
+
+SWITCHES = {"(rules 2)": ClusterVersion.EXACT_STATE, "(cluster version 4)": ClusterVersion.EXACT_CALLS}
+"""The commands with which versions take effect. A node stops at an unknown command; it would skip an unknown entry."""
 
 
 class Command(msgspec.Struct, array_like=True, frozen=True, forbid_unknown_fields=True, tag=0):
@@ -47,37 +54,32 @@ class Command(msgspec.Struct, array_like=True, frozen=True, forbid_unknown_field
     arguments: msgspec.Raw = msgspec.Raw(b"\x90")
 
 
-class Announcement(msgspec.Struct, array_like=True, frozen=True, forbid_unknown_fields=True, tag=1):
-    """Each node announces its version in the log when it starts.
-
-    Attributes:
-        commands: How many parameters each command has.
-    """
-
-    node: str
-    commands: dict[str, int]
-
-
 class SessionCommand(Command, tag=2, frozen=True):
-    """A command, by the rules 2. It also has the index of the entry that opened the session."""
+    """A command, from cluster version 2. It also has the index of the entry that opened the session."""
 
     opened: int = 0
 
 
 class End(msgspec.Struct, array_like=True, frozen=True, forbid_unknown_fields=True, tag=3):
-    """Ends a session, by the rules 2."""
+    """Closes a session, from cluster version 2."""
 
     session: int
     opened: int
 
 
-def add_tag(command: bytes) -> bytes:
-    """Returns an encoded command with a tag. The first replicated objects wrote five elements, without one."""
-    return b"\x96\x00" + command[1:] if command[:1] == b"\x95" else command
+class Member(msgspec.Struct, array_like=True, frozen=True, tag=4):
+    """What a node can run. Each node announces it in the log when it starts.
 
+    Attributes:
+        version: The newest cluster version that it knows.
+        commands: How many parameters each command has.
+        shapes: The encoded shape of each command's arguments. Nodes up to 0.11 announce none.
+    """
 
-decode_entry = msgspec.msgpack.Decoder(Command | Announcement | SessionCommand | End).decode
-decode_older_entry = msgspec.msgpack.Decoder(Command | Announcement).decode
+    node: str
+    version: int
+    commands: dict[str, int]
+    shapes: dict[str, bytes] = {}
 
 
 class Watch(msgspec.Struct, array_like=True, frozen=True, forbid_unknown_fields=True):
@@ -118,3 +120,30 @@ class Response(msgspec.Struct, array_like=True, frozen=True):
     result: msgspec.Raw = msgspec.Raw(b"\xc0")
     error: str = ""
     details: tuple[str | int | float | bool | None, ...] = ()
+
+
+class Raised(msgspec.Struct, array_like=True, frozen=True):
+    """An exception. Its arguments and attributes are encoded as the state is; those that cannot be are empty."""
+
+    module: str
+    name: str
+    args: list[tuple[bytes, ...]]
+    attributes: dict[str, tuple[bytes, ...]]
+
+
+class ExactResponse(Response, frozen=True):
+    """The response for a client from 0.12 on, which also decodes a :class:`Response` as this class.
+
+    Attributes:
+        is_packed: The result has its classes. Otherwise the annotation gives them.
+        warning: Says how the result was converted for want of an annotation.
+        trace: Where the exception was raised. It differs between nodes, so sessions do not keep it.
+    """
+
+    is_packed: bool = False
+    warning: str = ""
+    raised: Raised | None = None
+    trace: str = ""
+
+
+decode_response = msgspec.msgpack.Decoder(ExactResponse).decode

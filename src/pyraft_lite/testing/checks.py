@@ -14,9 +14,10 @@ import msgspec
 
 from pyraft_lite.core.entry import Entry
 from pyraft_lite.objects.client.calls import ObjectClient
-from pyraft_lite.objects.codec.classes import attributes_of
-from pyraft_lite.objects.errors import OutcomeUnknownError, to_exception
-from pyraft_lite.objects.messages import NEW_RULES, Command, Response, decode_entry
+from pyraft_lite.objects.codec.exceptions import unpack_exception
+from pyraft_lite.objects.codec.records import attributes_of
+from pyraft_lite.objects.errors import OutcomeUnknownError
+from pyraft_lite.objects.messages import SWITCHES, Command, decode_response
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.replicated import Replicated
 from pyraft_lite.objects.server.machine import ObjectMachine
@@ -28,8 +29,6 @@ T = TypeVar("T", bound=Replicated)
 
 HASH_SEEDS = ("1", "2", "3")
 """Values of PYTHONHASHSEED, which determines the order of sets."""
-
-_decode = msgspec.msgpack.decode
 
 
 class Call(NamedTuple):
@@ -44,10 +43,10 @@ class Call(NamedTuple):
 
     def outcome(self, kind: type[Replicated], response: bytes) -> Any:
         """Returns the result in a response, or the text of the exception."""
-        found = _decode(response, type=Response)
+        found = decode_response(response)
         if found.error:
-            return repr(to_exception(kind, found.error, found.details))
-        return self.method.decode_result(found.result)
+            return repr(unpack_exception(kind, found))
+        return self.method.decode_result(found)
 
 
 class ReplayedStep(NamedTuple):
@@ -88,8 +87,8 @@ def replay(kind: type[Replicated], log: Sequence[Entry]) -> list[ReplayedStep]:
     machine = ObjectMachine(kind)
     outcomes = []
     for entry in log:
-        command, response = decode_entry(entry.data), machine.apply(entry)
-        if isinstance(command, Command) and command.number and command.method != NEW_RULES:
+        command, response = machine.decode_entry(entry.data), machine.apply(entry)
+        if isinstance(command, Command) and command.number and command.method not in SWITCHES:
             call = Call(machine.methods[command.method], command.arguments)
             outcome = call.outcome(kind, response)
             encoded = machine.codec.encode_value(outcome) + machine.codec.encode(machine.state)

@@ -12,7 +12,6 @@ from pyraft_lite.core.entry import Position
 from pyraft_lite.core.formation import Formation
 from pyraft_lite.objects.client import sending
 from pyraft_lite.objects.client.calls import ObjectClient
-from pyraft_lite.objects.messages import TIMERS
 from pyraft_lite.objects.replicated import Log
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.objects.server.timers import Timers
@@ -109,7 +108,7 @@ def queries_see_the_time_of_the_last_command(patch: pytest.MonkeyPatch) -> None:
 
     def query(machine: ObjectMachine, method, arguments, applied=0) -> bytes:
         machine.state.log = Log(max(machine._index, applied), machine.state.log.time)
-        return machine._run(method, method.decode_arguments(arguments))
+        return machine._run(method, method.decode_arguments(arguments), is_legacy=False)
 
     patch.setattr(ObjectMachine, "query", query)
 
@@ -130,7 +129,7 @@ def a_silent_member_stops_the_timers(patch: pytest.MonkeyPatch) -> None:
     """No timed command runs while a member has never started."""
 
     def older_members(timers: Timers, command: str) -> set[str]:
-        return {server.id for server in timers._raft.configuration} - timers._machine.announced.keys()
+        return {server.id for server in timers._raft.configuration} - timers._machine.members.keys()
 
     patch.setattr(Timers, "_older_members", older_members)
 
@@ -143,7 +142,7 @@ def the_last_period_is_forgotten(patch: pytest.MonkeyPatch) -> None:
 
     def run_timed(machine: ObjectMachine, command, index: int) -> bytes:
         response = original(machine, command, index)
-        del machine.announced[TIMERS]
+        machine._timers.clear()
         return response
 
     patch.setattr(ObjectMachine, "_run_timed", run_timed)

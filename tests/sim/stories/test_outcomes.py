@@ -13,8 +13,9 @@ from grpc_lite.client.channel import Channel
 from pyraft_lite import OutcomeUnknownError, Replicated, UpgradeNeededError, call_timeout, command, query
 from pyraft_lite.core.errors import DiskFullError, NotLeaderError
 from pyraft_lite.core.leader import Leader
-from pyraft_lite.objects.messages import RULES, Announcement, Command
+from pyraft_lite.objects.messages import ClusterVersion, Command, Member
 from pyraft_lite.objects.server import serving
+from pyraft_lite.objects.server.legacy import to_announcement
 from pyraft_lite.objects.server.service import ObjectService
 from pyraft_lite.objects.server.versions import Versions
 from pyraft_lite.testing.simulation import play
@@ -85,12 +86,12 @@ def test_the_next_call_settles_an_unknown_outcome(ask, give_up, first_format, mo
             await earlier
             await asyncio.sleep(20)
             assert sorted(world.leader.fsm.state.paid) == ["first", "rent", "slow"]
-            assert world.leader.fsm.rules == (1 if first_format else 2)
+            assert world.leader.fsm.version is (min if first_format else max)(ClusterVersion)
 
     async def stay(*_, **__) -> None: ...
 
     if first_format:
-        monkeypatch.setattr(Versions, "adopt_rules", stay)
+        monkeypatch.setattr(Versions, "adopt", stay)
     with delay_requests(delays := {b"slow": 3, b"rent": 6}):
         play(story, [NODE])
 
@@ -109,7 +110,7 @@ def test_a_retry_that_is_rejected_does_not_hide_an_attempt_that_ran(has_run):
             network.disturb(network.cut, [link])
             paying = asyncio.create_task(bank.pay("rent"))
             await asyncio.sleep(0.1)
-            older = msgspec.msgpack.encode(Announcement(leader.address, {RULES: 3}))
+            older = msgspec.msgpack.encode(to_announcement(Member(leader.address, max(ClusterVersion), {})))
             await leader.process.context.run(asyncio.create_task, leader.raft.apply(older))
             leader.kill()
             with pytest.raises(OutcomeUnknownError if has_run else UpgradeNeededError, match="newer version"):
@@ -146,7 +147,7 @@ def test_an_abandoned_command_that_the_leader_lacks_is_settled_too(with_known):
         leader = world.leader
 
         async def announce(**commands: int) -> None:
-            entry = msgspec.msgpack.encode(Announcement(leader.address, {RULES: 3, **commands}))
+            entry = msgspec.msgpack.encode(to_announcement(Member(leader.address, max(ClusterVersion), commands)))
             await leader.process.context.run(asyncio.create_task, leader.raft.apply(entry))
 
         async with Bank.connect(world.target, timeout=30) as bank:

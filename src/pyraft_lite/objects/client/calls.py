@@ -18,8 +18,7 @@ from grpc_lite.status import CallError
 from grpc_lite.tls import Tls
 from pyraft_lite.clients.leader_channel import FIRST_PAUSE, RETRIED, LeaderChannel, RefusedError
 from pyraft_lite.clients.targets import parse_target
-from pyraft_lite.core.entry import ENTRY_OVERHEAD, check_size
-from pyraft_lite.core.errors import CommandTooLargeError
+from pyraft_lite.objects.client.fallback import Fallback
 from pyraft_lite.objects.client.sending import REJECTIONS, CommandSender
 from pyraft_lite.objects.client.sharing import SharedContext, SharedStream
 from pyraft_lite.objects.client.timeouts import CALL_TIMEOUT
@@ -29,11 +28,13 @@ from pyraft_lite.objects.messages import (
     RESPONSE_DROPPED,
     SESSION_ENDED,
     SESSION_TIMEOUT,
+    WAITS,
     Command,
     End,
-    Response,
+    ExactResponse,
     SessionCommand,
     Watch,
+    decode_response,
 )
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.program.security import tls_from_environment
@@ -44,8 +45,8 @@ SHORTEST_PAUSE, LAST_PAUSE = 0.02, 1.6
 MAX_IN_FLIGHT = 256
 """Calls of a client in flight; others wait in order. A node refuses more than 512 calls of all clients."""
 
-_COMMAND_OVERHEAD = 200
-"""Bytes of a command besides its arguments."""
+UPGRADE_PAUSE = 0.1
+"""Seconds between two attempts of a call that waits for a new cluster version."""
 
 NODE_TIMEOUT = 0.5
 """Seconds for which a watch waits for one of the given nodes, or for the leader, before it tries the other way."""
@@ -123,6 +124,7 @@ class ObjectClient:
         self._timeout = timeout
         self._tls = tls or tls_from_environment()
         self._node = node
+        self._fallback = Fallback()
         self._is_closed = False
         self._process = self._connected_in = 0
         self._use_loop()
@@ -217,21 +219,28 @@ class ObjectClient:
         """
         await self._check_loop()
         deadline = asyncio.get_running_loop().time() + self.time_limit
-        try:
-            check_size(ENTRY_OVERHEAD + len(arguments) + _COMMAND_OVERHEAD)
-        except CommandTooLargeError as error:
-            raise ValueError(f"the arguments of {method.name} are too large: {error}") from None
+        method.check_size(arguments)
+        while True:
+            try:
+                response = await self._call(method, self._fallback.first(method, arguments), deadline)
+                break
+            except UpgradeNeededError as error:  # It waits outside of its session, where it holds up no other call.
+                if not str(error).startswith(WAITS) or asyncio.get_running_loop().time() + 2 * UPGRADE_PAUSE > deadline:
+                    raise
+            await asyncio.sleep(UPGRADE_PAUSE)
+        return method.result_of(self._kind, response)
+
+    async def _call(self, method: Method, arguments: bytes, deadline: float) -> ExactResponse:
         async with self._in_flight:  # Earlier calls have earlier deadlines, so this needs no timeout.
             if asyncio.get_running_loop().time() >= deadline:
                 raise TimeoutError(self._not_sent(method.name))
             if method.is_command:
-                response = await self._run_command(method.name, msgspec.Raw(arguments), deadline)
-            else:
-                if self._session is not None and not method.is_local:
-                    await self._settle(self._session, method.name, deadline)
-                query = Command(0, 0, 0, method.name, msgspec.Raw(arguments))
-                response, _ = await self._send("Query", query, deadline)
-        return method.result_of(self._kind, response)
+                return await self._run_command(method, msgspec.Raw(arguments), deadline)
+            if self._session is not None and not method.is_local:
+                await self._settle(self._session, method.name, deadline)
+            query = Command(0, 0, 0, method.name, msgspec.Raw(arguments))
+            response, _ = await self._send("Query", query, deadline, method)
+            return response
 
     async def watch(self, method: Method, arguments: bytes) -> AsyncGenerator[Any, None]:
         """Yields the result of a query, then its latest result whenever it has changed.
@@ -243,15 +252,15 @@ class ObjectClient:
         key = method.name, arguments
         shared = self._watched.get(key)
         if shared is None or shared.has_ended:
-            shared = self._watched[key] = SharedStream(self._follow(*key))
+            shared = self._watched[key] = SharedStream(self._follow(method, arguments))
         async with aclosing(shared.follow()) as responses:
             async for response in responses:
-                yield method.result_of(self._kind, msgspec.msgpack.decode(response, type=Response))
+                yield method.result_of(self._kind, decode_response(response))
         await self._check_loop()  # The stream ends with the connection.
 
-    async def _follow(self, name: str, arguments: bytes) -> AsyncGenerator[bytes, None]:
+    async def _follow(self, method: Method, arguments: bytes) -> AsyncGenerator[bytes, None]:
         """Yields the responses to a query. Any node serves this, and the leader does if the given ones fail."""
-        after, last = 0, b""
+        after, last, sent = 0, b"", arguments
         clock = asyncio.get_running_loop().time
         deadline = clock() + self.time_limit
         async with self._any_node as nodes:
@@ -264,18 +273,19 @@ class ObjectClient:
                     raise TimeoutError(f"no node answers within {self.time_limit:g} s: {nodes.failure}") from None
                 follow = node.unary_stream(f"/{self._kind.__name__}/Watch")
                 try:
-                    async for data in follow(msgspec.msgpack.encode(Watch(after, name, msgspec.Raw(arguments)))):
+                    async for data in follow(msgspec.msgpack.encode(Watch(after, method.name, msgspec.Raw(sent)))):
                         after, response = msgspec.msgpack.decode(data, type=tuple[int, bytes])
                         if response != last:
                             last = response
                             yield response
                 except CallError as error:
                     if error.code() not in RETRIED:
-                        raise self._refusal(error) from None
+                        sent = self._after_rejection(method, sent, error, node.address)
                 await asyncio.sleep(FIRST_PAUSE)
                 deadline = clock() + self.time_limit
 
-    async def _run_command(self, name: str, arguments: msgspec.Raw, deadline: float) -> Response:
+    async def _run_command(self, method: Method, arguments: msgspec.Raw, deadline: float) -> ExactResponse:
+        name = method.name
         while True:
             try:
                 async with asyncio.timeout_at(deadline), self._opening:
@@ -285,7 +295,7 @@ class ObjectClient:
                 raise TimeoutError(str(error) or self._not_sent(name)) from None
             command = session.command(number, name, arguments)
             try:
-                response, attempts = await self._send("Command", command, deadline, session)
+                response, attempts = await self._send("Command", command, deadline, method, session)
             except OutcomeUnknownError as error:
                 if isinstance(error.__cause__, UpgradeNeededError):  # The leader can tell if another attempt ran.
                     with suppress(TimeoutError):
@@ -361,6 +371,18 @@ class ObjectClient:
     def _method(self, name: str) -> Callable[..., Awaitable[bytes]]:
         return self._channel.unary_unary(f"/{self._kind.__name__}/{name}")
 
+    def _leader(self) -> str:
+        with suppress(CallError):
+            return self._channel.connection().address
+        return "the leader"
+
+    def _after_rejection(self, method: Method, arguments: bytes, error: CallError, node: str) -> bytes:
+        """Returns the arguments for another attempt; raises the error of the call if none can succeed."""
+        older = self._fallback.after(method, arguments, error, node)
+        if older is None:
+            raise self._refusal(error) from None
+        return older
+
     def _refusal(self, error: CallError) -> Exception:
         """Returns the exception for a call that a node refuses for good."""
         match error.status:
@@ -371,11 +393,17 @@ class ObjectClient:
         return RuntimeError(f"the nodes do not serve {self._kind.__name__}: {error}")
 
     async def _send(
-        self, name: str, request: Command | End, deadline: float, session: ClientSession | None = None
-    ) -> tuple[Response, int]:
+        self,
+        name: str,
+        request: Command | End,
+        deadline: float,
+        method: Method | None = None,
+        session: ClientSession | None = None,
+    ) -> tuple[ExactResponse, int]:
         """Sends a request until there is a response. Returns it, and how often the request may have reached the log.
 
         Args:
+            method: Given if the request is a call, whose arguments an older node may accept in a different form.
             session: Given if the request runs a command. The command is abandoned there if its outcome stays unknown.
 
         Raises:
@@ -391,9 +419,14 @@ class ObjectClient:
                 attempts += 1
                 try:
                     response = await send(data, timeout=max(deadline - clock(), 0))
-                    return msgspec.msgpack.decode(response, type=Response), attempts
+                    return decode_response(response), attempts
                 except CallError as error:
                     attempts -= error.had_no_effect
+                    if method is not None and isinstance(request, Command) and error.code() in REJECTIONS:
+                        older = self._after_rejection(method, bytes(request.arguments), error, self._leader())
+                        request = msgspec.structs.replace(request, arguments=msgspec.Raw(older))
+                        data = msgspec.msgpack.encode(request)
+                        continue
                     if error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED:
                         pause = max(pause, FIRST_PAUSE)
                     if isinstance(error, RefusedError) and not attempts:

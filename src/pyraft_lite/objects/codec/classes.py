@@ -1,11 +1,11 @@
-"""What the classes of a replicated state have: names, fields with defaults, and attributes."""
+"""Finds the classes and functions of a program by name."""
 
 import gc
 import ipaddress
 import pathlib
 import sys
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import MISSING, Field, fields, is_dataclass
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
@@ -13,12 +13,11 @@ from fractions import Fraction
 from functools import cached_property, partial
 from itertools import islice
 from types import CodeType, FunctionType
-from typing import Any, get_args, get_type_hints
+from typing import Any, cast, get_args, get_type_hints
 from weakref import ref
 
-import msgspec
-
 from pyraft_lite.core.errors import StorageError
+from pyraft_lite.objects.codec.records import attributes_of, changes_of, is_model, stored_fields
 
 STANDARD: dict[str, type] = {
     kind.__name__: kind
@@ -62,7 +61,6 @@ class Names:
         self._root = root
         self._factories: dict[CodeType, list[tuple[FunctionType, Place]]] = {}
         self._lost: dict[str, ref[type]] = {}
-        self.add_factories(root)
 
     def of(self, value: Any) -> tuple[str | None, str]:
         """Returns the module and the name of a class or function. The module of the root is "".
@@ -88,6 +86,11 @@ class Names:
             self._lost[f"{module}.{name}" if module else name] = ref(found)
         return found
 
+    @property
+    def has_lost(self) -> bool:
+        """A class or function was not found."""
+        return bool(self._lost)
+
     def check_lost(self) -> None:
         """Checks that a decoded state uses no class or function that this version lacks.
 
@@ -109,7 +112,7 @@ class Names:
             TypeError: The class declares fields wrongly as renamed or removed.
         """
         changes_of(kind)
-        for name in [*attributes_of(kind())] if kind is self._root else defaults_of(kind):
+        for name in [*attributes_of(kind())] if kind is self._root else stored_fields(kind):
             for depth, factory in enumerate(self._factories_of(kind, name)):
                 if isinstance(factory, FunctionType):
                     place = None if kind is self._root else kind, name, depth
@@ -128,8 +131,8 @@ class Names:
 
     def _factories_of(self, kind: type, name: str) -> Iterator[Callable[[], Any]]:
         """Yields the factory of a dictionary in new objects, that of the dictionaries which it makes, and so on."""
-        default = defaults_of(kind).get(name)
-        value = getattr(kind(), name, None) if kind is self._root else default and default()
+        default = field.default if (field := stored_fields(kind).get(name)) else None
+        value = getattr(kind(), name, None) if kind is self._root else default and default(None)
         for _ in range(_DEEPEST):
             factory = value.default_factory if isinstance(value, defaultdict) else None
             if factory is None:
@@ -147,7 +150,8 @@ class Names:
             waiting += get_args(hint)
             if isinstance(hint, type) and hint not in found.values():
                 found[hint.__qualname__] = hint
-                waiting += get_type_hints(hint).values() if defaults_of(hint) else ()
+                waiting += get_type_hints(hint).values() if stored_fields(hint) else ()
+                waiting += [each.annotation for each in cast(Any, hint).model_fields.values()] if is_model(hint) else ()
         return found
 
 
@@ -182,84 +186,3 @@ def _variables_of(function: FunctionType) -> list[Any]:
     """Returns the values that a function has from where it was defined. Those of its code are the same everywhere."""
     values = [function.__defaults__, *(cell.cell_contents for cell in function.__closure__ or ())]
     return [each.__code__ if isinstance(each, FunctionType) else each for each in values]
-
-
-def changes_of(kind: type) -> tuple[dict[str, str], set[str]]:
-    """Returns the fields that a class and its bases declare as renamed, with their new names, and those removed.
-
-    Raises:
-        TypeError: A declaration is invalid.
-    """
-    renamed: dict[str, str] = {}
-    removed: set[str] = set()
-    declared = defaults_of(kind)
-    for each in reversed(kind.__mro__):
-        new, old = vars(each).get("renamed_fields", {}), vars(each).get("removed_fields", ())
-        if not isinstance(new, dict):
-            raise TypeError(f"{each.__qualname__}.renamed_fields must be a dictionary, such as {{'old': 'new'}}")
-        if isinstance(old, str) or not isinstance(old, Collection):
-            raise TypeError(f"{each.__qualname__}.removed_fields must be a tuple of names, such as ('old',)")
-        renamed |= new
-        removed |= {*old}
-    for name in {"renamed_fields", "removed_fields"} & declared.keys():
-        raise TypeError(f"{kind.__qualname__}.{name} must have no annotation, which makes it a field")
-    for name in (*renamed, *removed):
-        if name in declared:
-            text = f"{kind.__qualname__}.{name} is a field: it must not be in renamed_fields or removed_fields"
-            raise TypeError(text)
-    for name, today in renamed.items():
-        if today not in declared:
-            raise TypeError(f"{kind.__qualname__}.renamed_fields: {name!r} became {today!r}, which is not a field")
-    return renamed, removed
-
-
-def defaults_of(kind: type) -> dict[str, Callable[[], Any] | None]:
-    """Returns the fields of a class, with functions that make their defaults; None if a field has none."""
-    found: Any = ()
-    if is_dataclass(kind):
-        found = fields(kind)
-    elif issubclass(kind, msgspec.Struct):
-        found = msgspec.structs.fields(kind)
-    defaults: dict[str, Callable[[], Any] | None] = {}
-    for each in found:
-        if each.default not in _NO_DEFAULT:
-            defaults[each.name] = partial(_same, each.default)
-        else:
-            defaults[each.name] = None if each.default_factory in _NO_DEFAULT else each.default_factory
-    return defaults
-
-
-_NO_DEFAULT = (MISSING, msgspec.NODEFAULT)
-
-
-def _same(value: Any) -> Any:
-    return value
-
-
-def attributes_of(value: Any) -> dict[str, Any]:
-    """Returns the attributes of an object, also those in slots."""
-    if isinstance(value, msgspec.Struct):
-        return {name: getattr(value, name) for name in value.__struct_fields__}
-    state: Any = object.__getstate__(value)
-    if type(state) is tuple:
-        state = {**(state[0] or {}), **state[1]}
-    if state and "__orig_class__" in state:  # Python adds it to objects of ``Kind[int]()``, and nothing depends on it.
-        return {name: each for name, each in state.items() if name != "__orig_class__"}
-    return state or {}
-
-
-def has_only_attributes(value: Any) -> bool:
-    """Returns whether an object, and all others of its class, consist of their attributes."""
-    kind = type(value)
-    if issubclass(kind, msgspec.Struct):
-        return True
-    try:
-        value.__reduce_ex__(4)  # Fails for objects with hidden parts.
-    except Exception:
-        return False
-    own = (getattr(kind, name, None) for name in ("__getstate__", "__setstate__"))
-    return (
-        all(getattr(kind, name) is getattr(object, name) for name in ("__new__", "__reduce__", "__reduce_ex__"))
-        and not any(hasattr(kind, name) for name in ("__getnewargs__", "__getnewargs_ex__"))
-        and all(each in (None, object.__getstate__) or each.__module__ == "dataclasses" for each in own)
-    )

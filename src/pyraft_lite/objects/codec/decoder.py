@@ -7,7 +7,7 @@ library.
 import copyreg
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from functools import partial
+from functools import cached_property, partial
 from itertools import chain, islice
 from typing import Any, NamedTuple
 from zoneinfo import ZoneInfo
@@ -16,9 +16,11 @@ import msgspec
 
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.codec import encoder as tags
-from pyraft_lite.objects.codec.classes import Lost, Names, changes_of, defaults_of
+from pyraft_lite.objects.codec.classes import Lost, Names
+from pyraft_lite.objects.codec.records import changes_of, fields_of, fill, is_model
 
 _CONTAINERS = frozenset((list, dict))
+_SET_THEMSELVES = ("attr._make", "pydantic.main", "pydantic.root_model")
 
 
 class Shape(NamedTuple):
@@ -33,7 +35,7 @@ class Shape(NamedTuple):
 
     kind: type
     names: Sequence[str | None]
-    defaults: Mapping[str, Callable[[], Any]]
+    defaults: Mapping[str, Callable[[Any], Any]]
     is_simple: bool
 
 
@@ -200,7 +202,7 @@ class Decoder:
                 if name is not None:
                     object.__setattr__(found, name, each)
         for name, default in defaults.items():
-            object.__setattr__(found, name, default())
+            object.__setattr__(found, name, default(found))
         return found
 
     def _reduced(self, value: list[Any]) -> Any:
@@ -227,19 +229,19 @@ class Decoder:
 
 def _shape(kind: type, known: Sequence[str], names: Sequence[str]) -> Shape:
     """Compares the fields that a class had with those of today."""
-    declared = defaults_of(kind)
+    declared = fields_of(kind)
     renamed, removed = changes_of(kind)
     today: list[str | None] = [renamed.get(name, name) for name in names]
     for place, name in enumerate(names):
-        if name in known and today[place] not in declared:
+        if (name in known or name in removed) and today[place] not in declared:
             if name not in removed and not issubclass(kind, Lost):
                 text = f"the snapshot has the field {kind.__qualname__}.{name}, which this version of the program lacks"
                 raise StorageError(f"{text}; install a newer version, or declare the field as removed or renamed")
             today[place] = None
     new = declared.keys() - {renamed.get(name, name) for name in (*known, *names)}
     defaults = {}
-    for name in new:
-        if (default := declared[name]) is None:
+    for name in filter(new.__contains__, declared):
+        if (default := declared[name].default) is None:
             raise StorageError(f"the field {kind.__qualname__}.{name} is new: it needs a default")
         defaults[name] = default
     has_slots = bool(copyreg._slotnames(kind))  # type: ignore[attr-defined]
@@ -259,7 +261,25 @@ def _set_state(target: Any, state: Any) -> None:
     """Sets the state of an object as ``copy`` does."""
     if hasattr(target, "__setstate__"):
         target.__setstate__(state)
+        if getattr(target.__setstate__, "__module__", "") in _SET_THEMSELVES and type(state) is dict:
+            _update_fields(target, state)
         return
     for attributes in state if type(state) is tuple else (state,):
         for name, each in (attributes or {}).items():
             object.__setattr__(target, name, each)
+
+
+def _update_fields(target: Any, state: dict[str, Any]) -> None:
+    """Applies today's fields to a pydantic model or an attrs class with slots, which store themselves."""
+    kind, others = type(target), {}
+    if is_model(kind):
+        others = {**state}
+        state = {**others.pop("__dict__")}
+        if state.keys() == fields_of(kind).keys() and not kind.__private_attributes__:
+            return
+        vars(target).clear()
+    elif state.keys() == fields_of(kind).keys() or not fields_of(kind):
+        return
+    known = [name for name in state if not isinstance(getattr(kind, name, None), cached_property)]
+    names = _shape(kind, [name for name in known if not (others and name.startswith("_"))], [*state]).names
+    fill(target, {name: each for name, each in zip(names, state.values(), strict=True) if name is not None} | others)

@@ -19,20 +19,14 @@ from enum import Enum
 from functools import partial
 from heapq import merge
 from itertools import chain, islice
-from sys import getrefcount
 from types import FunctionType
 from typing import Any
 from zoneinfo import ZoneInfo
 
 import msgspec
 
-from pyraft_lite.objects.codec.classes import (
-    STANDARD,
-    Names,
-    attributes_of,
-    defaults_of,
-    has_only_attributes,
-)
+from pyraft_lite.objects.codec.classes import STANDARD, Names
+from pyraft_lite.objects.codec.records import attributes_of, has_only_attributes, stored_fields
 
 # The tags. Higher numbers are definitions. All numbers are part of the format.
 REFERENCE, LIST, TUPLE, SET, FROZENSET, PAIRS, INTEGER, TEXT = range(8)
@@ -68,8 +62,7 @@ class Encoder:
         self._chunks: list[bytes] = []
         self._names = names
         self._count = 0
-        self._is_in_frozen = False
-        self._numbers: dict[int, int] = {}  # Of objects that may be in several places, by id.
+        self._numbers: dict[int, int] = {}  # Of objects, by id.
         self._temporary: list[object] = []  # Keeps their ids from being used again.
         self._definitions: dict[object, int] = {}
         self._level = 0
@@ -82,9 +75,9 @@ class Encoder:
         }
         self._rules: dict[type, Callable[[Any], Any]] = {
             list: lambda value: self._reference(value) or self._items(LIST, value),
-            tuple: partial(self._frozen, TUPLE),
-            set: lambda value: self._reference(value) or self._items(SET, _in_order(value)),
-            frozenset: lambda value: self._frozen(FROZENSET, _in_order(value)),
+            tuple: partial(self._items, TUPLE),
+            set: lambda value: self._reference(value) or self._items(SET, in_order(value)),
+            frozenset: lambda value: self._items(FROZENSET, in_order(value)),
             dict: self._dict,
             ZoneInfo: lambda value: self._define(("zone", value.key), ZONE, value.key),
             FunctionType: self._function,
@@ -104,7 +97,7 @@ class Encoder:
         self._numbers[id(value)], self._count = 0, 1
         names, kind = tuple(attributes), type(value)
         with closing(self):
-            root = self._define((kind, names), SHAPE, None, tuple(defaults_of(kind)), names, *attributes.values())
+            root = self._define((kind, names), SHAPE, None, tuple(stored_fields(kind)), names, *attributes.values())
             return self._finish(root)
 
     def close(self) -> None:
@@ -162,15 +155,12 @@ class Encoder:
             return self._struct
         if kind.__hash__ in (None, object.__hash__):  # Else a set or dictionary needs the contents at once.
             self._contents[kind] = lambda value: self._shaped(kind, attributes_of(value))
-        # Not a partial function, which would add a reference to the object.
         return lambda value: self._reference(value) or self._shaped(kind, attributes_of(value))
 
     def _reference(self, value: object) -> list[int] | None:
         """Returns a reference to an object that has a number; else gives it one."""
         new = self._count
         self._count += 1
-        if getrefcount(value) <= _ALONE and not self._is_in_frozen:
-            return None
         number = self._numbers.setdefault(id(value), new)
         if id(value) in self._unfinished:
             raise TypeError(f"an object of the class {type(value).__qualname__} contains itself: use a dataclass")
@@ -189,13 +179,6 @@ class Encoder:
         if len(values) <= _CHUNK:
             return [tag, *values] if _are_plain(map(type, values)) else [tag, *map(self._encode, values)]
         return self._chunked(tag, map(self._encode, values), list)
-
-    def _frozen(self, tag: int, values: Sequence[Any]) -> Any:
-        """Encodes an immutable container. It has no number, and may be in several places. So may its items."""
-        before, self._is_in_frozen = self._is_in_frozen, True
-        encoded = self._items(tag, values)
-        self._is_in_frozen = before
-        return encoded
 
     def _dict(self, value: dict[Any, Any]) -> Any:
         if reference := self._reference(value):
@@ -228,7 +211,7 @@ class Encoder:
         """Encodes an object by its attributes. Their names are defined once."""
         names, values = tuple(attributes), attributes.values()
         if (number := self._definitions.get((kind, names))) is None:
-            return self._define((kind, names), SHAPE, kind, tuple(defaults_of(kind)), names, *values)
+            return self._define((kind, names), SHAPE, kind, tuple(stored_fields(kind)), names, *values)
         return [number, *values] if _are_plain(map(type, values)) else [number, *map(self._encode, values)]
 
     def _struct(self, value: msgspec.Struct) -> list[Any]:
@@ -346,7 +329,7 @@ def _escape(value: Any) -> Any:
     return value
 
 
-def _in_order(values: set[Any] | frozenset[Any]) -> list[Any]:
+def in_order(values: set[Any] | frozenset[Any]) -> list[Any]:
     """Returns the elements of a set in an order that is the same on all nodes."""
     kinds = {kind for chunk in _chunks_of(values) for kind in {*map(type, chunk)}}
     key = None if len(kinds) == 1 and _are_plain(kinds) else _text_of
@@ -370,24 +353,3 @@ def _text_of(value: Any, levels: int = 3) -> str:
 _LONGEST_PATH = 200
 
 _CONTAINERS = (list, dict, set, deque)
-
-
-def _count_references() -> int:
-    """Returns how many references ``Encoder._reference`` finds to an object that is in one place only."""
-    counts: list[int] = []
-
-    class Probe(Encoder):
-        def _reference(self, value: object) -> None:
-            counts.append(getrefcount(value))
-
-    def count(value: Any) -> int:
-        counts.clear()
-        Probe(Names(object))._encode(value)
-        return min(counts[1:])
-
-    alone = min(count([[]]), count({"key": []}), count(([], [])))
-    twice: list[Any] = []
-    return alone if count([twice, twice]) > alone else 0  # 0: this interpreter counts in another way.
-
-
-_ALONE = _count_references()

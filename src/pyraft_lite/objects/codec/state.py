@@ -9,9 +9,10 @@ from typing import Any
 import msgspec
 
 from pyraft_lite.objects.base import Base
-from pyraft_lite.objects.codec.classes import Names, attributes_of, defaults_of
+from pyraft_lite.objects.codec.classes import Names
 from pyraft_lite.objects.codec.decoder import Decoder
 from pyraft_lite.objects.codec.encoder import Encoder, find_path
+from pyraft_lite.objects.codec.records import attributes_of, fields_of
 
 logger = logging.getLogger("node")
 
@@ -29,6 +30,7 @@ class StateCodec:
     def __init__(self, example: Base) -> None:
         self._kind = type(example)
         self._names = Names(self._kind)
+        self._names.add_factories(self._kind)
         self._made = self._find_made(example)
         self._sizes = {name: _sizes_of(value) for name, value in self._made.items()}
         self._constants = self._encode_constants()
@@ -104,7 +106,7 @@ class StateCodec:
             try:
                 self.encode_value(value)
             except TypeError as error:
-                if name in defaults_of(self._kind):
+                if name in fields_of(self._kind):
                     raise TypeError(f"the field {self._kind.__name__}.{name} cannot be stored: {error}") from None
                 if isinstance(value, Iterator) and not isinstance(value, IOBase):
                     text = f"{self._kind.__name__}.{name} is an iterator, whose position cannot be stored"

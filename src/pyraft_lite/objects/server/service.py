@@ -16,18 +16,17 @@ from pyraft_lite.core.errors import RaftError
 from pyraft_lite.objects.errors import UpgradeNeededError
 from pyraft_lite.objects.messages import (
     REPORT_EFFECTS,
-    Announcement,
+    ClusterVersion,
     Command,
     End,
     Failure,
     Outcome,
-    Response,
     SessionCommand,
     Watch,
-    add_tag,
 )
 from pyraft_lite.objects.methods import Method
-from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.server.legacy import Announcement, add_tag, to_member
+from pyraft_lite.objects.server.machine import ObjectMachine, limit_response
 from pyraft_lite.objects.server.versions import Versions
 from pyraft_lite.objects.server.watching import WatchedQueries
 from pyraft_lite.runtime import Applied, Raft
@@ -53,7 +52,7 @@ class ObjectService:
         await self.versions.prepare()
         applied = await self._raft.apply(self._checked(request))
         assert isinstance(applied.response, bytes)
-        return _limit(applied.response, "command")
+        return limit_response(applied.response, "command")
 
     async def commands(self, request: bytes, context: CallContext) -> bytes:
         """Runs commands that a client sends together. Each has an entry of the log and an outcome of its own.
@@ -74,7 +73,7 @@ class ObjectService:
         def finish(number: int, outcome: Applied | RaftError | Failure) -> None:
             if isinstance(outcome, Applied):
                 indexes.append(outcome.index)
-                outcomes[number] = _limit(cast(bytes, outcome.response), "command")
+                outcomes[number] = limit_response(cast(bytes, outcome.response), "command")
             elif isinstance(outcome, RaftError):
                 outcomes[number] = _failure(outcome, had_no_effect=outcome.had_no_effect)
             else:
@@ -98,42 +97,51 @@ class ObjectService:
 
     def _checked(self, request: bytes) -> bytes:
         """Returns the entry for a command. Nothing unchecked enters the log."""
-        command: Command | End = _decode(add_tag(request), Command if self._machine.rules == 1 else _REQUEST)
+        is_first = self._machine.version is ClusterVersion.FIRST
+        command: Command | End = _decode(add_tag(request), Command if is_first else _REQUEST)
         if not command.session:
             raise ValueError("malformed request: only a leader proposes commands without a session")
         if isinstance(command, Command) and command.number:
-            self._check(command, is_command=True)
+            try:
+                method = self._machine.check(command.method, command.arguments, is_command=True)
+                arguments = self.versions.admit(method, bytes(command.arguments))
+            except UpgradeNeededError as error:
+                raise _upgrade_needed(error) from None
+            command = msgspec.structs.replace(command, arguments=msgspec.Raw(arguments))
         elif isinstance(command, Command):
             command = Command(command.session)
         return msgspec.msgpack.encode(command)
 
     async def announce(self, request: bytes, context: object) -> bytes:
-        await self._raft.apply(msgspec.msgpack.encode(_decode(request, Announcement)))
-        await self.versions.adopt_rules()
+        announcement = _decode(request, Announcement)
+        is_legacy = self._machine.version < ClusterVersion.EXACT_CALLS
+        await self._raft.apply(msgspec.msgpack.encode(announcement if is_legacy else to_member(announcement)))
+        await self.versions.adopt()
         return b""
 
     async def query(self, request: bytes, context: object) -> bytes:
         query = _decode(add_tag(request), Command)
-        method = self._check(query, is_command=False)
+        method = self._check(query)
         if not method.is_local:
             await self._raft.read_index()
-        return _limit(self._machine.query(method, query.arguments, self._raft.applied_index), "query")
+        return limit_response(self._machine.query(method, query.arguments, self._raft.applied_index), "query")
 
     async def watch(self, request: bytes, context: object) -> AsyncIterator[bytes]:
         watch: Watch = _decode(request, Watch)
-        self._check(Command(0, 0, 0, watch.method, watch.arguments), is_command=False)
+        self._check(watch)
         async with aclosing(self._watched.follow(watch)) as results:
             async for index, response in results:
-                yield msgspec.msgpack.encode((index, _limit(response, "query")))
+                yield msgspec.msgpack.encode((index, limit_response(response, "query")))
 
-    def _check(self, call: Command, *, is_command: bool) -> Method:
+    def _check(self, query: Command | Watch) -> Method:
         try:
-            method = self._machine.check(call.method, call.arguments, is_command=is_command)
-            if is_command:
-                self.versions.check(call)
-            return method
+            return self._machine.check(query.method, query.arguments, is_command=False)
         except UpgradeNeededError as error:
-            raise CallError(grpc.StatusCode.FAILED_PRECONDITION, str(error)) from None
+            raise _upgrade_needed(error) from None
+
+
+def _upgrade_needed(error: UpgradeNeededError) -> CallError:
+    return CallError(grpc.StatusCode.FAILED_PRECONDITION, str(error))
 
 
 def _knows_effects(context: CallContext) -> bool:
@@ -159,14 +167,6 @@ def _fitting(outcomes: list[Outcome]) -> list[Outcome]:
         if size > MAX_MESSAGE_BYTES // 2 and number:
             outcomes[number] = Failure(grpc.StatusCode.UNAVAILABLE.value[0], "the results are too large together")
     return outcomes
-
-
-def _limit(response: bytes, kind: str) -> bytes:
-    """Returns a response, or an error if it is too large for a message."""
-    if len(response) <= MAX_MESSAGE_BYTES:
-        return response
-    text = f"the {kind} ran, but its result is too large: {len(response)} bytes, at most {MAX_MESSAGE_BYTES}"
-    return msgspec.msgpack.encode(Response(error="CommandError", details=(text,)))
 
 
 def _decode(request: bytes, kind: Any) -> Any:

@@ -14,10 +14,8 @@ from pyraft_lite.core.errors import OtherNodeError, RaftError
 from pyraft_lite.node.node import Node
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.base import Base
-from pyraft_lite.objects.messages import (
-    RULES,
-    Announcement,
-)
+from pyraft_lite.objects.messages import ClusterVersion, Member
+from pyraft_lite.objects.server.legacy import to_announcement
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.objects.server.service import ObjectService, add_to_server
 from pyraft_lite.objects.server.timers import Timers
@@ -43,7 +41,7 @@ async def run(kind: type[Base], options: NodeOptions) -> None:
 @asynccontextmanager
 async def serving(kind: type[Base], options: NodeOptions, machine: ObjectMachine | None = None) -> AsyncIterator[Node]:
     """Starts a node of the object, whose :meth:`Node.run` then serves it."""
-    machine = machine or ObjectMachine(kind, rules=1)
+    machine = machine or ObjectMachine(kind, ClusterVersion.FIRST)
     async with _with_way_out(), Node(options, machine) as node:
         me = options.raft
         listed = options.peers or options.join or ((me.local_address,) if options.bootstrap or options.restore else ())
@@ -56,15 +54,16 @@ async def serving(kind: type[Base], options: NodeOptions, machine: ObjectMachine
         service = ObjectService(node.raft, machine)
         add = partial(add_to_server, kind.__name__)
         node.add_service(kind.__name__, service, add, streams=MAX_WATCHERS, peers_only=["Announce"])
-        commands = {each.name: each.parameters for each in machine.methods.values() if each.is_command}
-        announcement = Announcement(options.raft.local_id, commands | {RULES: 3})
+        commands = [each for each in machine.methods.values() if each.is_command]
+        parameters, shapes = {x.name: x.parameters for x in commands}, {x.name: x.shape for x in commands}
+        member = Member(me.local_id, max(ClusterVersion), parameters, shapes)
 
         async def announce() -> None:
-            await _announce(kind.__name__, options, announcement, known or listed)
+            await _announce(kind.__name__, options, member, known or listed)
             announced.set()
 
         timers = Timers(node.raft, machine, service.versions)
-        node.raft.notice = timers.notice
+        node.raft.notice = lambda: "; ".join(filter(None, (timers.notice(), service.versions.notice())))
         node.raft.supervise("announcing this node's version", announce())
         node.raft.supervise("running timed commands", timers.run())
         yield node
@@ -79,9 +78,9 @@ async def _with_way_out() -> AsyncIterator[None]:
         raise RaftError(f"{error}; {step}") from error
 
 
-async def _announce(name: str, options: NodeOptions, announcement: Announcement, nodes: Sequence[str]) -> None:
+async def _announce(name: str, options: NodeOptions, member: Member, nodes: Sequence[str]) -> None:
     """Tells the leader the version of this node, as soon as there is a leader."""
-    request, reported = msgspec.msgpack.encode(announcement), ""
+    request, reported = msgspec.msgpack.encode(to_announcement(member)), ""
     while True:
         try:
             async with LeaderChannel(nodes, tls=options.security.outgoing) as channel:

@@ -1,71 +1,82 @@
-"""Snapshots of a replicated object: arrays of MessagePack.
+"""Snapshots of a replicated class: arrays of MessagePack.
 
-The first elements are the rules, or by the rules 1 the names of the fields; the clock of the log; the sessions; and the
-announcements of the nodes. The state follows.
+The elements are a head that tells the cluster version; the clock of the log; the sessions; the members and timers; and
+the parts of the state.
 """
 
-from collections.abc import Iterable
-from typing import Any, NamedTuple, get_args, get_origin, get_type_hints
+from collections.abc import Callable
+from typing import Any, NamedTuple
 
 import msgspec
 
 from pyraft_lite.core.errors import StorageError
-from pyraft_lite.objects.base import Base
+from pyraft_lite.objects.codec.state import StateCodec
+from pyraft_lite.objects.messages import ClusterVersion, Member
+from pyraft_lite.objects.server import legacy
+from pyraft_lite.objects.server.sessions import Session
 from pyraft_lite.runtime.fsm import Sink
 
+_HEADS = {ClusterVersion.EXACT_STATE: "(rules 2)", ClusterVersion.EXACT_CALLS: ["(cluster version 4)"]}
+"""Version 1 has the names of the fields there. So previous releases report a newer head as a field that they lack."""
+
+_encode = msgspec.msgpack.encode
 _decode = msgspec.msgpack.decode
 
 
-def split_snapshot(snapshot: bytes) -> list[msgspec.Raw]:
-    """Returns the elements of a snapshot. Adds the announcements, which the first replicated objects did not write.
+class Contents(NamedTuple):
+    """All that the state machine replicates; see ``ObjectMachine``."""
 
-    Raises:
-        StorageError: The snapshot is not of a replicated object.
-    """
-    try:
-        parts = _decode(snapshot, type=list[msgspec.Raw])
-    except msgspec.MsgspecError as error:
-        text = "the snapshot is not of a replicated class: start the program that wrote it, or use another directory"
-        raise StorageError(text) from error
-    return [*parts[:3], msgspec.Raw(b"\x80"), parts[3]] if len(parts) == 4 else parts
+    version: ClusterVersion
+    time: float
+    sessions: dict[int, Session]
+    members: dict[str, Member]
+    timers: dict[str, int]
+    state: Any
 
 
-class ObjectSnapshot(NamedTuple):
-    """A replicated object at one moment.
+class ObjectSnapshot:
+    """Encodes a state machine at once, since the next command changes it.
 
-    Attributes:
-        parts: The encoded elements.
-        kind: By the rules 1, the class, whose annotations the state must match.
+    Args:
+        check: Called again and again meanwhile. It can raise an exception.
     """
 
-    parts: tuple[bytes, ...]
-    kind: type[Base] | None = None
+    def __init__(self, contents: Contents, codec: StateCodec, check: Callable[[], object]) -> None:
+        version, time, sessions, members, timers, state = contents
+        self._unchecked = type(state) if version is ClusterVersion.FIRST else None
+        if version is ClusterVersion.FIRST:
+            head, *parts = legacy.encode_state(state)
+        else:
+            head, *parts = _encode(_HEADS[version]), *codec.encode(state, check)
+        is_legacy = version < ClusterVersion.EXACT_CALLS
+        cluster = legacy.encode_announcements(members, timers) if is_legacy else _encode((members, timers))
+        self.parts = (head, _encode(time), _encode(sessions), cluster, *parts)
 
     def persist(self, sink: Sink) -> None:
         """Writes the snapshot. First checks that it can be restored, since the log before it will be deleted."""
-        if self.kind is not None:
-            hints = get_type_hints(self.kind)
-            for name, value in _decode(self.parts[-1], type=dict[str, msgspec.Raw]).items():
-                try:
-                    _check_type(value, hints[name])
-                except msgspec.ValidationError as error:
-                    raise TypeError(f"{self.kind.__name__}.{name} does not match its annotation: {error}") from None
+        if self._unchecked is not None:
+            legacy.check_state(self._unchecked, self.parts[-1])
         sink.write(b"\xdd" + len(self.parts).to_bytes(4, "big"))
         for part in self.parts:
             sink.write(part)
 
 
-def _check_type(data: msgspec.Raw, hint: Any) -> None:
-    """Checks that a value has a type. Decodes large ones in pieces, since nothing else runs while msgspec decodes."""
-    types = get_args(hint)
-    pieces: Iterable[msgspec.Raw]
-    if get_origin(hint) is dict:
-        pieces = _decode(data, type=dict[types[0], msgspec.Raw]).values()  # type: ignore[valid-type]
-    elif get_origin(hint) is list:
-        pieces = _decode(data, type=list[msgspec.Raw])
+def read_snapshot(snapshot: bytes, kind: type, codec: StateCodec) -> Contents:
+    """Decodes a snapshot of any release.
+
+    Raises:
+        StorageError: It is not of a replicated class, or needs a newer version of the program.
+    """
+    try:
+        head, time, sessions, cluster, *parts = legacy.add_announcements(_decode(snapshot, type=list[msgspec.Raw]))
+    except msgspec.MsgspecError as error:
+        text = "the snapshot is not of a replicated class: start the program that wrote it, or use another directory"
+        raise StorageError(text) from error
+    version = next((each for each in _HEADS if _HEADS[each] == _decode(head)), ClusterVersion.FIRST)
+    is_first = version is ClusterVersion.FIRST
+    state = legacy.decode_state(kind, _decode(head), parts[0]) if is_first else codec.decode(parts)
+    if version < ClusterVersion.EXACT_CALLS:
+        members, timers = legacy.decode_announcements(cluster)
     else:
-        _decode(data, type=hint)
-        return
-    decoder = msgspec.msgpack.Decoder(types[-1])
-    for piece in pieces:
-        decoder.decode(piece)
+        members, timers = _decode(cluster, type=tuple[dict[str, Member], dict[str, int]])
+    return Contents(version, _decode(time), _decode(sessions, type=dict[int, Session]), members, timers, state)

@@ -8,7 +8,7 @@ import msgspec
 
 from grpc_lite import system
 from pyraft_lite.core.errors import RaftError
-from pyraft_lite.objects.messages import RULES
+from pyraft_lite.objects.messages import ClusterVersion
 from pyraft_lite.objects.server.machine import ObjectMachine, log_error
 from pyraft_lite.objects.server.versions import Versions
 from pyraft_lite.runtime import Raft, State
@@ -50,7 +50,7 @@ class Timers:
         for command in self._machine.due(self._machine.time):
             if not self._older_members(command.method):
                 # A member that starts later with version 0.1.0 stops at this entry. It would skip the timed command.
-                await self._versions.adopt_rules(wait_for_all=False)
+                await self._versions.adopt(for_timers=True)
                 applied = await self._raft.apply(msgspec.msgpack.encode(command))
                 log_error(command, cast(bytes, applied.response))
 
@@ -61,9 +61,10 @@ class Timers:
         return members and f"timed commands ({', '.join(waiting)}) wait for a newer version on {members}"
 
     def _older_members(self, command: str) -> set[str]:
-        """Returns the members that lack a command without parameters, or timed commands altogether."""
-        return {
+        """Returns the members that lack a command without parameters, timed commands, or the version it needs."""
+        missing = self._versions.missing() if command in self._machine.nesting else set()
+        return missing | {
             each.node
             for each in self._versions.announced
-            if each.commands.get(command) != 0 or each.commands.get(RULES, 1) < 3
+            if each.commands.get(command) != 0 or each.version < ClusterVersion.TIMERS
         }

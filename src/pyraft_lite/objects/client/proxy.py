@@ -1,0 +1,66 @@
+"""The object that a connection returns. It has the methods of the replicated class, but not its state."""
+
+import inspect
+import re
+import warnings
+from dataclasses import MISSING
+from types import MemberDescriptorType
+from typing import Any
+
+from pyraft_lite.objects.codec.records import fields_of
+from pyraft_lite.objects.methods import Method
+
+
+class Proxy:
+    """Stands before the replicated class in the bases of a client's class, and sends its commands and queries."""
+
+    _client: Any
+
+    def __init_subclass__(cls) -> None:
+        """Keeps the hooks of the program from seeing this class."""
+
+    def _call_replicated(self, method: Method, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+        return self._client.call(method, method.encode_arguments(args, kwargs))
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} on {self._client.nodes}>"
+
+    # Those of a dataclass would read the fields.
+    __eq__ = object.__eq__
+    __hash__ = object.__hash__
+
+
+class _RemoteField:
+    """A field, whose value only the nodes have."""
+
+    def __init__(self, kind: type, name: str) -> None:
+        self._kind = kind
+        self._name = name
+        self._place = f"{kind.__name__}.{name} is on the nodes"
+
+    def __get__(self, instance: object, owner: type) -> Any:
+        default = getattr(self._kind, self._name, MISSING)
+        if default is MISSING or isinstance(default, MemberDescriptorType):
+            raise AttributeError(f"{self._place}: read it in a @query")
+        if instance is not None:
+            warnings.warn(f"{self._place}, and a client sees only its default: read it in a @query", RuntimeWarning, 2)
+        return default
+
+    def __set__(self, instance: object, value: object) -> None:
+        raise AttributeError(f"{self._place}: change it in a @command")
+
+    def __delete__(self, instance: object) -> None:
+        self.__set__(instance, None)
+
+
+def make_proxy(kind: type, client: Any) -> Any:
+    """Returns an instance of a subclass of ``kind`` whose calls go to ``client``."""
+    fields = [*fields_of(kind)]
+    if not fields:  # It is not a dataclass.
+        hints = {name: hint for each in reversed(kind.__mro__) for name, hint in inspect.get_annotations(each).items()}
+        fields = [name for name, hint in hints.items() if not re.search("ClassVar|Final", str(hint))]
+    members: dict[str, Any] = {name: _RemoteField(kind, name) for name in (*fields, "log")}
+    members |= {"__module__": kind.__module__, "__qualname__": kind.__qualname__, "__doc__": kind.__doc__}
+    proxy: Any = object.__new__(type(kind)(kind.__name__, (Proxy, kind), members))
+    vars(proxy)["_client"] = client
+    return proxy

@@ -1,0 +1,210 @@
+"""Turns the annotations of a method into forms."""
+
+import dataclasses
+import sys
+import typing
+from collections import Counter, abc
+from collections.abc import Iterable, Mapping
+from enum import Enum, Flag
+from functools import reduce
+from operator import or_
+from pathlib import Path, PosixPath, PurePath, PurePosixPath
+from types import UnionType
+from typing import Any, get_args, get_origin, get_type_hints
+
+from pyraft_lite.objects.codec.forms import ANY, DATA, OWN, Form, Layout, Option, Shape
+from pyraft_lite.objects.codec.records import changes_of, fields_of, is_model, is_record
+from pyraft_lite.objects.codec.standard import MAPPINGS, NAMES, SCALARS, SEQUENCES
+
+_CONCRETE: dict[Any, type] = {
+    **dict.fromkeys((abc.Collection, abc.Sequence, abc.MutableSequence), list),
+    **dict.fromkeys((abc.Set, abc.MutableSet), set),
+    **dict.fromkeys((abc.Mapping, abc.MutableMapping), dict),
+    None: type(None),
+    typing.LiteralString: str,
+    Path: PosixPath,
+    PurePath: PurePosixPath,
+    **dict.fromkeys((typing.NoReturn, typing.Never), type(None)),
+}
+"""The classes of the values for some annotations."""
+
+_WRAPPERS = (typing.Annotated, typing.Final, typing.Required, typing.NotRequired)
+
+
+class _Scope(typing.NamedTuple):
+    """Where an annotation stands.
+
+    Attributes:
+        variables: The values of type variables. Type aliases that enclose the annotation have None.
+        is_in_model: It is a field of pydantic, for which there are no conversions of 0.11 to keep.
+        has_alternative: A union allows other values in its place.
+    """
+
+    variables: Mapping[Any, "Form | None"] = {}
+    is_in_model: bool = False
+    has_alternative: bool = False
+
+
+class Schema:
+    """The shape of some annotations, with the classes that they name. No others are ever constructed.
+
+    Attributes:
+        classes: The classes by the keys of their layouts.
+        names: The names of the classes in a call.
+        problems: Why an annotation cannot be sent, and whether that rules out all values.
+    """
+
+    def __init__(self, hints: Iterable[Any], required: int) -> None:
+        self.shape = Shape(required=required)
+        self.classes: dict[str, Any] = {}
+        self.names = dict(NAMES)
+        self.problems: dict[str, bool] = {}
+        self._keys: dict[tuple[type, str], str] = {}
+        self.shape.forms += [self._form(hint, _Scope()) for hint in hints]
+
+    def _form(self, hint: Any, scope: _Scope) -> Form:
+        if isinstance(hint, typing.TypeVar) and (bound := scope.variables.get(hint)):
+            return bound
+        form = Form(tuple(self._options(hint, scope)))
+        vars(form)["hint"] = hint
+        for name, options in form.by_name.items():
+            if name.startswith(OWN) and len({self.classes.get(each.layout) for each in options}) > 1:
+                self.problems[f"a union has two classes named {name[1:]}: rename one of them"] = True
+        return form
+
+    def _options(self, hint: Any, scope: _Scope) -> list[Option]:
+        origin, arguments = get_origin(hint) or hint, get_args(hint)
+        if origin in (Any, object, typing.Final):
+            return self._options(arguments[0], scope) if arguments else [Option(DATA if scope.is_in_model else ANY)]
+        if origin in _WRAPPERS or getattr(origin, "_name", "") == "ReadOnly":
+            return self._options(arguments[0], scope)
+        if origin in (typing.Union, UnionType):
+            scope = scope._replace(has_alternative=True)
+            return [option for each in arguments for option in self._options(each, scope)]
+        if origin is typing.Literal:
+            return [self._literal(value, scope) for value in arguments]
+        if isinstance(hint, typing.TypeVar):
+            bound = scope.variables.get(hint)
+            return [*bound.options] if bound else self._options(hint.__bound__ or Any, scope)
+        if isinstance(hint, typing.NewType):
+            return self._options(hint.__supertype__, scope)
+        if isinstance(hint, typing.ForwardRef | str) or origin in scope.variables:  # A recursive alias.
+            return [Option(DATA)]
+        if type(origin).__name__ == "TypeAliasType":
+            variables = self._bind(origin.__type_params__, arguments, scope)
+            return self._options(
+                origin.__value__, scope._replace(variables={**scope.variables, **variables, origin: None})
+            )
+        kind = _CONCRETE.get(origin, origin)
+        options = self._class(kind, arguments, scope) if isinstance(kind, type) else []
+        if hint in (tuple[()], typing.Tuple[()]):  # noqa: UP006
+            return [Option("tuple", is_fixed=True)]
+        if not options:
+            name = getattr(kind, "__qualname__", repr(kind))
+            problem = f"{name} cannot be sent: use a dataclass, a pydantic model or a standard type"
+            self.problems[problem] = self.problems.get(problem, False) or not scope.has_alternative
+        return options
+
+    def _literal(self, value: Any, scope: _Scope) -> Option:
+        if not isinstance(value, Enum):
+            return Option(NAMES[type(value)], only=(value,))
+        option = self._class(type(value), (), scope)[0]
+        return Option(option.name, only=(value.name,), layout=option.layout)
+
+    def _class(self, kind: Any, arguments: tuple[Any, ...], scope: _Scope) -> list[Option]:
+        if kind is tuple and arguments and arguments[-1] is not ...:
+            return [Option("tuple", tuple(self._form(each, scope) for each in arguments), is_fixed=True)]
+        if kind in NAMES:
+            count = 2 if kind in MAPPINGS else kind in SEQUENCES
+            hints = (*(arguments or (Any,)), int if kind is Counter else Any)[:count]
+            return [Option(NAMES[kind], tuple(self._form(each, scope) for each in hints))]
+        if issubclass(kind, dict) and hasattr(kind, "__total__"):
+            return [Option("dict", layout=self._register(kind, arguments, scope))]
+        if is_record(kind) or issubclass(kind, Enum) or hasattr(kind, "_make") or _is_wrapper(kind):
+            key = self._register(kind, arguments, scope)
+            module = vars(sys.modules.get(kind.__module__, sys))
+            names = dict.fromkeys([kind.__name__, *(name for name, each in [*module.items()] if each is kind)])
+            options = [Option(OWN + name, layout=key) for name in names]  # With its aliases: ``Old = New``.
+            if issubclass(kind, Enum) and scope.is_in_model:  # For ``use_enum_values``.
+                options += [self._literal(each.value, scope) for each in kind if type(each.value) in SCALARS]
+            return options
+        if hasattr(kind, "__get_pydantic_core_schema__"):  # Such as EmailStr, whose values have a different class.
+            return [Option(DATA)]
+        return [
+            x
+            for each in (*SCALARS, list, dict)
+            if _is_subclass(each, kind)
+            for x in self._class(each, arguments, scope)
+        ]
+
+    def _bind(self, parameters: Iterable[Any], arguments: Iterable[Any], scope: _Scope) -> dict[Any, Form | None]:
+        return {name: self._form(each, scope) for name, each in zip(parameters, arguments, strict=False)}
+
+    def _register(self, kind: Any, arguments: tuple[Any, ...], scope: _Scope) -> str:
+        """Returns the key of the layout of a class."""
+        variables = self._bind(getattr(kind, "__parameters__", ()), arguments, scope)
+        identity = kind, repr(variables)
+        if identity not in self._keys:
+            self.names[kind] = name = OWN + kind.__name__
+            self._keys[identity] = key = f"{name} {len(self.classes)}" if name in self.classes else name
+            self.classes[key] = kind
+            inside = _Scope(variables, hasattr(kind, "__pydantic_fields__"), scope.has_alternative)
+            for base in (x for each in kind.__mro__ for x in vars(each).get("__orig_bases__", ())):
+                variables |= self._bind(getattr(get_origin(base), "__parameters__", ()), get_args(base), inside)
+            self.shape.layouts[key] = self._layout(kind, inside)
+        return self._keys[identity]
+
+    def _layout(self, kind: Any, scope: _Scope) -> Layout:
+        if issubclass(kind, Enum):
+            bits = reduce(or_, (each.value for each in kind.__members__.values()), 0) if issubclass(kind, Flag) else 0
+            return Layout(members=[*kind.__members__], bits=bits)
+        if _is_wrapper(kind):
+            return Layout(is_text=hasattr(kind, "unicode_string"))
+        hints = _hints_of(kind)
+        forms = {name: self._form(hint, scope) for name, hint in hints.items()}
+        if issubclass(kind, dict) and hasattr(kind, "__total__"):
+            return Layout(forms, [name for name, hint in hints.items() if _is_required(kind, name, hint)])
+        if issubclass(kind, tuple):
+            return Layout(forms, [name for name in forms if name not in kind._field_defaults])
+        fields = fields_of(kind)
+        for name, field in fields.items():
+            if scope.is_in_model and type(field.constant) in SCALARS:  # pydantic does not validate ``id: int = None``.
+                forms[name] = Form((*forms[name].options, self._literal(field.constant, scope)))
+                vars(forms[name])["hint"] = hints[name]
+        renamed, removed = changes_of(kind)
+        later = (
+            {each.name for each in dataclasses.fields(kind) if not each.init} if dataclasses.is_dataclass(kind) else ()
+        )
+        required = [name for name, field in fields.items() if field.default is None and name not in later]
+        return Layout(forms, required, renamed, sorted(removed))
+
+
+def _hints_of(kind: Any) -> dict[str, Any]:
+    """Returns the annotations of the fields of a class."""
+    if is_model(kind):
+        kind.model_rebuild(raise_errors=False)  # Resolves the names of classes that are defined below it.
+        return {name: info.annotation for name, info in kind.model_fields.items()}
+    hints = get_type_hints(kind, include_extras=True)
+    names = fields_of(kind) if is_record(kind) else getattr(kind, "_fields", hints)
+    return {name: hints.get(name, Any) for name in names}
+
+
+def _is_wrapper(kind: type) -> bool:
+    """Returns whether a class is one of pydantic's secrets, URLs or ``NameEmail``."""
+    is_pydantic = any(each.__module__.startswith(("pydantic.", "pydantic_core.")) for each in kind.__mro__)
+    marks = hasattr(kind, "get_secret_value") or hasattr(kind, "unicode_string") or kind.__name__ == "NameEmail"
+    return is_pydantic and marks and not is_record(kind)
+
+
+def _is_required(kind: Any, name: str, hint: Any) -> bool:
+    """Returns whether a ``TypedDict`` requires a key. It cannot tell by itself if its annotations are strings."""
+    marker = get_origin(hint)
+    return marker is typing.Required or (name in kind.__required_keys__ and marker is not typing.NotRequired)
+
+
+def _is_subclass(kind: type, base: type) -> bool:
+    """Finds the plain classes that fit an abstract annotation, such as ``Iterable`` or ``Hashable``."""
+    try:
+        return issubclass(kind, base)
+    except TypeError:  # A protocol that cannot be checked.
+        return False

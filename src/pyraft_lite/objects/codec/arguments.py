@@ -1,0 +1,172 @@
+"""The arguments of a call, which have one of three formats. The first byte tells which.
+
+- *Legacy*: an array that msgspec decodes by the annotations. Clients up to 0.11 send it.
+- *Compatible*: the same, with a 32-bit length, by which the caller asks for an exact response. Nodes up to 0.11 do not
+  notice the difference. Clients send it if the values have only classes of MessagePack.
+- *Exact*: a map whose only value is an array as ``packing`` writes it. The log has it from cluster version 4 on.
+"""
+
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from copy import deepcopy
+from inspect import Parameter
+from itertools import chain
+from typing import Any
+
+import msgpack
+import msgspec
+
+from pyraft_lite.objects.codec import conversions
+from pyraft_lite.objects.codec.annotations import Schema
+from pyraft_lite.objects.codec.forms import MAX_DEPTH, MismatchError, Shape
+from pyraft_lite.objects.codec.packing import Packer
+from pyraft_lite.objects.codec.unpacking import Unpacker
+
+UNDECODABLE = "cannot decode the arguments"
+"""Starts the error for malformed exact arguments. Any other rejection of their format comes from a node up to 0.11."""
+
+_COMPATIBLE, _EXACT = b"\xdd", b"\x81\xa0"
+
+_PLACE = re.compile(r"\$\[(\d+)\]")
+_split = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
+
+
+def is_exact(data: bytes) -> bool:
+    """Returns whether arguments have the format that nodes up to 0.11 reject."""
+    return data.startswith(_EXACT)
+
+
+def is_legacy(data: bytes) -> bool:
+    """Returns whether the caller understands only the responses of 0.11."""
+    return not data.startswith((_COMPATIBLE, _EXACT))
+
+
+def split(data: bytes) -> list[msgspec.Raw]:
+    """Returns the encoded arguments one by one."""
+    return _split(data.removeprefix(_EXACT))
+
+
+def _join(items: Sequence[bytes], *, exact: bool) -> bytes:
+    return b"".join((_EXACT if exact else b"", _COMPATIBLE, len(items).to_bytes(4, "big"), *items))
+
+
+NO_ARGUMENTS = msgspec.Raw(_join((), exact=False))
+
+
+class Arguments:
+    """Encodes and decodes the arguments of a method.
+
+    Args:
+        is_new: Nodes up to 0.11 cannot answer the method, so its arguments are always exact.
+    """
+
+    def __init__(self, name: str, parameters: Sequence[Parameter], hints: dict[str, Any], *, is_new: bool) -> None:
+        self.names = [each.name for each in parameters]
+        self._defaults = {each.name: each.default for each in parameters if each.default is not each.empty}
+        required = max((at + 1 for at, name in enumerate(self.names) if name not in self._defaults), default=0)
+        self.schema = Schema([hints.get(name, Any) for name in self.names], required)
+        self._unpacker = Unpacker(self.schema.shape, self.schema.classes)
+        self._legacy = None
+        with suppress(TypeError):  # A required keyword follows an optional parameter.
+            fields: Any = [
+                (x.name, hints.get(x.name, Any), x.default)[: 2 + (x.default is not x.empty)] for x in parameters
+            ]
+            struct = msgspec.defstruct(name, fields, array_like=True, forbid_unknown_fields=True)
+            self._legacy = conversions.decoder_for(struct)
+        self.is_new = is_new or self._legacy is None
+
+    def encode(self, values: Sequence[Any]) -> tuple[bytes, str]:
+        """Returns the encoded arguments, and a warning if one was converted for want of an annotation.
+
+        Raises:
+            MismatchError: One would not arrive as it is.
+        """
+        packer = Packer(self.schema)
+        items = packer.encode(values)
+        return _join(items, exact=self.is_new or not packer.is_plain), packer.warning
+
+    def decode(self, data: bytes) -> dict[str, Any]:
+        """Returns the arguments by name.
+
+        Raises:
+            MismatchError: They are exact, and do not fit this version of the method.
+            ValueError: They are malformed, or do not fit.
+        """
+        if is_exact(data):
+            found = dict(zip(self.names, _unpack(self._unpacker, data), strict=False))
+            return found | {name: deepcopy(self._defaults[name]) for name in self.names[len(found) :]}
+        try:
+            if self._legacy is None:  # A previous version of the method had simpler annotations.
+                return self.decode(_EXACT + data)
+            return msgspec.structs.asdict(self._legacy.decode(data))
+        except (msgspec.DecodeError, RecursionError) as error:
+            text = _PLACE.sub(lambda place: self.names[int(place[1])], str(error), count=1)
+            raise ValueError(text) from None
+
+    def check_against(self, shape: Shape, data: bytes) -> None:
+        """Checks that a member whose method has this shape could decode all of the arguments.
+
+        Raises:
+            MismatchError: It could not.
+        """
+        if not is_exact(data):
+            values = [*self.decode(data).values()][: len(split(data))]
+            data = _join(Packer(self.schema).encode(values), exact=True)
+        _unpack(Unpacker(shape), data)
+
+    def to_compatible(self, data: bytes) -> bytes | None:
+        """Returns exact arguments in the compatible format; None if they would not arrive equal."""
+        if self._legacy is None:
+            return None
+        with suppress(Exception):  # Decoding runs the program's ``__post_init__``.
+            values = _unpack(self._unpacker, data)
+            compatible = _join([*map(conversions.encode, values)], exact=False)
+            packer = Packer(self.schema, details=False)
+            if packer.encode([*self.decode(compatible).values()][: len(values)]) == packer.encode(values):
+                return compatible
+        return None
+
+    def without_default(self, data: bytes) -> bytes | None:
+        """Returns the arguments without the last one, which a member may lack; None unless that has its default."""
+        count = len(items := split(data))
+        if count <= self.schema.shape.required:
+            return None
+        values = [*self.decode(data).values()][:count]
+        packer = Packer(self.schema)
+        with suppress(MismatchError):
+            if packer.encode(values) == packer.encode([*values[:-1], self._defaults[self.names[count - 1]]]):
+                return _join([*map(bytes, items[:-1])], exact=is_exact(data))
+        return None
+
+
+def _unpack(unpacker: Unpacker, data: bytes) -> list[Any]:
+    try:
+        return unpacker.unpack(msgspec.msgpack.decode(data.removeprefix(_EXACT)))
+    except MismatchError:
+        raise
+    except Exception as error:
+        raise ValueError(f"{UNDECODABLE}: {error!r:.200}") from None
+
+
+def check_nesting(data: bytes) -> None:
+    """Checks that arguments are not nested too deeply for any node to decode. Decoding checks exact ones.
+
+    Raises:
+        ValueError: They are, or they are malformed.
+    """
+    if len(data) <= MAX_DEPTH or is_exact(data):  # Each level has at least one byte.
+        return
+    too_deep = ValueError(f"the arguments are nested more than {MAX_DEPTH} levels deep")
+    try:
+        # Maps become tuples, since a client could choose keys that make a dictionary slow.
+        top = msgpack.unpackb(data, use_list=False, strict_map_key=False, object_pairs_hook=lambda x: tuple(chain(*x)))
+    except msgpack.StackError:
+        raise too_deep from None
+    except ValueError as error:
+        raise ValueError(f"malformed arguments: {str(error) or type(error).__name__}") from None
+    level: list[Any] = [top]
+    for _ in range(MAX_DEPTH):
+        level = [*chain(*(each for each in level if isinstance(each, tuple)))]
+    if level:
+        raise too_deep

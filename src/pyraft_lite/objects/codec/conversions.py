@@ -1,0 +1,112 @@
+"""msgspec's encoding by annotations, which calls had up to 0.11. It defines the conversions that they still make."""
+
+import sys
+from collections import Counter, OrderedDict, defaultdict, deque
+from fractions import Fraction
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
+from pathlib import PurePath
+from typing import Any, get_args, get_origin
+from zoneinfo import ZoneInfo
+
+import msgspec
+from msgspec.msgpack import Decoder
+
+from pyraft_lite.objects.codec.forms import MismatchError
+from pyraft_lite.objects.codec.records import fields_of
+
+_TEXTS = (complex, Fraction, PurePath, ZoneInfo, IPv4Address, IPv6Address, IPv4Network, IPv6Network)
+"""Types whose constructors accept the text of a value."""
+
+_COLLECTIONS = {deque: list, Counter: dict, OrderedDict: dict, defaultdict: dict}
+"""Types of collections, and those by which they are sent."""
+
+
+def to_base(value: Any) -> Any:
+    """Returns the built-in value for an instance of a subclass of ``str`` or a numpy scalar; otherwise the value."""
+    if isinstance(value, str):
+        return str.__str__(value)
+    is_numpy = isinstance(value, getattr(sys.modules.get("numpy"), "generic", ()))
+    if is_numpy and value.dtype.kind in "biufcS":
+        return value.item()
+    return value
+
+
+def _encode_other(value: Any) -> Any:
+    """Encodes a value for whose type msgspec has no encoding."""
+    if isinstance(value, _TEXTS):
+        return str(value)
+    if isinstance(value, deque):
+        return [*value]
+    if type(base := to_base(value)) is not type(value):
+        return base
+    raise TypeError(f"a value of the class {type(value).__qualname__} cannot be sent")
+
+
+def _decode_other(kind: Any, value: Any) -> Any:
+    """Decodes a value for whose type msgspec has no decoding."""
+    origin, types = get_origin(kind) or kind, get_args(kind)
+    if issubclass(origin, _TEXTS):
+        try:
+            return origin(value)
+        except (ArithmeticError, LookupError) as error:
+            raise ValueError(str(error)) from None
+    plain: Any = _COLLECTIONS.get(origin)
+    if plain is not None:
+        if types:
+            plain = plain[(*types, int) if origin is Counter else types]
+        found = msgspec.convert(value, plain, dec_hook=_decode_other)
+        return defaultdict(None, found) if origin is defaultdict else origin(found)
+    if isinstance(value, origin):
+        return value
+    raise TypeError(f"a value of the class {origin.__qualname__} cannot be sent")
+
+
+def encode(value: Any) -> bytes:
+    """Encodes a value without its classes.
+
+    Raises:
+        TypeError: It has no encoding.
+    """
+    return msgspec.msgpack.encode(value, enc_hook=_encode_other)
+
+
+def decoder_for(hint: Any) -> Decoder[Any] | None:
+    """Returns a decoder; None if msgspec does not support the annotation, such as a union of dataclasses."""
+    try:
+        return Decoder(hint, dec_hook=_decode_other)
+    except (TypeError, RecursionError):
+        return None
+
+
+def convert(value: Any, hint: Any) -> Any:
+    """Returns a value as the annotated type.
+
+    Raises:
+        MismatchError: A key or field would be lost.
+        Exception: There is no such conversion.
+    """
+    data = encode(value)
+    converted = msgspec.msgpack.decode(data, type=hint, dec_hook=_decode_other)
+    if hint is not Any and not isinstance(value, str):
+        _check_keys(msgspec.msgpack.decode(data), converted)
+    return converted
+
+
+def _check_keys(before: Any, after: Any) -> None:
+    """Checks that records and dictionaries have kept all keys."""
+    if isinstance(before, dict) and not isinstance(after, dict):
+        names = getattr(after, "__struct_encode_fields__", ())
+        tag = getattr(getattr(after, "__struct_config__", None), "tag_field", None)
+        known = dict(zip(names, getattr(after, "__struct_fields__", ()), strict=True))
+        known = known or {name: name for name in fields_of(type(after))}
+        after = {key: getattr(after, name, None) for key, name in known.items()} | {tag: None}
+    elif isinstance(before, dict) and len(before) == len(after) and before.keys() != after.keys():
+        before, after = [*before.values()], [*after.values()]  # The keys were converted.
+    if isinstance(before, dict):
+        for key, each in before.items():
+            if key not in after:
+                raise MismatchError(f"{key!r:.100} would be lost: remove it, or add it to the annotated class")
+            _check_keys(each, after[key])
+    elif isinstance(before, list) and isinstance(after, list | tuple | deque):
+        for pair in zip(before, after, strict=False):
+            _check_keys(*pair)

@@ -1,0 +1,130 @@
+"""Carries an exception of a command or query to its caller."""
+
+import linecache
+from collections.abc import Sequence
+from contextlib import suppress
+from itertools import count
+from traceback import walk_tb
+from typing import Any
+
+from pyraft_lite.objects.codec.classes import Names
+from pyraft_lite.objects.codec.decoder import Decoder
+from pyraft_lite.objects.codec.encoder import Encoder
+from pyraft_lite.objects.codec.records import attributes_of, cached
+from pyraft_lite.objects.errors import RemoteTraceback, to_exception
+from pyraft_lite.objects.messages import ExactResponse, Raised
+
+MAX_ATTRIBUTE_BYTES = 256 * 1024
+_MAX_CHUNKS = 100
+"""An attribute may refer to the whole state. Encoding gives up after this many thousand items."""
+
+_MAX_FRAMES = 30
+
+
+def pack_exception(kind: type, error: BaseException) -> Raised | None:
+    """Describes an exception that a method of ``kind`` raised; None if it must arrive as a ``CommandError``."""
+    if not isinstance(error, Exception) or isinstance(error, StopIteration | StopAsyncIteration):
+        return None  # It would end the caller's process or task, and a coroutine cannot raise the others.
+    names = Names(kind)
+    try:
+        module, name = names.of(type(error))
+        _, args, *state = _builtin_base(type(error)).__reduce__(error)
+        attributes = {**attributes_of(error), **(state[0] if state else {})}
+        if isinstance(error, AttributeError | NameError):
+            attributes.setdefault("name", error.name)
+        packed = [_pack(names, each) or _pack(names, str(each)) for each in args]
+        return Raised(module or "", name, packed, {name: _pack(names, each) for name, each in attributes.items()})
+    except Exception:  # Its class has no name, or its own code fails.
+        return None
+
+
+def _pack(names: Names, value: Any) -> tuple[bytes, ...]:
+    """Encodes a value as the state is encoded; returns nothing if it cannot be stored, or is too large."""
+    chunks = count()
+
+    def check() -> None:
+        if next(chunks) > _MAX_CHUNKS:
+            raise TypeError("too large")
+
+    try:
+        parts = Encoder(names, check).encode(value)
+    except (TypeError, RecursionError):
+        return ()
+    return parts if sum(map(len, parts)) <= MAX_ATTRIBUTE_BYTES else ()
+
+
+def format_frames(error: BaseException) -> str:
+    """Returns where in a method an exception was raised. Every node does this, so it is faster than ``traceback``."""
+    lines = []
+    for frame, number in [*walk_tb(error.__traceback__)][1:][-_MAX_FRAMES:]:
+        code = frame.f_code
+        lines += [f'  File "{code.co_filename}", line {number}, in {code.co_name}']
+        lines += [f"    {source}"] if (source := linecache.getline(code.co_filename, number or 0).strip()) else []
+    return "\n".join(lines).encode(errors="backslashreplace").decode()
+
+
+def unpack_exception(kind: type, response: ExactResponse) -> Exception:
+    """Returns the exception in a response. It is also an instance of the class that a client of 0.11 raised for it."""
+    error = to_exception(kind, response.error, response.details)
+    lost: list[str] = []
+    if response.raised is not None:
+        with suppress(Exception):  # The class is not imported here, or cannot be rebuilt.
+            error = _rebuild(kind, response.raised, response.details, type(error), lost)
+    if response.trace:
+        note = f"\nThese attributes could not be sent: {', '.join(lost)}" if lost else ""
+        cause = RemoteTraceback(f"on the node (most recent call last):\n{response.trace}{note}")
+        BaseException.__setattr__(error, "__cause__", cause)  # Its class may be frozen.
+    return error
+
+
+def _rebuild(kind: type, raised: Raised, details: Sequence[Any], legacy: type, lost: list[str]) -> Exception:
+    own = Names(kind).find(raised.module, raised.name)
+    if not issubclass(own, Exception):
+        raise TypeError(f"{raised.name} is not an exception")
+    args, attributes = [], {}
+    for position, parts in enumerate(raised.args):
+        try:
+            args.append(_unpack(kind, parts))
+        except Exception:
+            args.append(details[position])
+    for name, parts in raised.attributes.items():
+        try:
+            attributes[name] = _unpack(kind, parts)
+        except Exception:
+            lost.append(name)
+    error = _construct(own, legacy, args, attributes)
+    str(error)  # Fails if the text needs a lost attribute.
+    return error
+
+
+def _unpack(kind: type, parts: Sequence[bytes]) -> Any:
+    names = Names(kind)
+    value = Decoder(names, parts).decode()
+    if names.has_lost:
+        raise LookupError("a class is not imported here")
+    return value
+
+
+def _construct(own: type, legacy: type, args: Sequence[Any], attributes: dict[str, Any]) -> Exception:
+    """Makes an exception without its own constructor, which may have different parameters."""
+    base = _builtin_base(own)
+    error: Exception = base.__new__(own if issubclass(own, legacy) else _both(own, legacy), *args)
+    base.__init__(error, *args)
+    for name, value in attributes.items():
+        BaseException.__setattr__(error, name, value)
+    return error
+
+
+def _builtin_base(kind: type) -> Any:
+    """Returns the built-in class that has the memory layout of an exception."""
+    return kind if kind.__module__ == "builtins" else _builtin_base(kind.__base__ or Exception)
+
+
+@cached
+def _both(own: type, legacy: type) -> type:
+    def reduce(error: Exception) -> tuple[Any, ...]:  # This class has no name for pickle, which Celery uses.
+        _, args, *state = _builtin_base(own).__reduce__(error)
+        return _construct, (own, legacy, args, {**attributes_of(error), **(state[0] if state else {})})
+
+    names = {"__module__": own.__module__, "__qualname__": own.__qualname__, "__reduce__": reduce}
+    return type(own.__name__, (legacy,) if issubclass(legacy, own) else (own, legacy), names)

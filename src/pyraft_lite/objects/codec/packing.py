@@ -1,0 +1,303 @@
+"""Encodes arguments and results with their classes, and rejects those that their annotations do not allow.
+
+``standard`` describes the encoding. After its tag, an enum has the name of its member. A record has up to four parts:
+its fields; those that have their defaults, which a version without them may ignore; its other attributes; and the names
+of attributes that were left out.
+"""
+
+from collections import deque
+from collections.abc import Iterable
+from contextlib import suppress
+from datetime import UTC
+from enum import Enum
+from functools import cached_property
+from itertools import chain, repeat
+from typing import Any
+
+import msgspec
+from msgspec.msgpack import Ext
+
+from pyraft_lite.objects.codec.annotations import Schema
+from pyraft_lite.objects.codec.conversions import convert, to_base
+from pyraft_lite.objects.codec.encoder import in_order
+from pyraft_lite.objects.codec.forms import ANY, MAX_DEPTH, OPEN, Form, Layout, MismatchError, Option
+from pyraft_lite.objects.codec.records import MODEL_SLOTS, POST_INIT, attributes_of, fields_of, is_model
+from pyraft_lite.objects.codec.standard import CLASSES, FACTORIES, LEAVES, MAPPINGS, NAMES, SCALARS, SEQUENCES
+
+_encode = msgspec.msgpack.Encoder().encode
+_are_scalars = frozenset(SCALARS).issuperset
+
+
+class Packer:
+    """Encodes the values of one call or one result.
+
+    Args:
+        details: Keep what ``==`` ignores: time zones, the length of a ``deque``, the factory of a ``defaultdict``.
+
+    Attributes:
+        is_plain: The values have only classes of MessagePack, so they are encoded as 0.11 did.
+        warning: Says which value has changed for want of an annotation; "" if none has.
+    """
+
+    is_plain = _may_convert = True
+    _is_careful = False  # Look for numbers and strings that MessagePack cannot hold.
+    warning = ""
+
+    def __init__(self, schema: Schema, *, details: bool = True) -> None:
+        self._schema = schema
+        self._details = details
+
+    def encode(self, values: Iterable[Any]) -> list[bytes]:
+        """Returns each value as MessagePack.
+
+        Raises:
+            MismatchError: A value would not arrive as it is.
+        """
+        encoded = []
+        for position, (form, value) in enumerate(zip(self._schema.shape.forms, values, strict=False)):
+            try:
+                try:
+                    encoded.append(_encode(self._pack(form, value, 1)))
+                except (OverflowError, UnicodeEncodeError):
+                    self._is_careful = True
+                    encoded.append(_encode(self._pack(form, value, 1)))
+            except (MismatchError, ArithmeticError, RecursionError, ValueError) as error:
+                mismatch = error if isinstance(error, MismatchError) else MismatchError(str(error))
+                mismatch.position = position
+                raise mismatch from None
+        return encoded
+
+    def _pack(self, form: Form, value: Any, depth: int) -> Any:
+        kind = type(value)
+        if kind in form.scalars:
+            return self._scalar(value) if self._is_careful else value
+        if depth >= MAX_DEPTH:
+            raise MismatchError(f"it contains itself, or is nested {MAX_DEPTH} levels deep: use a flat list, with ids")
+        if ANY in form.by_name and self._schema.names.get(kind) not in form.by_name:
+            return self._any(value, depth)
+        options = form.find(self._schema.names.get(kind, ""), self._schema.shape.layouts)
+        if kind not in NAMES:
+            options = [each for each in options if self._schema.classes[each.layout] is kind]
+        if len(options) == 1:
+            return self._option(options[0], value, depth)
+        if options:
+            return self._one_of(form, options, value, depth)
+        if not self._may_convert:
+            raise _unexpected(form, value)
+        return self._convert(form, value, depth)
+
+    def _one_of(self, form: Form, options: list[Option], value: Any, depth: int) -> Any:
+        """Prefers an option that needs no conversion: ``[1]`` stays as it is for ``list[float] | list[int]``."""
+        allowed = self._may_convert
+        try:
+            for self._may_convert in sorted({False, allowed}):
+                for option in options:
+                    with suppress(MismatchError):
+                        return self._option(option, value, depth)
+        finally:
+            self._may_convert = allowed
+        raise MismatchError(f"this {type(value).__name__} fits none of {form}: correct it, or extend the annotation")
+
+    def _option(self, option: Option, value: Any, depth: int) -> Any:
+        if option.only is not None and (value.name if option.layout else value) not in option.only:
+            raise MismatchError(f"expected {Form((option,))}, got {value!r:.100}: correct it, or extend the annotation")
+        kind = CLASSES.get(option.name)
+        if kind in SCALARS:
+            return self._scalar(value)
+        if kind in SEQUENCES:
+            return self._sequence(kind, option, value, depth + 1)
+        if kind in MAPPINGS:
+            return self._mapping(kind, option, value, depth + 1)
+        if kind is not None:
+            if not self._details and kind.__name__ == "datetime" and value.utcoffset() is not None:
+                value = value.astimezone(UTC)
+            return self._tagged(option.name, LEAVES[kind][0](value))
+        layout = self._schema.shape.layouts[option.layout]
+        if isinstance(value, Enum):
+            return self._tagged(option.name, [value.name if value.name in type(value).__members__ else value.value])
+        return self._tagged(option.name, [str(value)] if layout.is_text else self._record(layout, value, depth + 1))
+
+    def _tagged(self, name: str, parts: Iterable[Any]) -> list[Any]:
+        self.is_plain = False
+        return [Ext(0, name.encode()), *parts]
+
+    def _scalar(self, value: Any) -> Any:
+        try:
+            _encode(value)
+        except (OverflowError, UnicodeEncodeError):
+            return self._tagged(NAMES[type(value)], LEAVES[type(value)][0](value))
+        return value
+
+    # -- containers ---------------------------------------------------------------------------------------------------
+
+    def _all(self, forms: Iterable[Form], values: Iterable[Any], steps: Iterable[Any], depth: int) -> list[Any]:
+        packed = []
+        for form, value, step in zip(forms, values, steps, strict=False):
+            try:
+                packed.append(self._pack(form, value, depth))
+            except MismatchError as error:
+                raise error.within(f"[{step!r:.100}]") from None
+        return packed
+
+    def _column(self, form: Form, values: Any, steps: Iterable[Any], depth: int) -> list[Any]:
+        if not self._is_careful and form.scalars.issuperset(map(type, values)):
+            return [*values]
+        return self._all(repeat(form), values, steps, depth)
+
+    def _sequence(self, kind: Any, option: Option, value: Any, depth: int) -> list[Any]:
+        values = in_order(value) if isinstance(value, set | frozenset) else value  # The same on all nodes.
+        if not option.is_fixed:
+            items = self._column(option.items[0], values, range(len(values)), depth)
+        elif len(values) == len(option.items):
+            items = self._all(option.items, values, range(len(values)), depth)
+        else:
+            raise MismatchError(
+                f"expected {len(option.items)} items, got {len(values)}: annotate tuple[X, ...] for any"
+            )
+        if kind is deque:
+            items.insert(0, getattr(value, "maxlen", None) if self._details else None)
+        return items if kind is list else self._tagged(option.name, items)
+
+    def _mapping(self, kind: Any, option: Option, value: Any, depth: int) -> Any:
+        if option.layout:
+            self.is_plain = False  # A node of 0.11 would drop the keys that it does not know.
+            layout = self._schema.shape.layouts[option.layout]
+            _check_names(layout, value)
+            return dict(
+                zip(value, self._all(map(layout.fields.__getitem__, value), value.values(), value, depth), strict=True)
+            )
+        keys = self._column(option.items[0], value.keys(), value, depth)
+        pairs = zip(keys, self._column(option.items[1], value.values(), value, depth), strict=True)
+        if kind is dict and _are_scalars(map(type, keys)):
+            if len(packed := dict(pairs)) < len(value):
+                raise MismatchError(f"two keys are the same as {option.items[0]}: convert them yourself")
+            return packed
+        factory = next((x for x in FACTORIES if FACTORIES[x] is getattr(value, "default_factory", None)), None)
+        return self._tagged(option.name, [factory if self._details else None, *chain(*pairs)])
+
+    def _record(self, layout: Layout, value: Any, depth: int) -> list[Any]:
+        kind = type(value)
+        fields = fields_of(kind)
+        attributes = dict(zip(layout.fields, value, strict=True)) if isinstance(value, tuple) else attributes_of(value)
+        given, defaults, others = dict[str, Any](), dict[str, Any](), dict[str, Any]()
+        unset = [name for name in layout.fields if name not in attributes]
+        for name, each in attributes.items():
+            try:
+                if (form := layout.fields.get(name)) is not None:
+                    packed = self._pack(form, each, depth)
+                    if form.is_constrained:
+                        _check_constraints(form, each)
+                    constant = fields[name].constant if fields else kind._field_defaults.get(name, self)
+                    (defaults if type(each) is type(constant) and each == constant else given)[name] = packed
+                elif not (each is None and name in MODEL_SLOTS) and not _is_cache(kind, name):
+                    others[name] = self._pack(OPEN, each, depth)
+            except MismatchError as error:
+                if name in fields or not _is_made_by_post_init(kind, name):
+                    raise error.within(f".{name}") from None
+                unset.append(name)
+        if unset and (lacking := [name for name in layout.required if name in unset]):
+            raise MismatchError(f"the {kind.__name__} has no value for {lacking[0]}: set the field")
+        parts = [given, defaults, others, unset]
+        while parts and not parts[-1]:
+            parts.pop()
+        return parts
+
+    # -- conversions --------------------------------------------------------------------------------------------------
+
+    def _convert(self, form: Form, value: Any, depth: int) -> Any:
+        """Encodes a value whose class the form does not name."""
+        kind, classes = type(value), self._schema.classes
+        if not isinstance(value, Enum) and type(base := to_base(value)) is not kind:
+            return self._pack(form, base, depth)
+        if kind is int and float in form.scalars:
+            return float(value)
+        for option in form.options:
+            target = CLASSES.get(option.name) or classes.get(option.layout)
+            if target in SEQUENCES and isinstance(value, SEQUENCES):
+                return self._sequence(target, option, value, depth + 1)
+            if target in MAPPINGS and isinstance(value, dict):
+                return self._mapping(target, option, value, depth + 1)
+            if target is not None and is_model(target) and _generic_of(target) is _generic_of(kind):
+                return self._option(option, value, depth)
+            if target is not None and target not in NAMES and isinstance(value, target):
+                text = f"{kind.__name__} would arrive as its base class {target.__name__}"
+                raise MismatchError(f"{text}: annotate it as {target.__name__} | {kind.__name__}")
+        if form.is_open:
+            raise MismatchError(f"no annotation names the class {kind.__qualname__}: declare a field of this type")
+        try:
+            converted = convert(value, form.hint)
+        except MismatchError:
+            raise
+        except Exception as error:
+            raise _unexpected(form, value, error) from None
+        if type(converted) is kind:
+            raise _unexpected(form, value)
+        return self._pack(form, converted, depth + 1)
+
+    def _any(self, value: Any, depth: int) -> Any:
+        """Encodes a value without an annotation. Only the classes of MessagePack arrive."""
+        with suppress(MismatchError):
+            trial = Packer(self._schema)
+            trial._is_careful = self._is_careful
+            packed = trial._pack(OPEN, value, depth)
+            if trial.is_plain:
+                return packed
+        annotation = _annotation_for(value)
+        try:
+            converted = convert(value, Any)
+        except (TypeError, OverflowError, UnicodeEncodeError, msgspec.DecodeError) as error:
+            raise MismatchError(
+                f"{error} without an annotation: annotate it as {annotation}, or use a dataclass"
+            ) from None
+        if (becomes := _annotation_for(converted)) != annotation:
+            self.warning = f"a {annotation} arrives as {becomes}, since it has no annotation or Any: write {annotation}"
+        return self._pack(OPEN, converted, depth)
+
+
+def _unexpected(form: Form, value: Any, error: Exception | None = None) -> MismatchError:
+    reason = "" if error is None or (str(error).startswith("Expected") and "- at" not in str(error)) else f" ({error})"
+    text = f"expected {form}, got {'None' if value is None else type(value).__qualname__}{reason}"
+    return MismatchError(f"{text}: convert the value, or change the annotation")
+
+
+def _check_names(layout: Layout, value: dict[Any, Any]) -> None:
+    """Checks the keys of a ``TypedDict``."""
+    for key in value:
+        if key not in layout.fields:
+            raise MismatchError(f"{key!r:.100} would be lost: remove it, or add it to the annotated class")
+    for name in layout.required:
+        if name not in value:
+            raise MismatchError(f"the key {name!r} is missing: add it, or annotate it as NotRequired")
+
+
+def _check_constraints(form: Form, value: Any) -> None:
+    try:
+        convert(value, form.hint)
+    except msgspec.ValidationError as error:
+        raise MismatchError(f"{error}: correct the value") from None
+
+
+def _is_cache(kind: type, name: str) -> bool:
+    return isinstance(getattr(kind, name, None), cached_property)
+
+
+def _is_made_by_post_init(kind: type, name: str) -> bool:
+    """Returns whether the receiver can make an attribute that cannot be sent, such as a compiled pattern."""
+    functions = [getattr(kind, each, None) for each in POST_INIT]
+    return any(name in (*each.__code__.co_names, *each.__code__.co_consts) for each in functions if each)
+
+
+def _generic_of(kind: Any) -> Any:
+    """Returns ``Page`` for pydantic's classes ``Page`` and ``Page[Item]``, whose instances are equal."""
+    return getattr(kind, "__pydantic_generic_metadata__", {}).get("origin") or kind
+
+
+def _annotation_for(value: Any, levels: int = 5) -> str:
+    """Returns an annotation with which a value would arrive as it is."""
+    value = value if isinstance(value, Enum) else to_base(value)
+    name = "None" if value is None else type(value).__name__
+    if type(value) not in (*SEQUENCES, *MAPPINGS) or not value or not levels:
+        return name
+    columns = (value, value.values()) if isinstance(value, dict) else (value,)
+    unions = [" | ".join(sorted({_annotation_for(each, levels - 1) for each in column})) for column in columns]
+    return f"{name}[{', '.join(unions[:1] if name == 'Counter' else unions)}{', ...' if name == 'tuple' else ''}]"

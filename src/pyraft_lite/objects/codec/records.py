@@ -1,0 +1,185 @@
+"""Records: instances of classes with named fields, which are dataclasses, Structs, attrs classes and pydantic models.
+
+Neither pydantic nor attrs is imported here. A program that has their classes has imported them.
+"""
+
+import dataclasses
+import sys
+from collections.abc import Callable, Collection, Iterator, Mapping
+from dataclasses import MISSING, is_dataclass
+from functools import lru_cache, partial
+from typing import Any, NamedTuple, TypeVar, cast
+
+import msgspec
+
+MODEL_SLOTS = ("__pydantic_fields_set__", "__pydantic_extra__", "__pydantic_private__")
+"""The attributes that a pydantic model has besides its fields."""
+
+POST_INIT = ("__post_init__", "__attrs_post_init__")
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+def cached(function: F) -> F:
+    """Caches the results of a function of classes, which mypy does not accept as keys of ``lru_cache``."""
+    return cast(F, lru_cache(1024)(function))
+
+
+class Field(NamedTuple):
+    """A declared field.
+
+    Attributes:
+        default: Returns the default for an object that has the preceding fields; None if there is no default.
+        constant: The default, if it is known without running code of the program; otherwise ``MISSING``.
+    """
+
+    default: Callable[[Any], Any] | None
+    constant: Any = MISSING
+
+
+def is_model(kind: type) -> bool:
+    """Returns whether a class is a model of pydantic 2."""
+    return issubclass(kind, getattr(sys.modules.get("pydantic.main"), "BaseModel", ())) and hasattr(kind, "model_dump")
+
+
+def is_record(kind: type) -> bool:
+    """Returns whether a class declares fields."""
+    return is_dataclass(kind) or issubclass(kind, msgspec.Struct) or hasattr(kind, "__attrs_attrs__") or is_model(kind)
+
+
+def stored_fields(kind: type) -> dict[str, Field]:
+    """Returns the fields of a class that snapshots list. Nodes up to 0.11 would reject those of other records."""
+    return fields_of(kind) if is_dataclass(kind) or issubclass(kind, msgspec.Struct) else {}
+
+
+@cached
+def fields_of(kind: type) -> dict[str, Field]:
+    """Returns the fields that a class declares, in order."""
+    return dict(_fields(kind))
+
+
+def _fields(kind: Any) -> Iterator[tuple[str, Field]]:
+    if is_model(kind):
+        for name, info in kind.model_fields.items():
+            yield name, _model_field(info)
+    elif is_dataclass(kind):
+        for each in dataclasses.fields(kind):
+            is_info = hasattr(each.default, "get_default")  # pydantic.Field() in a dataclass.
+            yield each.name, _model_field(each.default) if is_info else _field(each.default, each.default_factory)
+    elif issubclass(kind, msgspec.Struct):
+        for found in msgspec.structs.fields(kind):
+            yield found.name, _field(found.default, found.default_factory, msgspec.NODEFAULT)
+    for each in getattr(kind, "__attrs_attrs__", ()):
+        default, nothing = each.default, sys.modules["attr"].NOTHING
+        if not hasattr(default, "takes_self"):
+            yield each.name, _field(default, nothing, nothing)
+        else:
+            yield each.name, Field(default.factory) if default.takes_self else _field(MISSING, default.factory)
+
+
+def _field(value: Any, factory: Any, missing: Any = MISSING) -> Field:
+    if value is not missing:
+        return Field(lambda _: value, value)
+    if factory is missing:
+        return Field(None)
+    return Field(lambda _: factory(), factory() if factory in (list, dict, set, frozenset, tuple) else MISSING)
+
+
+def _model_field(info: Any) -> Field:
+    if info.is_required():
+        return Field(None)
+    constant = _field(MISSING, info.default_factory).constant if info.default_factory else info.default
+    make = partial(info.get_default, call_default_factory=True)
+    return Field(lambda owner: make(validated_data=attributes_of(owner)), constant)
+
+
+@cached
+def changes_of(kind: type) -> tuple[dict[str, str], set[str]]:
+    """Returns the fields that a class and its bases declare as renamed, with their new names, and those removed.
+
+    Raises:
+        TypeError: A declaration is invalid.
+    """
+    renamed: dict[str, str] = {}
+    removed: set[str] = set()
+    declared = fields_of(kind)
+    for each in reversed(kind.__mro__):
+        new, old = vars(each).get("renamed_fields", {}), vars(each).get("removed_fields", ())
+        if not isinstance(new, dict):
+            raise TypeError(f"{each.__qualname__}.renamed_fields must be a dictionary, such as {{'old': 'new'}}")
+        if isinstance(old, str) or not isinstance(old, Collection):
+            raise TypeError(f"{each.__qualname__}.removed_fields must be a tuple of names, such as ('old',)")
+        renamed |= new
+        removed |= {*old}
+    for name in {"renamed_fields", "removed_fields"} & declared.keys():
+        raise TypeError(f"{kind.__qualname__}.{name} must have no annotation, which makes it a field")
+    for name in (*renamed, *removed):
+        if name in declared:
+            text = f"{kind.__qualname__}.{name} is a field: it must not be in renamed_fields or removed_fields"
+            raise TypeError(text)
+    for name, today in renamed.items():
+        if today not in declared:
+            raise TypeError(f"{kind.__qualname__}.renamed_fields: {name!r} became {today!r}, which is not a field")
+    return renamed, removed
+
+
+def fill(target: Any, attributes: Mapping[str, Any], unset: Collection[str] = ()) -> None:
+    """Sets the attributes of an empty record, without its validators. Fields that they lack get their defaults."""
+    kind = type(target)
+    fields = fields_of(kind)
+    for name, field in fields.items():
+        if name in attributes:
+            object.__setattr__(target, name, attributes[name])
+        elif field.default is not None and name not in unset:
+            object.__setattr__(target, name, field.default(target))
+    for name, value in attributes.items():
+        if name not in fields and name not in MODEL_SLOTS:
+            object.__setattr__(target, name, value)
+    if is_model(kind):
+        _fill_model(target, *map(attributes.get, MODEL_SLOTS))
+
+
+def _fill_model(model: Any, given: Any, extra: Any, private: Any) -> None:
+    kind = type(model)
+    if kind.model_config.get("extra") == "allow":
+        extra = extra or {}
+    for name, info in kind.__private_attributes__.items():
+        private = {} if private is None else private
+        if name not in private and info.default_factory is not None:
+            private[name] = info.default_factory()
+        elif name not in private and info.default is not sys.modules["pydantic_core"].PydanticUndefined:
+            private[name] = info.get_default()
+    renamed, _ = changes_of(kind)
+    given = {renamed.get(name, name) for name in given or ()} & {*fields_of(kind), *(extra or ())}
+    for slot, value in zip(MODEL_SLOTS, (given, extra, private), strict=True):
+        if value is not None or not kind.__pydantic_root_model__:  # Its class has them.
+            object.__setattr__(model, slot, value)
+
+
+def attributes_of(value: Any) -> dict[str, Any]:
+    """Returns the attributes of an object, also those in slots."""
+    if isinstance(value, msgspec.Struct):
+        return {name: getattr(value, name) for name in value.__struct_fields__}
+    state: Any = object.__getstate__(value)
+    if type(state) is tuple:
+        state = {**(state[0] or {}), **state[1]}
+    if state and "__orig_class__" in state:  # Python adds it to objects of ``Kind[int]()``, and nothing depends on it.
+        return {name: each for name, each in state.items() if name != "__orig_class__"}
+    return state or {}
+
+
+def has_only_attributes(value: Any) -> bool:
+    """Returns whether an object, and all others of its class, consist of their attributes."""
+    kind = type(value)
+    if issubclass(kind, msgspec.Struct):
+        return True
+    try:
+        value.__reduce_ex__(4)  # Fails for objects with hidden parts.
+    except Exception:
+        return False
+    own = (getattr(kind, name, None) for name in ("__getstate__", "__setstate__"))
+    return (
+        all(getattr(kind, name) is getattr(object, name) for name in ("__new__", "__reduce__", "__reduce_ex__"))
+        and not any(hasattr(kind, name) for name in ("__getnewargs__", "__getnewargs_ex__"))
+        and all(each in (None, object.__getstate__) or each.__module__ == "dataclasses" for each in own)
+    )

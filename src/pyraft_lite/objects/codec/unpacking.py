@@ -1,0 +1,171 @@
+"""Decodes what ``packing`` has encoded, perhaps in a different version of the program.
+
+It constructs only classes that the annotations name, and runs none of their validators.
+"""
+
+from collections import defaultdict, deque
+from collections.abc import Mapping
+from contextlib import suppress
+from copy import deepcopy
+from itertools import cycle
+from typing import Any
+
+import msgspec
+from msgspec.msgpack import Ext
+
+from pyraft_lite.objects.codec.forms import MAX_DEPTH, OPEN, OWN, Form, Layout, MismatchError, Option, Shape
+from pyraft_lite.objects.codec.records import MODEL_SLOTS, POST_INIT, fill
+from pyraft_lite.objects.codec.standard import CLASSES, FACTORIES, LEAVES, MAPPINGS, NAMES, SEQUENCES
+
+
+class Unpacker:
+    """Checks values against a shape, and constructs them.
+
+    Args:
+        classes: Those of the shape's layouts. Without them, it only checks whether a member could decode the values.
+        is_result: Ignore new fields and names of classes, since clients are upgraded after the nodes.
+    """
+
+    def __init__(self, shape: Shape, classes: Mapping[str, Any] | None = None, *, is_result: bool = False) -> None:
+        self._shape = shape
+        self._classes = classes
+        self._is_result = is_result
+
+    def unpack(self, packed: list[Any]) -> list[Any]:
+        """Returns the values.
+
+        Raises:
+            MismatchError: They do not fit the shape.
+            Exception: They are malformed.
+        """
+        values: list[Any] = []
+        try:
+            for form, each in zip(self._shape.forms, packed, strict=False):
+                values.append(self._unpack(form, each, 1))  # The error needs the position.
+            if not self._shape.required <= len(packed) <= len(self._shape.forms):
+                raise MismatchError("this parameter is " + ("unknown" if len(values) < len(packed) else "required"))
+        except MismatchError as error:
+            error.position = len(values)
+            raise
+        return values
+
+    def _unpack(self, form: Form, packed: Any, depth: int) -> Any:
+        kind = type(packed)
+        if kind in form.scalars or (kind is int and float in form.scalars):
+            return packed
+        if depth > MAX_DEPTH:
+            raise ValueError(f"they are nested more than {MAX_DEPTH} levels deep")
+        is_tagged = kind is list and bool(packed) and type(packed[0]) is Ext
+        name = packed[0].data.decode() if is_tagged else NAMES[kind]
+        options = form.find(name, self._shape.layouts)
+        if not options and self._is_result and name.startswith(OWN):
+            options = [each for each in form.options if each.name.startswith(OWN)]
+            options = options if len({each.layout for each in options}) == 1 else []
+        if not options:
+            raise MismatchError(f"expected {form}, got {name.removeprefix(OWN):.100}")
+        parts = packed[1:] if is_tagged else packed
+        for option in options[:-1]:
+            with suppress(MismatchError):
+                return self._option(option, parts, is_tagged, depth + 1)
+        return self._option(options[-1], parts, is_tagged, depth + 1)
+
+    def _option(self, option: Option, parts: Any, is_tagged: bool, depth: int) -> Any:
+        kind: Any = CLASSES.get(option.name)
+        if kind is deque:
+            return deque(self._items(option, parts[1:], depth), parts[0])
+        if kind in SEQUENCES:
+            return kind(self._items(option, parts, depth))
+        if kind in MAPPINGS:
+            return self._mapping(kind, option, parts, depth)
+        if kind is None:
+            return self._own(option, parts, depth)
+        value = LEAVES[kind][1](*parts) if is_tagged else parts
+        if type(value) is not kind or (option.only is not None and value not in option.only):
+            raise MismatchError(f"{value!r:.100} is unknown")
+        return value
+
+    def _items(self, option: Option, parts: list[Any], depth: int) -> list[Any]:
+        """Returns the items of a sequence, or the keys and values of a mapping in turn."""
+        if option.is_fixed and len(parts) != len(option.items):
+            raise MismatchError(f"expected {len(option.items)} items, got {len(parts)}")
+        step = len(option.items)
+        if all(form.scalars.issuperset(map(type, parts[at::step])) for at, form in enumerate(option.items)):
+            return parts
+        items: list[Any] = []
+        try:
+            for form, each in zip(cycle(option.items), parts):
+                items.append(self._unpack(form, each, depth))  # The error needs the position.
+        except MismatchError as error:
+            is_value = CLASSES[option.name] in MAPPINGS and len(items) % 2
+            raise error.within(f"[{items[-1] if is_value else len(items)!r:.100}]") from None
+        return items
+
+    def _mapping(self, kind: Any, option: Option, parts: Any, depth: int) -> Any:
+        if option.layout:
+            return self._attributes(self._shape.layouts[option.layout], depth, parts)
+        factory, *flat = parts if type(parts) is list else (None, *(x for pair in parts.items() for x in pair))
+        items = self._items(option, flat, depth)
+        found = dict(zip(items[::2], items[1::2], strict=True))
+        if kind is defaultdict:
+            return defaultdict(factory and FACTORIES[factory], found)
+        return found if kind is dict else kind(found)
+
+    def _own(self, option: Option, parts: list[Any], depth: int) -> Any:
+        """Returns an instance of a class of the program."""
+        layout, kind = self._shape.layouts[option.layout], self._classes and self._classes[option.layout]
+        if layout.members is not None:
+            (member,) = parts
+            if isinstance(member, int) and layout.bits and (kind or not member & ~layout.bits):
+                return kind(member) if kind else member
+            if member not in (option.only or layout.members):
+                raise MismatchError(f"{option.name[1:]}.{member!s:.100} is unknown")
+            return kind[member] if kind else member
+        if layout.is_text:
+            return kind(*parts) if kind else object()
+        attributes = self._attributes(layout, depth, *parts[:3])
+        return _build(kind, layout, attributes, parts[3] if parts[3:] else ()) if kind else object()
+
+    def _attributes(self, layout: Layout, depth: int, *parts: dict[str, Any]) -> dict[str, Any]:
+        """Returns the attributes of a record by today's names."""
+        given, defaults, others = (*parts, {}, {}, {})[:3]
+        attributes, unknown = {}, []
+        for sent, each in (given | defaults | others).items():
+            name = layout.renamed.get(sent, sent)
+            form = layout.fields.get(name)
+            if form is None and (sent not in others or sent in layout.removed):
+                unknown += [sent] if sent in given and sent not in layout.removed else []
+                continue
+            if form is None and name.startswith("__") and name not in MODEL_SLOTS:
+                raise ValueError(f"{name:.100} cannot be set")
+            try:
+                attributes[name] = self._unpack(form or OPEN, each, depth)
+            except MismatchError as error:
+                raise error.within(f".{name:.100}") from None
+        # If a result also lacks a field, this one may be its new name.
+        if unknown and not (self._is_result and attributes.keys() >= layout.fields.keys()):
+            raise MismatchError("this field is unknown").within(f".{unknown[0]!s:.100}")
+        for name in layout.required:
+            if name not in attributes:
+                raise MismatchError("this field is required").within(f".{name}")
+        return attributes
+
+
+def _build(kind: Any, layout: Layout, attributes: dict[str, Any], unset: list[str] | tuple[()]) -> Any:
+    if issubclass(kind, tuple):
+        return tuple.__new__(kind, map((kind._field_defaults | attributes).__getitem__, layout.fields))
+    is_struct = issubclass(kind, msgspec.Struct)
+    hook = next((getattr(kind, name) for name in POST_INIT if hasattr(kind, name)), None)
+    if hook is None or not (is_struct or any(name not in layout.fields for name in unset)):
+        if is_struct:
+            return kind(**attributes)
+        fill(new := object.__new__(kind), attributes, unset)
+        return new
+    # The hook must run, since a Struct cannot be made without it, or to make an attribute. It gets copies to change.
+    if is_struct:
+        new = kind(**deepcopy({name: each for name, each in attributes.items() if name in layout.fields}))
+    else:
+        fill(new := object.__new__(kind), deepcopy(attributes), unset)
+        hook(new)
+    for name, each in attributes.items():
+        (msgspec.structs.force_setattr if is_struct else object.__setattr__)(new, name, each)
+    return new
