@@ -147,7 +147,7 @@ def node_flags(*, apply_on_loop: bool) -> Callable[[Callable[..., Coroutine[Any,
         @wraps(run)
         def main(options: NodeOptions, *, log_level: str, log_format: str, **others: Any) -> None:
             write_in_background()
-            configure(log_level, log_format, sys.stderr)
+            configure(_if_given("log_level", log_level), _if_given("log_format", log_format), sys.stderr)
             for variable, similar in misspelled_variables(click.get_current_context()).items():
                 logger.warning("ignoring the variable %s: did you mean %s?", variable, similar)
             try:
@@ -162,6 +162,10 @@ def node_flags(*, apply_on_loop: bool) -> Callable[[Callable[..., Coroutine[Any,
         return add_flags(options_flags(apply_on_loop=apply_on_loop)(main), *_LOG_FLAGS)
 
     return decorate
+
+
+def _if_given(flag: str, value: str) -> str | None:
+    return None if click.get_current_context().get_parameter_source(flag) is ParameterSource.DEFAULT else value
 
 
 def node_program(

@@ -22,17 +22,23 @@ LEVELS = tuple(_LEVELS)
 FORMATS = ("text", "json")
 
 
-def configure(level: str, format: str, stream: TextIO = sys.stderr) -> None:
+def configure(level: str | None, format: str | None, stream: TextIO = sys.stderr) -> None:
     """Sends all logs of the process to ``stream``, from one of LEVELS on, in one of FORMATS.
 
-    With ``json``, these are also warnings and the error that ends the process.
+    With ``json``, these are also warnings and the error that ends the process. None keeps the program's own level or
+    handlers, if it has set any handler. A format replaces only the handlers that write to ``stream``.
     """
-    handler = (JournalHandler if _is_journal(stream) else logging.StreamHandler)(stream)
-    handler.setFormatter(TextFormatter() if format == "text" else JsonFormatter())
-    logging.root.handlers[:] = [handler]
-    logging.root.setLevel(_LEVELS[level.lower()])
-    for noisy in ("asyncio", "grpc"):
-        logging.getLogger(noisy).setLevel(max(logging.WARNING, _LEVELS[level.lower()]))
+    if not logging.root.handlers:
+        level, format = level or "info", format or "text"
+    if format:
+        handler = (JournalHandler if _is_journal(stream) else logging.StreamHandler)(stream)
+        handler.setFormatter(TextFormatter() if format == "text" else JsonFormatter())
+        others = [each for each in logging.root.handlers if getattr(each, "stream", None) is not stream]
+        logging.root.handlers[:] = [*others, handler]
+    if level:
+        logging.root.setLevel(_LEVELS[level.lower()])
+        for noisy in ("asyncio", "grpc"):
+            logging.getLogger(noisy).setLevel(max(logging.WARNING, _LEVELS[level.lower()]))
     if format == "json":
         logging.captureWarnings(True)
         sys.excepthook = lambda *error: logging.getLogger("node").error("unexpected error", exc_info=error)

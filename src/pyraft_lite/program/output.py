@@ -26,6 +26,9 @@ def write_in_background() -> None:
             stream.flush()
             file = io.BufferedWriter(BackgroundFile(stream.fileno()))
             setattr(sys, name, io.TextIOWrapper(file, stream.encoding, stream.errors, line_buffering=True))
+            for handler in logging.root.handlers:
+                if isinstance(handler, logging.StreamHandler) and handler.stream is stream:
+                    handler.setStream(getattr(sys, name))
 
 
 class BackgroundFile(io.RawIOBase):
