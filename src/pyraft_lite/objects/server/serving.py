@@ -8,9 +8,10 @@ from functools import partial
 
 import msgspec
 
+from grpc_lite.addresses import ListenError
 from grpc_lite.status import CallError
 from pyraft_lite.clients.leader_channel import LeaderChannel
-from pyraft_lite.core.errors import OtherNodeError, RaftError
+from pyraft_lite.core.errors import OtherNodeError, RaftError, StorageError
 from pyraft_lite.node.node import Node
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.base import Base
@@ -42,7 +43,7 @@ async def run(kind: type[Base], options: NodeOptions) -> None:
 async def serving(kind: type[Base], options: NodeOptions, machine: ObjectMachine | None = None) -> AsyncIterator[Node]:
     """Starts a node of the object, whose :meth:`Node.run` then serves it."""
     machine = machine or ObjectMachine(kind, ClusterVersion.FIRST)
-    async with _with_way_out(), Node(options, machine) as node:
+    async with _with_way_out(options), Node(options, machine) as node:
         me = options.raft
         listed = options.peers or options.join or ((me.local_address,) if options.bootstrap or options.restore else ())
         others = [server.address for server in node.raft.configuration if server.id != me.local_id]
@@ -70,12 +71,17 @@ async def serving(kind: type[Base], options: NodeOptions, machine: ObjectMachine
 
 
 @asynccontextmanager
-async def _with_way_out() -> AsyncIterator[None]:
+async def _with_way_out(options: NodeOptions) -> AsyncIterator[None]:
     try:
         yield
     except OtherNodeError as error:
         step = "if the node has moved, keep its id with --id; if this is a copy, use an empty directory"
         raise RaftError(f"{error}; {step}") from error
+    except (ListenError, StorageError) as error:
+        if options.owns_process or "in use" not in str(error):  # The port, or the directory.
+            raise
+        step = "with a reloader or several workers, run the node as a separate program, and use connect() instead"
+        raise type(error)(f"{error}; only one process can run this node: {step}") from error
 
 
 async def _announce(name: str, options: NodeOptions, member: Member, nodes: Sequence[str]) -> None:
