@@ -99,6 +99,7 @@ class Hold:
         self._thread.run(self._release())
 
     async def _wait(self) -> int:
+        system.unfreeze_loop()
         may_wait = self._timeout is None or self._timeout > 0
         try:
             async with asyncio.timeout(self._timeout if may_wait else None) as limit:

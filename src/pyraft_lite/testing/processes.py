@@ -18,6 +18,7 @@ from typing import IO, Any, Self, TypeVar
 import grpc
 from google.protobuf.message import Message
 
+from grpc_lite import system
 from pyraft_lite.core import State
 from pyraft_lite.core.configuration import Configuration, Server
 from pyraft_lite.pb import raft_admin_pb2
@@ -202,9 +203,9 @@ class ProcessCluster(ABC):
         Raises:
             LocalClusterError: The wait took longer than PATIENCE.
         """
-        give_up = time.monotonic() + PATIENCE
+        give_up = system.monotonic() + PATIENCE
         while not (value := condition()):
-            if time.monotonic() > give_up:
+            if system.monotonic() > give_up:
                 raise LocalClusterError(f"waited {PATIENCE:g} s in vain until {what}; see {self.directory}/*.log")
             time.sleep(POLL)
         return value
