@@ -137,7 +137,7 @@ def test_a_timeout_counts_for_each_call() -> None:
     for timeout in growing_timeouts(0.2):
         with JobQueue.connect("127.0.0.1:1", timeout=timeout) as jobs, pytest.raises(TimeoutError) as failed:
             jobs.submit("resize")
-        if "Connection refused" in str(failed.value):
+        if "127.0.0.1:1 refuses connections" in str(failed.value):
             break
     with (
         JobQueue.connect("127.0.0.1:1", timeout=3600) as jobs,

@@ -1,6 +1,8 @@
 """Chooses the cluster that a client follows, and learns its members from every node that answers."""
 
+import errno
 import logging
+import os
 import random
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
@@ -170,6 +172,23 @@ class Cluster:
             reason = there[0].failure or "no answer yet"
         return f"cannot reach {latest.leader}, the leader according to the other nodes: {reason}"
 
+    def diagnose(self, unresolved: Iterable[str]) -> str:
+        """Returns why no leader is found, such as "1 of 3 nodes answers; a:1 and b:1 refuse connections"."""
+        answering = [each for each in self._nodes if each.has_answered]
+        count = len({each.id or each.endpoint for each in answering})  # A node may have several IP addresses.
+        failures = {each.address: each.failure for each in self._nodes} | dict.fromkeys(unresolved, "no such host")
+        missing: dict[str, list[str]] = {}  # By failure.
+        for address in sorted(failures.keys() - {each.address for each in answering}):
+            missing.setdefault(failures[address], []).append(address)
+        total = max(count + sum(map(len, missing.values())), len(self._latest.members))
+        parts = [f"{count} of {total} nodes answer{'s' if count == 1 else ''}"] if total > 1 else []
+        parts += [_describe(addresses, failure) for failure, addresses in missing.items()]
+        for node in answering:
+            if state := node.members and node.members.waits_for:  # Its details would list the missing nodes again.
+                parts.append(f"{node.address} reports: {state.partition(': ')[0] if missing else state}")
+                break
+        return "; ".join(filter(None, [*parts, self.unreachable_leader() or ("" if missing else "no node leads")]))
+
     def _answers(self) -> dict[KnownNode, Members]:
         """Returns what the nodes of this cluster have answered."""
         return {each: each.members for each in self._nodes if each.members is not None and self.accepts(each)}
@@ -185,6 +204,14 @@ class Cluster:
         unknown = self._given - _addresses(cluster)
         silent = (each.members is None and not each.failure for each in self._nodes if each.address in unknown)
         return sum(silent) + len(unknown - {each.address for each in self._nodes})
+
+
+def _describe(addresses: list[str], failure: str) -> str:
+    *others, last = addresses
+    names = f"{', '.join(others)} and {last}" if others else last
+    if failure.endswith(os.strerror(errno.ECONNREFUSED)):
+        return f"{names} refuse{'' if others else 's'} connections"
+    return f"{names}: {failure or 'no answer yet'}"
 
 
 def _addresses(cluster: Members) -> set[str]:

@@ -73,6 +73,7 @@ class Nodes:
         self._nodes: dict[str, KnownNode] = {}  # By IP address and port.
         self._cluster = Cluster(addresses, self._nodes.values())
         self._learned: set[str] = set()
+        self._unresolved: set[str] = set()
         self._followers: dict[KnownNode, asyncio.Task[None]] = {}
         self._is_awaited = True  # Calls wait for a leader, or the client has just started.
         self._tasks: dict[asyncio.Task[None], None] = {}
@@ -90,6 +91,10 @@ class Nodes:
     def unreachable_leader(self) -> str:
         """Why the leader cannot be reached, if other nodes know one; else an empty string."""
         return self._cluster.unreachable_leader()
+
+    @property
+    def diagnosis(self) -> str:
+        return self._cluster.diagnose(self._unresolved & {*self._addresses, *self._learned})
 
     @property
     def refusal(self) -> str:
@@ -159,8 +164,10 @@ class Nodes:
         endpoints = await endpoints_of(address)
         is_given = address in self._addresses
         if not endpoints:
+            self._unresolved.add(address)
             self._lost.set()  # The name may become known later.
             return
+        self._unresolved.discard(address)
         for endpoint, node in list(self._nodes.items()):
             is_stale = node.address == address and endpoint not in endpoints and node.leads is None
             if is_stale or (endpoint in endpoints and is_given > node.is_given):

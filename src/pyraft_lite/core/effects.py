@@ -197,7 +197,7 @@ class RoleChanged(Action):
 
 
 class MembersChanged(Action):
-    """Another configuration is in force."""
+    """A different configuration is in force, or a node that is no member waits for something else."""
 
 
 class Join(Action):

@@ -11,7 +11,7 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from pyraft_lite.core.configuration import Configuration, Server
-from pyraft_lite.core.effects import Join, Level, RestoreBackup
+from pyraft_lite.core.effects import Join, Level, MembersChanged, RestoreBackup
 from pyraft_lite.core.events import MISSING, Form, JoinEnded, RpcFailed, RpcResponse
 from pyraft_lite.core.messages import IntroduceRequest, IntroduceResponse, Peer
 from pyraft_lite.core.recovery import is_restored_from
@@ -271,4 +271,6 @@ class Formation:
         if state == self.state:
             fields = {"reason" if level is Level.INFO else "error": reason} if reason else {}
             self._node.log_state(level, message, **fields)
+        else:
+            self._node.emit(MembersChanged())  # Clients name the state in their errors.
         self.state = state

@@ -196,6 +196,7 @@ class Members(_message.Message):
     LEADER_FIELD_NUMBER: _builtins.int
     MEMBERS_FIELD_NUMBER: _builtins.int
     SOURCE_FIELD_NUMBER: _builtins.int
+    WAITS_FOR_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     """As in NodeResponse."""
     configuration_index: _builtins.int
@@ -205,6 +206,8 @@ class Members(_message.Message):
     """The address of the leader; empty if the node knows none."""
     source: _builtins.str
     """The id of the called node, which may be no member."""
+    waits_for: _builtins.str
+    """What the called node waits for before it is a member; empty if it is one."""
     @_builtins.property
     def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___Member]:
         """Only id, address and suffrage are set."""
@@ -218,10 +221,11 @@ class Members(_message.Message):
         leader: _builtins.str = ...,
         members: _abc.Iterable[Global___Member] | None = ...,
         source: _builtins.str = ...,
+        waits_for: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "configuration_index", b"configuration_index", "leader", b"leader", "members", b"members", "source", b"source", "term", b"term"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "configuration_index", b"configuration_index", "leader", b"leader", "members", b"members", "source", b"source", "term", b"term", "waits_for", b"waits_for"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

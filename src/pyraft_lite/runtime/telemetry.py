@@ -205,7 +205,7 @@ class Telemetry:
         return partial(self._observers.remove, observer)
 
     def observe_members(self, observer: Callable[[], None]) -> Callable[[], None]:
-        """Calls ``observer`` whenever :attr:`configuration` has changed. Returns a function that removes it."""
+        """Calls ``observer`` when :attr:`configuration` or :attr:`waits_for` has changed. Returns its remover."""
         self._member_observers.append(observer)
         return partial(self._member_observers.remove, observer)
 

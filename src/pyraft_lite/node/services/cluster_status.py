@@ -126,6 +126,7 @@ class StatusService(RaftStatusServicer):
             leader=raft.leader.address,
             members=map(_describe, raft.configuration),
             source=raft.id,
+            waits_for=raft.waits_for,
         )
 
     async def Cluster(self, request: ClusterRequest, context: CallContext) -> ClusterResponse:

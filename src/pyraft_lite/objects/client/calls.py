@@ -270,7 +270,7 @@ class ObjectClient:
                 except CallError:
                     if clock() < deadline or channel is not nodes:
                         continue
-                    raise TimeoutError(f"no node answers within {self.time_limit:g} s: {nodes.failure}") from None
+                    raise TimeoutError(f"no node answers within {self.time_limit:g} s: {nodes.diagnosis}") from None
                 follow = node.unary_stream(f"/{self._kind.__name__}/Watch")
                 try:
                     async for data in follow(msgspec.msgpack.encode(Watch(after, method.name, msgspec.Raw(sent)))):
@@ -351,11 +351,11 @@ class ObjectClient:
         return f"{name} was not sent: {self._cause('there is no leader, or too many calls are in flight')}"
 
     def _cause(self, otherwise: str) -> str:
-        """Returns why there is no connection to the leader; ``otherwise`` if there is one, or the reason is unknown."""
+        """Returns why there is no connection to the leader; ``otherwise`` if there is one."""
         try:
             self._channel.connection()
         except CallError:
-            return self._channel.failure or otherwise
+            return self._channel.diagnosis
         return otherwise
 
     async def _open_session(self, deadline: float) -> ClientSession:
