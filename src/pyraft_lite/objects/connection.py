@@ -63,9 +63,11 @@ class Connection(Generic[S]):
         except BaseException:
             self._stop()
             raise
-        return self._object(BlockingCalls(self._client, thread))  # type: ignore[return-value]
+        self._calls = BlockingCalls(self._client, thread)
+        return self._object(self._calls)  # type: ignore[return-value]
 
     def __exit__(self, *reason: Any) -> None:
+        self._calls.disconnected.set_result(None)
         try:
             (self._thread or _shared).run(self._client.__aexit__(*reason))
         finally:

@@ -28,6 +28,7 @@ class MemoryClient:
         self._machine = ObjectMachine(kind)
         self._index = 0
         self._changed = asyncio.Event()
+        self._is_closed = False
 
     @property
     def state(self) -> Base:
@@ -37,13 +38,15 @@ class MemoryClient:
         return self
 
     async def __aexit__(self, *_: object) -> None:
+        self._is_closed = True
+        self._changed.set()
         self._machine.codec.encode(self._machine.state)  # Fails if a node could not store the object.
 
     async def ready(self, timeout: float) -> None: ...
 
     async def watch(self, method: Method, arguments: bytes) -> AsyncGenerator[Any, None]:
         encoded, last = self._checked(method, arguments), b""
-        while True:
+        while not self._is_closed:
             self._changed.clear()
             response = limit_response(self._machine.query(method, encoded), "query")
             if response != last:
@@ -51,6 +54,7 @@ class MemoryClient:
                 yield method.result_of(self._kind, decode_response(response))
             else:
                 await self._changed.wait()
+        raise RuntimeError(f"the connection to {self._kind.__name__} is closed: call it within its context")
 
     async def call(self, method: Method, arguments: bytes) -> Any:
         encoded = self._checked(method, arguments)

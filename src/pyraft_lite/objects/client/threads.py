@@ -2,21 +2,23 @@
 
 import asyncio
 import os
-import sys
 import threading
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
-from concurrent.futures import Future
+from concurrent.futures import FIRST_COMPLETED, CancelledError, Future, InvalidStateError, wait
 from contextlib import suppress
 from copy import copy
+from functools import partial
 from typing import Any, Protocol, Self, TypeVar
 from weakref import WeakSet
 
+from grpc_lite import system
 from pyraft_lite.objects.methods import Method
 
 with suppress(RuntimeError):  # A node needs this module, which cannot be imported after the main thread has exited.
     from concurrent.futures import ThreadPoolExecutor
 
 T = TypeVar("T")
+T_co = TypeVar("T_co", covariant=True)
 
 
 class Client(Protocol):
@@ -53,6 +55,7 @@ class LoopThread:
         with self._lock:
             loop, is_new = self._loop or asyncio.new_event_loop(), self._loop is None
             if is_new:
+                system.use_real_clock(loop)
                 if self._default_executor is not None:
                     loop.set_default_executor(self._default_executor())
                 self._exited: Future[None] = Future()
@@ -72,13 +75,15 @@ class LoopThread:
         """Runs a coroutine for another event loop, and waits for its result there."""
         return await asyncio.wrap_future(self.submit(work))
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
-        """Runs a coroutine, and waits for its result."""
+    def run(self, work: Coroutine[Any, Any, T], *stops: "Future[Any]") -> T:
+        """Runs a coroutine, and waits for its result. Raises CancelledError as soon as one of ``stops`` is done."""
         if self._loop is not None and threading.current_thread() is self._thread:
             work.close()
             raise RuntimeError("this call would wait for itself: it runs on the event loop that has to send it")
         future = self.submit(work)
         try:
+            if stops and wait([future, *stops], return_when=FIRST_COMPLETED).done != {future}:
+                raise CancelledError
             return future.result()
         finally:
             future.cancel()  # After Ctrl-C.
@@ -119,6 +124,38 @@ def _run(loop: asyncio.AbstractEventLoop, exited: "Future[None]") -> None:
         exited.set_result(None)
 
 
+class BlockingWatch(Iterator[T_co]):
+    """The latest results of a query. The iteration stops when the watch or its connection is closed."""
+
+    def __init__(
+        self, start: Callable[[], AsyncGenerator[T_co, None]], thread: LoopThread, disconnected: "Future[None]"
+    ) -> None:
+        self._start = start
+        self._thread = thread
+        self._closed: Future[None] = Future()
+        # A watch of a connection that is already closed raises the client's error, as calls do.
+        self._stops = [self._closed] if disconnected.done() else [self._closed, disconnected]
+        self._results: dict[int, AsyncGenerator[T_co, None]] = {}  # By process: a fork lacks the parent's tasks.
+
+    def __next__(self) -> T_co:
+        try:
+            if any(stop.done() for stop in self._stops):
+                raise StopIteration
+            results = self._results.setdefault(os.getpid(), self._start())
+            return self._thread.run(_next(results), *self._stops)
+        except BaseException as error:
+            self.close()
+            if isinstance(error, CancelledError):
+                raise StopIteration from None
+            raise
+
+    def close(self) -> None:
+        """Stops the iteration, also while another thread waits for a result. Idempotent."""
+        with suppress(InvalidStateError):
+            self._closed.set_result(None)
+        self._results.clear()  # The event loop closes a generator that is dropped.
+
+
 class BlockingCalls:
     """Makes the calls of a client on a thread, and waits for their ends."""
 
@@ -126,6 +163,7 @@ class BlockingCalls:
         self.nodes = client.nodes
         self._client = client
         self._thread = thread
+        self.disconnected: Future[None] = Future()
 
     def for_coroutines(self, connected: T) -> tuple[T, LoopThread]:
         """Returns the same object for coroutines on a thread, and this thread."""
@@ -136,15 +174,8 @@ class BlockingCalls:
     def call(self, method: Method, arguments: bytes) -> Any:
         return self._thread.run(self._client.call(method, arguments))
 
-    def watch(self, method: Method, arguments: bytes) -> Iterator[Any]:
-        while True:  # A forked process starts a watch of its own: the tasks of this one run only in the parent.
-            process, results = os.getpid(), self._client.watch(method, arguments)
-            try:
-                while os.getpid() == process:
-                    yield self._thread.run(_next(results))
-            finally:
-                if os.getpid() == process and not sys.is_finalizing():  # Otherwise its thread is gone.
-                    self._thread.run(_close(results))
+    def watch(self, method: Method, arguments: bytes) -> BlockingWatch[Any]:
+        return BlockingWatch(partial(self._client.watch, method, arguments), self._thread, self.disconnected)
 
 
 class AwaitedCalls:
@@ -159,21 +190,12 @@ class AwaitedCalls:
         return await self._thread.wait(self._client.call(method, arguments))
 
     async def watch(self, method: Method, arguments: bytes) -> AsyncGenerator[Any, None]:
-        results = self._client.watch(method, arguments)
-        try:
-            while True:
-                yield await self._thread.wait(_next(results))
-        finally:
-            await self._thread.wait(_close(results))
+        results = self._client.watch(method, arguments)  # Its event loop closes it when it is dropped.
+        while True:
+            yield await self._thread.wait(_next(results))
 
 
 async def _next(results: AsyncGenerator[T, None]) -> T:
     async for result in results:
         return result
     raise RuntimeError("the connection is closed")
-
-
-async def _close(results: Any) -> None:
-    while results.ag_running:  # noqa: ASYNC110  # Its caller has given up, and it will notice in a moment.
-        await asyncio.sleep(0)
-    await results.aclose()
