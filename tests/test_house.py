@@ -21,6 +21,8 @@ def test_the_examples_have_the_types_that_their_users_see(tmp_path: Path) -> Non
     calls = tmp_path / "calls.py"
     calls.write_text("""
 from asyncio import gather
+from contextlib import aclosing, closing
+from datetime import timedelta
 from typing import assert_type
 from examples import counter, grpc_kv_store, jobs
 from examples.kv_store import KeyValueStore
@@ -31,6 +33,8 @@ async def call() -> None:
         assert_type(await gather(store.get("key"), store.put("a", "b")), tuple[str | None, None])
         async for value in store.watch(KeyValueStore.get, "key"):
             assert_type(value, str | None)
+        async with aclosing(store.watch(KeyValueStore.get, "key")) as values:
+            assert_type(await anext(values), str | None)
     async with KeyValueStore.node("localhost:50051", data="data") as store:
         assert_type(await store.get("key"), str | None)
 def call_without_event_loop() -> None:
@@ -38,6 +42,11 @@ def call_without_event_loop() -> None:
         assert_type(store.get("key"), str | None)
         for value in store.watch(KeyValueStore.get, "key"):
             assert_type(value, str | None)
+        with closing(store.watch(KeyValueStore.get, "key")) as values:
+            assert_type(next(values), str | None)
+            values.close()
+    KeyValueStore.node("a:1", data="data", heartbeat_timeout=2.0, election_timeout=timedelta(seconds=2), join=["b:1"])
+    KeyValueStore.node("a:1", data="data", heartbeat="2s")  # type: ignore[call-arg]
     with Locks.in_memory() as locks, locks.hold("name") as token:
         assert_type(token, int)
         locks.hold("name", second=3)  # type: ignore[call-arg]

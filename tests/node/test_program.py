@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from examples.counter import Counter
-from pyraft_lite.objects.embedded import read_arguments
+from pyraft_lite.objects.server.command_line import read_arguments
 from tests.compat.surface import PROGRAMS
 
 CERTIFICATES = ["--tls_cert", "a.pem", "--tls_key", "a.pem", "--tls_ca", "a.pem"]

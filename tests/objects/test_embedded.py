@@ -99,7 +99,7 @@ def test_an_argument_that_is_invalid_is_named(addresses: list[str], tmp_path: Pa
         ("nowhere", {}, "nowhere"),
         (50051, {}, "invalid address '50051'"),
         (addresses[0], {"peers": "b"}, "'--peers': invalid target 'b'"),
-        (addresses[0], {"heartbeat": "1s"}, "No such option '--heartbeat'"),
+        (addresses[0], {"heartbeat": "1s"}, "unknown keyword 'heartbeat': want one of .*heartbeat_timeout"),
         (addresses[0], {"heartbeat_timeout": "soon"}, "'--heartbeat_timeout'"),
     ):
         with pytest.raises(ValueError, match=error), Counter.node(address, data=tmp_path, **options):
@@ -146,6 +146,18 @@ def test_an_address_in_use_fails_on_entering(nodes: list, addresses: list[str], 
     assert before.issuperset(threading.enumerate())
 
 
+@pytest.mark.parametrize(("directory", "error"), [("first", StorageError), ("second", ListenError)])
+def test_a_second_worker_is_told_to_connect(
+    directory: str, error: type[Exception], addresses: list[str], tmp_path: Path
+) -> None:
+    with (
+        Counter.node(addresses[0], data=tmp_path / "first", bootstrap=True),
+        pytest.raises(error, match=r"in use.*with a reloader or several workers.*use connect\(\)"),
+        Counter.node(addresses[0], data=tmp_path / directory, bootstrap=True),
+    ):
+        pass
+
+
 def test_a_failed_start_releases_the_address(addresses: list[str], tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         http_address = f"127.0.0.1:{taken.getsockname()[1]}"
@@ -170,6 +182,8 @@ def test_a_node_that_fails_tells_the_program(addresses: list[str], tmp_path: Pat
                 file.unlink()
             with pytest.raises(RuntimeError, match=r"the node of Counter has stopped: .* was deleted or replaced"):
                 call_until_it_fails(counter)
+            with pytest.raises(RuntimeError, match="the node of Counter has stopped"):
+                node.wait_ready(0.1)
 
     with pytest.raises(StorageError, match="was deleted or replaced"):
         run()

@@ -7,5 +7,5 @@ Each line imports only those below it:
 - ``client``, ``server``: the two sides of a call
 - ``methods``: commands and queries, which both sides know
 - ``codec``: how values are encoded
-- ``base``, ``errors``, ``messages``
+- ``base``, ``errors``, ``keywords``, ``messages``
 """

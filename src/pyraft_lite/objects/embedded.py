@@ -2,11 +2,12 @@
 
 import asyncio
 import os
-from collections.abc import AsyncGenerator, Iterable
+from collections.abc import AsyncGenerator
 from contextlib import AsyncExitStack, suppress
-from dataclasses import replace
+from datetime import timedelta
 from typing import Any, Self
 
+import durationpy
 import msgspec
 
 from pyraft_lite.clients.targets import parse_target
@@ -15,24 +16,21 @@ from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.client.calls import ObjectClient
 from pyraft_lite.objects.messages import ClusterVersion, decode_response
+from pyraft_lite.objects.keywords import Duration
 from pyraft_lite.objects.methods import Method
-from pyraft_lite.objects.server.command_line import read_options
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.objects.server.serving import serving
 
 
 class NodeClient:
-    """Runs a node within its context, and calls the object.
+    """Runs a node within its context, and calls the object. A call fails after ``timeout``."""
 
-    Args:
-        timeout: Seconds until a call fails.
-    """
-
-    def __init__(self, kind: type[Base], options: NodeOptions, timeout: float) -> None:
+    def __init__(self, kind: type[Base], options: NodeOptions, timeout: Duration) -> None:
         self.nodes = ",".join({options.raft.local_address: None} | dict.fromkeys(options.peers or options.join))
         self._kind = kind
         self._options = options
-        self._timeout = timeout
+        limit = durationpy.from_str(timeout) if isinstance(timeout, str) else timeout
+        self._timeout = limit.total_seconds() if isinstance(limit, timedelta) else limit
         self._exit = AsyncExitStack()
         self._process = os.getpid()
 
@@ -60,8 +58,17 @@ class NodeClient:
         self._node.stop()
         await self._running
 
+    def _check_running(self) -> None:
+        if self._running.done():
+            reason = self._node.raft.failure or "shut down"
+            raise RuntimeError(f"the node of {self._kind.__name__} has stopped: {reason}")
+
     async def ready(self, timeout: float) -> None:
-        await self._client.ready(timeout)
+        try:
+            await self._client.ready(timeout)
+        except TimeoutError:
+            self._check_running()
+            raise
 
     def watch(self, method: Method, arguments: bytes) -> AsyncGenerator[Any, None]:
         return self._client.watch(method, arguments)
@@ -69,10 +76,7 @@ class NodeClient:
     async def call(self, method: Method, arguments: bytes) -> Any:
         if os.getpid() != self._process:  # Its copy of the state is not updated.
             return await self._client.call(method, arguments)
-        if self._running.done():
-            raise RuntimeError(
-                f"the node of {self._kind.__name__} has stopped: {self._node.raft.failure or 'shut down'}"
-            )
+        self._check_running()
         if method.is_local:
             response = self._machine.query(method, msgspec.Raw(arguments), self._node.raft.applied_index)
             return method.result_of(self._kind, decode_response(response))
@@ -91,26 +95,3 @@ class NodeClient:
         with suppress(RaftError, TimeoutError):
             async with asyncio.timeout(self._client.time_limit):
                 await self._node.raft.wait_applied(self._client.index)
-
-
-def read_arguments(kind: type[Base], address: str, **options: Any) -> NodeOptions:
-    """Returns the options of a node for the arguments of :meth:`Replicated.node`, which are flags of its program.
-
-    Raises:
-        ValueError: An argument is unknown or invalid.
-    """
-    arguments = [str(address)]
-    for name, value in options.items():
-        if isinstance(value, bool):
-            arguments += [f"--{name}"] * value
-        elif value not in (None, "", ()):
-            text = str(value) if isinstance(value, str) or not isinstance(value, Iterable) else ",".join(value)
-            arguments += [f"--{name}", text]
-    found = read_options(kind, arguments)
-    return replace(
-        found,
-        owns_process=False,
-        directory=found.directory.absolute(),  # The program may change its own.
-        restore=found.restore and found.restore.absolute(),
-        peers=found.peers and tuple(dict.fromkeys((*found.peers, found.raft.local_address))),
-    )

@@ -1,6 +1,8 @@
 """The command line of a node of a replicated class."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from datetime import timedelta
 from functools import partial
 from typing import Any
 
@@ -10,7 +12,7 @@ from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.node.program import node_flags, options_flags
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.server.serving import run
-from pyraft_lite.program.flags import Address, NodeId, Program, UserPath, add_flags
+from pyraft_lite.program.flags import Address, Duration, NodeId, Program, UserPath, add_flags
 
 
 def run_program(kind: type[Base]) -> None:
@@ -19,18 +21,39 @@ def run_program(kind: type[Base]) -> None:
     _command(kind, node_flags(apply_on_loop=True)(partial(run, kind)))()
 
 
-def read_options(kind: type[Base], arguments: Sequence[str]) -> NodeOptions:
-    """Returns the options of a node for the arguments that its program accepts.
+def read_arguments(kind: type[Base], address: str, /, **keywords: object) -> NodeOptions:
+    """Returns the options of a node for the arguments of :meth:`Replicated.node`, which are checked as its flags are.
 
     Raises:
-        ValueError: An argument is unknown or invalid.
+        ValueError: A keyword is unknown or invalid.
     """
     command = _command(kind, options_flags(apply_on_loop=True)(lambda options: options))
+    flags = {each.opts[0][2:]: each for each in command.params if isinstance(each, click.Option) and each.expose_value}
+    arguments = [str(address)]
+    for name, value in keywords.items():
+        if value is False or value in (None, "", ()):
+            continue
+        if name not in flags:
+            raise ValueError(f"unknown keyword {name!r}: want one of {', '.join(sorted([*flags, 'timeout']))}")
+        arguments.append(f"--{name}={_as_text(value, flags[name])}")
     try:
         options: NodeOptions = command.main(arguments, kind.__name__, standalone_mode=False, auto_envvar_prefix=None)
     except click.ClickException as error:
         raise ValueError(error.format_message()) from None
-    return options
+    return replace(
+        options,
+        owns_process=False,
+        directory=options.directory.absolute(),  # The program may change its own.
+        restore=options.restore and options.restore.absolute(),
+        peers=options.peers and tuple(dict.fromkeys((*options.peers, options.raft.local_address))),
+    )
+
+
+def _as_text(value: object, flag: click.Option) -> str:
+    """Returns a value as it would be typed after the flag."""
+    if isinstance(flag.type, Duration) and isinstance(value, int | float | timedelta) and value is not True:
+        return f"{value.total_seconds() if isinstance(value, timedelta) else value:f}s"
+    return ",".join(map(str, value)) if isinstance(value, Iterable) and not isinstance(value, str) else str(value)
 
 
 def _command(kind: type[Base], main: Callable[..., Any]) -> click.Command:
