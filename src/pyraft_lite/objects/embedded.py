@@ -15,8 +15,8 @@ from pyraft_lite.core.errors import RaftError
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.client.calls import ObjectClient
-from pyraft_lite.objects.messages import ClusterVersion, decode_response
 from pyraft_lite.objects.keywords import Duration
+from pyraft_lite.objects.messages import ClusterVersion, decode_response
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.objects.server.serving import serving
