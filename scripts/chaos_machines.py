@@ -32,6 +32,8 @@ import os, time
 setting = lambda name: float(open(os.environ["SETTINGS"] + name).read())
 now, now_ns, write = time.time, time.time_ns, os.pwrite
 time.time, time.time_ns = lambda: now() + setting("clock"), lambda: now_ns() + int(setting("clock") * 10**9)
+read_clock = time.clock_gettime
+time.clock_gettime = lambda clock: read_clock(clock) + (setting("clock") if clock == time.CLOCK_REALTIME else 0)
 os.pwrite = lambda *arguments: (time.sleep(setting("delay")), write(*arguments))[1]
 """
 """Shifts the clock of a process, and delays its writes to the journal, both by the seconds in a file."""

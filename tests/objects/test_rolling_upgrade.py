@@ -1,0 +1,160 @@
+"""A rolling upgrade changes no call, and no call stops a node."""
+
+import asyncio
+from dataclasses import dataclass, field
+from enum import Enum
+from functools import partial
+from types import SimpleNamespace
+
+import pytest
+
+from pyraft_lite import Replicated, UpgradeNeededError, command, query
+from pyraft_lite.objects.messages import ClusterVersion
+from pyraft_lite.objects.server import serving
+from pyraft_lite.testing.simulation import play
+from pyraft_lite.testing.world.cluster import World
+from tests.objects.test_proxy import Audited
+from tests.objects.test_values import Payment, Price, Tip, echo_class
+from tests.sim.stories.harness import elected, operate, remove
+
+
+def version(number):
+    Kind = Enum("Kind", ["PLAIN", "GRADUAL"][:number])
+
+    @dataclass
+    class Flag:
+        name: str
+        kind: Kind = Kind.PLAIN
+        if number == 2:
+            percent: int = 100
+            owners: list[str] = field(default_factory=list)
+
+    @dataclass
+    class Group:
+        name: str
+
+    Argument = Flag if number == 1 else Flag | Group
+
+    @dataclass
+    class Flags(Replicated):
+        flags: list[Argument] = field(default_factory=list)
+
+        @command
+        def put(self, flag: Argument) -> Argument:
+            self.flags.append(flag)
+            return flag
+
+        if number == 1:
+
+            @command
+            def drop(self, name: str) -> None: ...
+
+        else:
+
+            @command
+            def drop(self, name: str | None, force: bool = False) -> None: ...
+
+        @query
+        def last(self) -> Argument:
+            return self.flags[-1]
+
+    return SimpleNamespace(Flags=Flags, Flag=Flag, Group=Group, Kind=Kind)
+
+
+async def upgrade(world, machine):
+    process = machine.process
+    machine.upgrade()
+    await world.wait_for(lambda: machine.process is not process)
+    await world.wait_for(lambda: world.is_settled)
+    await asyncio.sleep(2)  # It announces its version.
+
+
+@pytest.mark.parametrize("leader_is_new", [False, True])
+def test_only_a_call_that_uses_something_new_waits_for_the_upgrade(leader_is_new):
+    old, new = version(1), version(2)
+
+    async def story(world: World) -> None:
+        await world.form()
+        first, *others = world.machines
+        await upgrade(world, first)
+        leader = first if leader_is_new else others[0]
+        if world.leader is not leader:
+            await operate(world.target, "LeadershipTransferToServer", id=leader.address, address=leader.address)
+            await world.wait_for(lambda: world.leader is leader)
+        async with new.Flags.connect(world.target) as flags, old.Flags.connect(world.target) as old_flags:
+            calls = {
+                r"flag\.percent: this field is unknown": lambda: flags.put(new.Flag("a", percent=5)),
+                r"flag\.kind: Kind\.GRADUAL is unknown": lambda: flags.put(new.Flag("a", new.Kind.GRADUAL)),
+                "flag: expected Flag, got Group": lambda: flags.put(new.Group("a")),
+                "name": lambda: flags.drop(None),
+                "drop": lambda: flags.drop("a", force=True),
+            }
+            for reason, call in calls.items():
+                with pytest.raises(UpgradeNeededError, match=reason):
+                    await call()
+            assert await flags.put(new.Flag("a")) == new.Flag("a")
+            await flags.drop("a")
+            for machine in others:
+                await upgrade(world, machine)
+            for call in calls.values():
+                await call()
+            await flags.put(new.Flag("b", percent=5))
+            assert await old_flags.last() == old.Flag("b")
+            await old_flags.put(old.Flag("c"))
+        await world.wait_for(lambda: world.is_settled)
+        expected = [new.Flag("a"), new.Flag("a", percent=5), new.Flag("a", new.Kind.GRADUAL), new.Group("a")]
+        for machine in world.machines:
+            assert machine.fsm.state.flags == [*expected, new.Flag("b", percent=5), new.Flag("c")]
+
+    assert not play(story, [partial(serving.run, each.Flags) for each in (old, new)]).loop.errors
+
+
+async def form_without(world, absent):
+    """Forms a cluster of which one voter never announces its version."""
+    world.start((), 0.0)
+    while not (world.machines[0].raft and world.machines[0].raft.last_index):  # noqa: ASYNC110  # No event tells.
+        await asyncio.sleep(0.0005)
+    absent.kill()
+    await elected(world)
+
+
+@pytest.mark.parametrize(
+    ("kind", "call", "result"),
+    [
+        (echo_class(Payment | Tip), lambda client: client.echo(Tip(1)), Tip(1)),
+        (echo_class(Price), lambda client: client.echo(Price(1)), Price(1)),
+        (Audited, lambda client: client.deliver(2), 2),
+    ],
+    ids=["union", "post_init", "super"],
+)
+@pytest.mark.parametrize("way_out", ["start", "remove"])
+def test_a_call_that_needs_the_new_cluster_version_waits_for_the_missing_member(kind, call, result, way_out):
+    async def story(world: World) -> None:
+        absent = world.machines[-1]
+        await form_without(world, absent)
+        clock = asyncio.get_running_loop().time
+        async with kind.connect(world.target, timeout=10) as client:
+            started = clock()
+            with pytest.raises(UpgradeNeededError, match=f"start, upgrade or remove {absent.address}$"):
+                await call(client)
+            assert clock() - started > 9
+            assert world.leader.raft.notice().endswith(absent.address)
+            assert world.leader.fsm.state == kind()
+            waiting = asyncio.create_task(call(client))
+            absent.start() if way_out == "start" else await remove(world, absent)
+            assert await waiting == result
+            assert not world.leader.raft.notice()
+
+    play(story, [partial(serving.run, kind)])
+
+
+def test_a_call_that_0_11_can_decode_needs_no_new_cluster_version():
+    kind = echo_class(tuple[Payment, ...])
+
+    async def story(world: World) -> None:
+        await form_without(world, world.machines[-1])
+        async with kind.connect(world.target) as client:
+            assert await client.echo((Payment(1),)) == (Payment(1),)
+        assert world.leader.fsm.version is ClusterVersion.FIRST
+
+    play(story, [partial(serving.run, kind)])

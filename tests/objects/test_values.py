@@ -1,0 +1,358 @@
+"""A value arrives as it was sent, or is converted as documented, or is rejected."""
+
+import re
+import subprocess
+import sys
+import threading
+from collections import Counter, OrderedDict, defaultdict, deque
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import InitVar, dataclass, field
+from datetime import UTC, date, datetime
+from decimal import Decimal
+from enum import Enum, IntEnum
+from fractions import Fraction
+from functools import cached_property
+from typing import Annotated, Any, Generic, Literal, NamedTuple, NewType, NotRequired, TypedDict, TypeVar
+from uuid import UUID
+from zoneinfo import ZoneInfo
+
+import msgspec
+import numpy
+import pytest
+from msgspec.msgpack import Ext
+
+from pyraft_lite import CommandError, Replicated, UpgradeNeededError, command
+from pyraft_lite.objects.server.machine import ObjectMachine
+
+T = TypeVar("T")
+
+
+def echo_class(argument, result=None):
+    """Returns a class whose command stores its argument, and returns it."""
+
+    @dataclass
+    class Echo(Replicated):
+        seen: list = field(default_factory=list)
+
+        @command
+        def echo(self, value: argument) -> result or argument:
+            self.seen.append(value)
+            return value
+
+    return Echo
+
+
+def arrives(annotation, value):
+    """Returns the value as the command sees it, and checks that the caller gets the same back."""
+    memory = echo_class(annotation).in_memory()
+    with memory as client:
+        result = client.echo(value)
+        (seen,) = memory.state.seen
+        memory.state.seen.clear()  # Not every argument can be stored.
+    assert repr(result) == repr(seen)
+    return seen
+
+
+def rejection(annotation, value):
+    """Returns why a call is rejected, and checks that it has not run."""
+    memory = echo_class(annotation).in_memory()
+    with memory as client, pytest.raises(TypeError) as raised:
+        client.echo(value)
+    assert not memory.state.seen
+    return str(raised.value).removeprefix("invalid arguments of echo: ")
+
+
+@dataclass
+class Payment:
+    cents: int
+
+
+@dataclass
+class Refund(Payment):
+    reason: str = ""
+
+
+@dataclass
+class Tip:
+    cents: int
+
+
+@dataclass
+class Order:
+    payments: list[Payment]
+
+
+@dataclass
+class Price:
+    amount: int
+    tags: list[str] = field(default_factory=list)
+    factor: InitVar[int] = 100
+
+    def __post_init__(self, factor):
+        self.amount *= factor
+        self.tags.append("converted")
+        self.shown = Decimal(self.amount) / 100
+
+    @cached_property
+    def lock(self):
+        return threading.Lock()
+
+
+@dataclass
+class Rule:
+    text: str
+
+    def __post_init__(self):
+        self.text += "$"
+        self.pattern = re.compile(self.text.rstrip("$"))
+
+
+class Doubled(msgspec.Struct):
+    numbers: list[int]
+
+    def __post_init__(self):
+        self.numbers += self.numbers
+
+
+@dataclass
+class Box(Generic[T]):
+    content: T
+
+
+@dataclass
+class PaymentBox(Box[Payment]): ...
+
+
+@dataclass
+class Tree:
+    children: "list[Tree]"
+
+
+@dataclass
+class Limited:
+    count: Annotated[int, msgspec.Meta(ge=0)]
+
+
+class Point(NamedTuple):
+    x: int
+    y: int = 0
+
+
+class Options(TypedDict):
+    size: int
+    since: NotRequired[date]
+
+
+class Level(IntEnum):
+    LOW = 1
+
+
+class Colour(Enum):
+    RED = "red"
+
+
+class Markup(str):
+    def __str__(self):
+        return self
+
+
+class Guest: ...
+
+
+PARIS = datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Paris"))
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value"),
+    [
+        (dict[int, str], dict.fromkeys(range(100, 0, -1), "Ada")),
+        (list[Payment | Refund | Tip], [Tip(1), Refund(1), Payment(1)]),
+        (list[float] | list[int], [1]),
+        (str | UUID, UUID(int=1)),
+        (tuple[int, ...] | list[int] | None, (1,)),
+        (Literal["a", 1, Colour.RED], Colour.RED),
+        (NewType("Id", int), -(2**200)),
+        (str, "lone \udc80"),
+        (datetime, PARIS),
+        (deque[int], deque([1], maxlen=3)),
+        (defaultdict[str, list[int]], defaultdict(list, a=[1])),
+        (Box[Box[Tip]], Box(Box(Tip(1)))),
+        (PaymentBox, PaymentBox(Payment(1))),
+        (Tree, Tree([Tree([]), Tree([Tree([])])])),
+        (Options, {"since": date(2026, 1, 2), "size": 1}),
+        (Iterable[Tip], [Tip(1)]),
+        (Doubled, Doubled([1])),
+        (Any, {1: [None, b"a", {"b": 2**70}]}),
+    ],
+)
+@pytest.mark.filterwarnings("error")
+def test_a_value_arrives_as_it_was_sent(annotation, value):
+    assert repr(arrives(annotation, value)) == repr(value)
+
+
+def test_post_init_runs_once_and_its_attributes_travel():
+    price = Price(1)
+    assert price.lock
+    assert vars(arrives(Price, price)) == {"amount": 100, "tags": ["converted"], "shown": Decimal(1)}
+
+
+def test_post_init_makes_again_only_what_cannot_be_sent():
+    assert vars(arrives(Rule, Rule("a+"))) == {"text": "a+$", "pattern": re.compile("a+")}
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value", "expected"),
+    [
+        (float, 1, 1.0),
+        (str, Markup("<b>"), "<b>"),
+        (list[int | float | bool], [numpy.int64(1), numpy.float32(0.5), numpy.True_], [1, 0.5, True]),
+        (tuple[int, str], [Level.LOW, Colour.RED], (1, "red")),
+        (list[Payment], (Payment(1),), [Payment(1)]),
+        (Sequence[int], {2, 1}, [1, 2]),
+        (Point, [1], Point(1, 0)),
+        (Mapping[str, int], Counter("a"), {"a": 1}),
+        (OrderedDict[str, int], {"a": 1}, OrderedDict(a=1)),
+        (dict[str, int], Payment(1), {"cents": 1}),
+        (Order, {"payments": [{"cents": 1}]}, Order([Payment(1)])),
+        (Payment, Tip(1), Payment(1)),
+        (Colour, "red", Colour.RED),
+        (dict[UUID, Decimal], {str(UUID(int=1)): 1.5}, {UUID(int=1): Decimal("1.5")}),
+        (date | None, "2026-01-02", date(2026, 1, 2)),
+        (str, UUID(int=1), str(UUID(int=1))),
+        (bytes, bytearray(b"a"), b"a"),
+    ],
+)
+def test_a_value_is_converted_to_its_annotation(annotation, value, expected):
+    assert repr(arrives(annotation, value)) == repr(expected)
+
+
+def nested(levels):
+    return [nested(levels - 1)] if levels else []
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value", "reason"),
+    [
+        (
+            Order,
+            Order([Payment(1), Refund(2)]),
+            "value.payments[1]: Refund would arrive as its base class Payment: annotate it as Payment | Refund",
+        ),
+        (dict[str, deque[int]], {"a": [1, "2"]}, "value['a'][1]: expected int, got str: convert the value, or change"),
+        (int | None, True, "value: expected int | None, got bool"),
+        (Fraction, "1/0", "value: expected Fraction, got str (Fraction(1, 0))"),
+        (Literal["a", "b"], "c", "'a' | 'b'"),
+        (tuple[int, int], (1,), "value: expected 2 items, got 1"),
+        (Order, {"payments": [{"cents": 1, "note": ""}]}, "value: 'note' would be lost"),
+        (Tip, Refund(1), "value: 'reason' would be lost"),
+        (Options, {"size": 1, "colour": 2}, "value: 'colour' would be lost"),
+        (Options, {}, "value: the key 'size' is missing"),
+        (dict[str, int], {"red": 1, Colour.RED: 2}, "value: two keys are the same as str"),
+        (Limited, Limited(-1), "value.count: Expected `int` >= 0"),
+        (Any, [Guest()], "value: a value of the class Guest cannot be sent"),
+        (Any, nested(100), "nested 100 levels deep"),
+        (Guest, Guest(), "a parameter of echo: Guest cannot be sent: use a dataclass"),
+        (Guest | None, Guest(), "value: expected None, got Guest"),
+    ],
+)
+def test_a_rejection_names_the_place_and_a_way_out(annotation, value, reason):
+    assert reason in rejection(annotation, value)
+
+
+def test_a_value_that_contains_itself_is_rejected():
+    tree = Tree([])
+    tree.children.append(tree)
+    assert "it contains itself" in rejection(Tree, tree)
+
+
+def test_an_attribute_that_cannot_be_sent_is_rejected():
+    payment = Payment(1)
+    payment.guest = Guest()
+    assert rejection(Payment, payment).startswith("value.guest: no annotation names the class Guest")
+
+
+def test_a_result_that_would_change_says_that_the_command_ran():
+    memory = echo_class(Refund, Payment).in_memory()
+    with memory as client, pytest.raises(CommandError, match=r"^echo ran, but .* result: Refund would arrive as"):
+        client.echo(Refund(1))
+    assert memory.state.seen == [Refund(1)]
+
+
+def test_a_result_annotation_that_cannot_be_sent_warns_at_the_start_and_runs_nothing(caplog):
+    memory = echo_class(int, list[Guest]).in_memory()
+    with memory as client, pytest.raises(TypeError, match="the result of echo: Guest cannot be sent: use a dataclass"):
+        client.echo(1)
+    assert not memory.state.seen
+    assert caplog.messages[0].startswith("the result of echo: Guest cannot be sent")
+
+
+@pytest.mark.parametrize(
+    ("value", "expected", "annotation"),
+    [
+        ({"a": (1, 2)}, {"a": [1, 2]}, "dict[str, tuple[int, ...]]"),
+        (Payment(1), {"cents": 1}, "Payment"),
+        (Colour.RED, "red", "Colour"),
+        (PARIS, PARIS.astimezone(UTC), "datetime"),
+    ],
+)
+def test_a_conversion_without_an_annotation_warns_at_the_call(value, expected, annotation):
+    with pytest.warns(RuntimeWarning, match=f"write {re.escape(annotation)}$") as warned:
+        assert repr(arrives(Any, value)) == repr(expected)
+    assert warned[0].filename == __file__
+
+
+def test_a_result_without_an_annotation_warns_the_caller():
+    with echo_class(Tip, Any).in_memory() as client, pytest.warns(RuntimeWarning, match="result of echo.*write Tip"):
+        assert client.echo(Tip(1)) == {"cents": 1}
+
+
+def test_in_memory_has_the_limits_of_a_node():
+    with echo_class(bytes).in_memory() as client, pytest.raises(ValueError, match="arguments of echo are too large"):
+        client.echo(bytes(5 << 20))
+
+
+def tagged(name, *parts):
+    return [Ext(0, name.encode()), *parts]
+
+
+@pytest.mark.parametrize(
+    ("annotation", "packed"),
+    [
+        (Payment, tagged(":Refund", {"cents": 1})),
+        (Any, tagged(":Payment", {"cents": 1})),
+        (Any, tagged("partial", "print")),
+        (Any, tagged("bytearray", 10**12)),
+        (Any, tagged("defaultdict", "print")),
+        (Any, nested(150)),
+        (int, tagged("UUID", bytes(16))),
+        (Payment, tagged(":Payment", {"cents": "1"})),
+        (Payment, tagged(":Payment", {}, {}, {"cents": "1"})),
+        (Payment, tagged(":Payment", {}, {}, {}, ["cents"])),
+        (Payment, tagged(":Payment", {"cents": 1}, {}, {"__dict__": {"cents": "1"}})),
+        (Colour, tagged(":Colour", "__class__")),
+    ],
+)
+def test_a_node_constructs_only_what_the_annotations_allow(annotation, packed):
+    arguments = msgspec.Raw(msgspec.msgpack.encode({"": [packed]}))
+    with pytest.raises((UpgradeNeededError, ValueError)):
+        ObjectMachine(echo_class(annotation)).check("echo", arguments, is_command=True)
+
+
+def test_a_snapshot_keeps_shared_objects_under_a_debugger():
+    program = """
+import sys
+def trace(frame, *_):
+    frame.f_locals
+    return trace
+sys.settrace(trace)
+from pyraft_lite import Replicated
+from pyraft_lite.objects.codec.state import StateCodec
+sys.settrace(None)
+class State(Replicated): ...
+state, codec = State(), StateCodec(State())
+state.lists = [[]] * 2
+first, second = codec.decode(codec.encode(state)).lists
+assert first is second
+assert not {"pydantic", "attr", "numpy"} & sys.modules.keys()
+"""
+    subprocess.run([sys.executable, "-c", program], check=True)
