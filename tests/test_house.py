@@ -37,6 +37,10 @@ async def call() -> None:
             assert_type(await anext(values), str | None)
     async with KeyValueStore.node("localhost:50051", data="data") as store:
         assert_type(await store.get("key"), str | None)
+class Counted(KeyValueStore):
+    def first(self) -> None:
+        assert_type(KeyValueStore.get.on(self, "key"), str | None)
+assert_type(Counted.in_memory().state, Counted)
 def call_without_event_loop() -> None:
     with KeyValueStore.connect("localhost:50051") as store:
         assert_type(store.get("key"), str | None)

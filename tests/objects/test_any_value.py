@@ -12,7 +12,7 @@ from ipaddress import IPv6Address
 from pathlib import Path
 from random import Random
 from types import ModuleType
-from typing import Literal, NamedTuple, TypedDict, Union
+from typing import Literal, NamedTuple, Union
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
@@ -20,6 +20,7 @@ import attrs
 import msgspec
 import pydantic
 import pytest
+from typing_extensions import TypedDict  # pydantic rejects that of Python 3.11.
 
 from pyraft_lite.objects.codec.forms import Shape
 from pyraft_lite.objects.server.machine import ObjectMachine

@@ -18,6 +18,7 @@ from pyraft_lite import CommandError, Replicated, command
 from pyraft_lite.objects.codec.exceptions import unpack_exception
 from pyraft_lite.objects.messages import decode_response
 from pyraft_lite.objects.server.machine import ObjectMachine
+from tests.objects import http_errors
 from tests.objects.test_machine import Log
 from tests.objects.test_values import Payment
 
@@ -99,6 +100,12 @@ def test_the_cause_names_an_attribute_that_cannot_be_sent(raised_by):
     found = raised_by(SoldOutError("Hamlet", payment=[*range(10**6)], lock=threading.Lock()))
     assert vars(found) == {"show": "Hamlet"}
     assert str(found.__cause__).endswith("could not be sent: payment, lock")
+
+
+def test_a_hook_of_the_base_class_does_not_run_for_the_class_that_arrives(raised_by):
+    found = raised_by(http_errors.NotFoundError())
+    assert isinstance(found, CommandError)
+    assert (found.status, http_errors.REGISTERED) == (404, [http_errors.NotFoundError])
 
 
 def local_error():

@@ -185,7 +185,7 @@ class Careless(Replicated):
 
 def test_a_result_that_cannot_be_encoded_is_an_error() -> None:
     log = Log(ObjectMachine(Careless))
-    assert log.call(1, "fail", 2) == ("ValueError",)
+    assert log.call(1, "fail", 2) == ("ValueError", str(2**64))
     assert log.call(2, "answer")[0] == "CommandError"
     assert log.call(3, "fail", 0) == ("ValueError", 0)
 

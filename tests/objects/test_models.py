@@ -1,15 +1,19 @@
 """pydantic models and attrs classes as arguments, results and state."""
 
 import itertools
+from collections.abc import Sequence
 from datetime import datetime
+from decimal import Decimal
 from enum import Enum
 from typing import Annotated, Any, Generic, Literal, TypeVar
+from uuid import UUID, uuid4
 
 import attrs
 import pydantic
 import pytest
 from pydantic import AwareDatetime, BaseModel, Field, HttpUrl, JsonValue, PrivateAttr, RootModel, SecretStr
 
+from pyraft_lite import UpgradeNeededError
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.server.machine import ObjectMachine
 from tests.objects.test_machine import Log
@@ -60,6 +64,13 @@ class Page(BaseModel, Generic[T]):
     items: list[T]
 
 
+class Upload(BaseModel):
+    size: pydantic.ByteSize = 0
+    parts: Sequence[int] = []
+    price: Annotated[str, pydantic.AfterValidator(Decimal)] = ""
+    _plan: Plan = Plan.FREE
+
+
 class Names(RootModel[list[str]]): ...
 
 
@@ -89,6 +100,8 @@ def account(**fields):
         (Job, Job(work={"kind": "resize"}, after=[Job(work=Email())])),
         (list[Email | Resize], [Resize(), Email()]),
         (Page[Email], Page[Email](items=[Email()])),
+        (Page, Page(items=[1])),
+        (Upload, Upload(size="1kB", parts=(1,))),
         (Names, Names(["a"])),
         (Seat, Seat(2)),
         (Ticket, Ticket(1)),
@@ -107,9 +120,38 @@ def test_a_model_arrives_and_is_stored_without_validation(annotation, value):
     assert next(runs) == before + 1, "a validator or a default factory ran"
 
 
+def test_a_generic_model_is_stored_under_any_annotation():
+    machine = ObjectMachine(echo_class(int))
+    machine.state.seen.append(Page[Plan](items=[Plan.FREE]))
+    assert restored(machine, type(machine.state)).seen == machine.state.seen
+
+
+def test_a_field_that_was_set_to_its_default_counts_as_used():
+    old, new = (
+        ObjectMachine(echo_class(pydantic.create_model("Patch", **fields))).methods["echo"]
+        for fields in ({}, {"ttl": (int | None, None)})
+    )
+    (patch,) = new.arguments.schema.classes.values()
+    assert old.decode_arguments(new.encode_arguments([patch()], {}))["value"].model_dump() == {}
+    with pytest.raises(UpgradeNeededError, match=r"value\.ttl: this field is unknown"):
+        old.decode_arguments(new.encode_arguments([patch(ttl=None)], {}))
+
+
+def test_the_leader_chooses_a_random_default_for_all_nodes(caplog):
+    old, new = (
+        ObjectMachine(echo_class(pydantic.create_model("Key", **fields))).methods["echo"]
+        for fields in ({}, {"id": (UUID, Field(default_factory=uuid4))})
+    )
+    (key,) = old.arguments.schema.classes.values()
+    entry = new.arguments.complete(old.encode_arguments([key()], {}))
+    assert new.decode_arguments(entry) == new.decode_arguments(entry)
+    assert "Key.id is new, and its default differs each time" in caplog.text
+
+
 def test_the_types_of_the_fields_are_checked():
     assert rejection(Job, Job.model_construct(work=Names([]))).startswith("value.work: expected Email | Resize, got")
     assert rejection(Job, Job.model_construct()) == "value: the Job has no value for work: set the field"
+    assert rejection(Upload, Upload(price="1")).startswith("value.price: expected str | '', got Decimal")
     assert "annotate it as Email" in rejection(Any, Email())
 
 

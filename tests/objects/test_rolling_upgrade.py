@@ -47,12 +47,12 @@ def version(number):
         if number == 1:
 
             @command
-            def drop(self, name: str) -> None: ...
+            def drop(self, name: str = "all") -> None: ...
 
         else:
 
             @command
-            def drop(self, name: str | None, force: bool = False) -> None: ...
+            def drop(self, name: str | None = None, force: bool = False) -> None: ...
 
         @query
         def last(self) -> Argument:

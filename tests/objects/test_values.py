@@ -12,13 +12,15 @@ from decimal import Decimal
 from enum import Enum, IntEnum
 from fractions import Fraction
 from functools import cached_property
-from typing import Annotated, Any, Generic, Literal, NamedTuple, NewType, NotRequired, TypedDict, TypeVar
+from pathlib import Path
+from typing import Annotated, Any, ClassVar, Generic, Literal, NamedTuple, NewType, NotRequired, TypedDict, TypeVar
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
 import msgspec
 import numpy
 import pytest
+from freezegun import freeze_time
 from msgspec.msgpack import Ext
 
 from pyraft_lite import CommandError, Replicated, UpgradeNeededError, command
@@ -105,6 +107,24 @@ class Rule:
     def __post_init__(self):
         self.text += "$"
         self.pattern = re.compile(self.text.rstrip("$"))
+
+
+@dataclass
+class Node:
+    children: "list[Node]"
+
+    def __post_init__(self):
+        self.parent = None
+        for child in self.children:
+            child.parent = self
+
+
+@dataclass
+class File:
+    path: str
+
+    def __post_init__(self):
+        self.path = Path(self.path)
 
 
 class Doubled(msgspec.Struct):
@@ -194,10 +214,15 @@ def test_post_init_runs_once_and_its_attributes_travel():
     price = Price(1)
     assert price.lock
     assert vars(arrives(Price, price)) == {"amount": 100, "tags": ["converted"], "shown": Decimal(1)}
-
-
-def test_post_init_makes_again_only_what_cannot_be_sent():
     assert vars(arrives(Rule, Rule("a+"))) == {"text": "a+$", "pattern": re.compile("a+")}
+
+
+def test_post_init_runs_again_for_what_cannot_be_sent():
+    with pytest.warns(RuntimeWarning, match=r"__post_init__ runs again, because of (value|result)\.children"):
+        root = arrives(Node, Node([Node([]), Node([])]))
+    assert [child.parent is root for child in root.children] == [True, True]
+    with pytest.warns(RuntimeWarning, match=r"(value|result)\.path: its class is not the annotated one"):
+        assert arrives(File, File("a")).path == Path("a")
 
 
 @pytest.mark.parametrize(
@@ -265,10 +290,39 @@ def test_a_value_that_contains_itself_is_rejected():
     assert "it contains itself" in rejection(Tree, tree)
 
 
-def test_an_attribute_that_cannot_be_sent_is_rejected():
-    payment = Payment(1)
-    payment.guest = Guest()
-    assert rejection(Payment, payment).startswith("value.guest: no annotation names the class Guest")
+def test_an_attribute_that_cannot_be_sent_is_rejected_if_post_init_would_change_a_field():
+    price = Price(1)
+    price.guest = Guest()
+    assert rejection(Price, price).startswith("value.guest: no annotation names the class Guest")
+
+
+def test_frozen_dates_arrive_as_real_ones():
+    with freeze_time("2031-03-04"):
+        found = arrives(tuple[datetime, date], (datetime.now(), date.today()))
+    assert repr(found) == repr((datetime(2031, 3, 4), date(2031, 3, 4)))
+
+
+def test_keys_without_an_annotation_stay_hashable():
+    assert arrives(tuple[dict, set], ({(1, 2): 1}, {(1, 2)})) == ({(1, 2): 1}, {(1, 2)})
+
+
+@dataclass
+class Renamed:
+    euros: int = 0
+    renamed_fields: ClassVar = {"cents": "euros"}
+
+
+@pytest.mark.parametrize(
+    ("annotation", "stored", "expected"),
+    [
+        (list[Tip | Order], [{"cents": 1}, {"payments": []}], [Tip(1), Order([])]),
+        (UUID | str, str(UUID(int=1)), UUID(int=1)),
+        (Renamed, {"cents": 1, "dropped": 2}, Renamed(1)),
+    ],
+)
+def test_an_entry_of_0_11_is_replayed_after_a_change_of_its_annotation(annotation, stored, expected):
+    method = ObjectMachine(echo_class(annotation)).methods["echo"]
+    assert method.decode_arguments(msgspec.msgpack.encode([stored])) == {"value": expected}
 
 
 def test_a_result_that_would_change_says_that_the_command_ran():

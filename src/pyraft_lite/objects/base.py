@@ -1,4 +1,4 @@
-"""What a node knows of every replicated class."""
+"""The base of all replicated classes, as nodes see them."""
 
 from random import Random
 

@@ -40,7 +40,7 @@ def to_exception(kind: type[Any], name: str, details: Sequence[Any]) -> Exceptio
                 error = found.__new__(found, *details)  # Not its constructor, which may have other parameters.
             except (TypeError, ValueError):
                 break
-            error.args = tuple(details)
+            BaseException.__setattr__(error, "args", tuple(details))  # Its class may be frozen.
             return error
     return CommandError(": ".join([name, *map(str, details)]))
 

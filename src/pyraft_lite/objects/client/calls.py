@@ -45,7 +45,7 @@ SHORTEST_PAUSE, LAST_PAUSE = 0.02, 1.6
 MAX_IN_FLIGHT = 256
 """Calls of a client in flight; others wait in order. A node refuses more than 512 calls of all clients."""
 
-UPGRADE_PAUSE = 0.1
+UPGRADE_BACKOFF = 0.1
 """Seconds between two attempts of a call that waits for a new cluster version."""
 
 NODE_TIMEOUT = 0.5
@@ -225,9 +225,12 @@ class ObjectClient:
                 response = await self._call(method, self._fallback.first(method, arguments), deadline)
                 break
             except UpgradeNeededError as error:  # It waits outside of its session, where it holds up no other call.
-                if not str(error).startswith(WAITS) or asyncio.get_running_loop().time() + 2 * UPGRADE_PAUSE > deadline:
+                if (
+                    not str(error).startswith(WAITS)
+                    or asyncio.get_running_loop().time() + 2 * UPGRADE_BACKOFF > deadline
+                ):
                     raise
-            await asyncio.sleep(UPGRADE_PAUSE)
+            await asyncio.sleep(UPGRADE_BACKOFF)
         return method.result_of(self._kind, response)
 
     async def _call(self, method: Method, arguments: bytes, deadline: float) -> ExactResponse:

@@ -1,5 +1,7 @@
 """Lets a call go through during a rolling upgrade, unless it uses something that a node lacks."""
 
+import re
+
 import grpc
 
 from grpc_lite import system
@@ -11,6 +13,11 @@ from pyraft_lite.objects.methods import Method
 
 MEMORY = 1.0
 """Seconds for which a client assumes that its leader still runs 0.11 or older."""
+
+_LACKS_PARAMETER = re.compile(
+    r"^\w+ is not available until node |has only \d+ parameters( in the version of the leader)?$"
+)
+"""Only then may a default be left out. A member that has the parameter may have a different default."""
 
 
 class Fallback:
@@ -32,7 +39,7 @@ class Fallback:
             UpgradeNeededError: The call must wait until that node is upgraded.
         """
         code, details = error.status
-        if code is grpc.StatusCode.FAILED_PRECONDITION and not details.startswith(WAITS):
+        if code is grpc.StatusCode.FAILED_PRECONDITION and _LACKS_PARAMETER.search(details):
             return method.arguments.without_default(arguments)
         if code is not grpc.StatusCode.INVALID_ARGUMENT or not is_exact(arguments) or details.startswith(UNDECODABLE):
             return None

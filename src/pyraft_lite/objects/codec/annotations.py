@@ -1,11 +1,13 @@
 """Turns the annotations of a method into forms."""
 
 import dataclasses
+import inspect
 import sys
 import typing
-from collections import Counter, abc
+from collections import Counter, abc, deque
 from collections.abc import Iterable, Mapping
 from enum import Enum, Flag
+from fractions import Fraction
 from functools import reduce
 from operator import or_
 from pathlib import Path, PosixPath, PurePath, PurePosixPath
@@ -14,7 +16,7 @@ from typing import Any, get_args, get_origin, get_type_hints
 
 from pyraft_lite.objects.codec.forms import ANY, DATA, OWN, Form, Layout, Option, Shape
 from pyraft_lite.objects.codec.records import changes_of, fields_of, is_model, is_record
-from pyraft_lite.objects.codec.standard import MAPPINGS, NAMES, SCALARS, SEQUENCES
+from pyraft_lite.objects.codec.standard import MAPPINGS, NAMES, SCALARS, SEQUENCES, TEXTS, unfrozen
 
 _CONCRETE: dict[Any, type] = {
     **dict.fromkeys((abc.Collection, abc.Sequence, abc.MutableSequence), list),
@@ -27,6 +29,9 @@ _CONCRETE: dict[Any, type] = {
     **dict.fromkeys((typing.NoReturn, typing.Never), type(None)),
 }
 """The classes of the values for some annotations."""
+
+_SIMILAR: dict[type, list[type]] = {list: [list, tuple, deque], set: [set, frozenset], dict: [*MAPPINGS]}
+"""The classes that pydantic leaves in a field with an abstract annotation."""
 
 _WRAPPERS = (typing.Annotated, typing.Final, typing.Required, typing.NotRequired)
 
@@ -80,7 +85,8 @@ class Schema:
             return self._options(arguments[0], scope)
         if origin in (typing.Union, UnionType):
             scope = scope._replace(has_alternative=True)
-            return [option for each in arguments for option in self._options(each, scope)]
+            options = [option for each in arguments for option in self._options(each, scope)]
+            return [Option(ANY)] if Option(ANY) in options else options
         if origin is typing.Literal:
             return [self._literal(value, scope) for value in arguments]
         if isinstance(hint, typing.TypeVar):
@@ -95,8 +101,12 @@ class Schema:
             return self._options(
                 origin.__value__, scope._replace(variables={**scope.variables, **variables, origin: None})
             )
-        kind = _CONCRETE.get(origin, origin)
-        options = self._class(kind, arguments, scope) if isinstance(kind, type) else []
+        kind = unfrozen(_CONCRETE.get(origin, origin))
+        kinds = _SIMILAR.get(kind, [kind]) if scope.is_in_model and origin in _CONCRETE else [kind]
+        items = [(*arguments, ...) if each is tuple and each is not kind else arguments for each in kinds]
+        options = [
+            x for pair in zip(kinds, items, strict=True) if isinstance(kind, type) for x in self._class(*pair, scope)
+        ]
         if hint in (tuple[()], typing.Tuple[()]):  # noqa: UP006
             return [Option("tuple", is_fixed=True)]
         if not options:
@@ -116,7 +126,10 @@ class Schema:
             return [Option("tuple", tuple(self._form(each, scope) for each in arguments), is_fixed=True)]
         if kind in NAMES:
             count = 2 if kind in MAPPINGS else kind in SEQUENCES
-            hints = (*(arguments or (Any,)), int if kind is Counter else Any)[:count]
+            hints = (
+                *(arguments if arguments and arguments[0] is not ... else (Any,)),
+                int if kind is Counter else Any,
+            )[:count]
             return [Option(NAMES[kind], tuple(self._form(each, scope) for each in hints))]
         if issubclass(kind, dict) and hasattr(kind, "__total__"):
             return [Option("dict", layout=self._register(kind, arguments, scope))]
@@ -148,7 +161,7 @@ class Schema:
             self.names[kind] = name = OWN + kind.__name__
             self._keys[identity] = key = f"{name} {len(self.classes)}" if name in self.classes else name
             self.classes[key] = kind
-            inside = _Scope(variables, hasattr(kind, "__pydantic_fields__"), scope.has_alternative)
+            inside = _Scope(variables, is_model(kind), scope.has_alternative)
             for base in (x for each in kind.__mro__ for x in vars(each).get("__orig_bases__", ())):
                 variables |= self._bind(getattr(get_origin(base), "__parameters__", ()), get_args(base), inside)
             self.shape.layouts[key] = self._layout(kind, inside)
@@ -159,24 +172,30 @@ class Schema:
             bits = reduce(or_, (each.value for each in kind.__members__.values()), 0) if issubclass(kind, Flag) else 0
             return Layout(members=[*kind.__members__], bits=bits)
         if _is_wrapper(kind):
-            return Layout(is_text=hasattr(kind, "unicode_string"))
+            return Layout(is_text=not hasattr(kind, "get_secret_value") and kind.__name__ != "NameEmail")
         hints = _hints_of(kind)
-        forms = {name: self._form(hint, scope) for name, hint in hints.items()}
+        fields, optional = fields_of(kind), scope._replace(has_alternative=True)
+        with_default = {name for name, field in fields.items() if field.default is not None}
+        forms = {name: self._form(hint, optional if name in with_default else scope) for name, hint in hints.items()}
+        for each in (
+            kind.__mro__[: kind.__mro__.index(sys.modules["pydantic.main"].BaseModel)] if is_model(kind) else ()
+        ):
+            for name, hint in inspect.get_annotations(each).items():  # Registers the classes of its other attributes.
+                if name in (*kind.__private_attributes__, "__pydantic_extra__"):
+                    self._form(hint, optional)
         if issubclass(kind, dict) and hasattr(kind, "__total__"):
             return Layout(forms, [name for name, hint in hints.items() if _is_required(kind, name, hint)])
         if issubclass(kind, tuple):
             return Layout(forms, [name for name in forms if name not in kind._field_defaults])
-        fields = fields_of(kind)
         for name, field in fields.items():
             if scope.is_in_model and type(field.constant) in SCALARS:  # pydantic does not validate ``id: int = None``.
                 forms[name] = Form((*forms[name].options, self._literal(field.constant, scope)))
                 vars(forms[name])["hint"] = hints[name]
         renamed, removed = changes_of(kind)
-        later = (
-            {each.name for each in dataclasses.fields(kind) if not each.init} if dataclasses.is_dataclass(kind) else ()
+        late = (
+            [each.name for each in dataclasses.fields(kind) if not each.init] if dataclasses.is_dataclass(kind) else []
         )
-        required = [name for name, field in fields.items() if field.default is None and name not in later]
-        return Layout(forms, required, renamed, sorted(removed))
+        return Layout(forms, [name for name in fields if name not in with_default], renamed, sorted(removed), late)
 
 
 def _hints_of(kind: Any) -> dict[str, Any]:
@@ -190,10 +209,14 @@ def _hints_of(kind: Any) -> dict[str, Any]:
 
 
 def _is_wrapper(kind: type) -> bool:
-    """Returns whether a class is one of pydantic's secrets, URLs or ``NameEmail``."""
+    """Returns whether a class is one of pydantic's secrets, or travels as its text, as pydantic's URLs do."""
     is_pydantic = any(each.__module__.startswith(("pydantic.", "pydantic_core.")) for each in kind.__mro__)
-    marks = hasattr(kind, "get_secret_value") or hasattr(kind, "unicode_string") or kind.__name__ == "NameEmail"
-    return is_pydantic and marks and not is_record(kind)
+    marks = (
+        hasattr(kind, "get_secret_value")
+        or hasattr(kind, "unicode_string")
+        or kind.__name__ in ("ByteSize", "Color", "NameEmail")
+    )
+    return not is_record(kind) and ((is_pydantic and marks) or issubclass(kind, (*TEXTS, Fraction, PurePath)))
 
 
 def _is_required(kind: Any, name: str, hint: Any) -> bool:

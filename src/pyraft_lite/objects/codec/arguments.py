@@ -20,8 +20,8 @@ import msgspec
 from pyraft_lite.objects.codec import conversions
 from pyraft_lite.objects.codec.annotations import Schema
 from pyraft_lite.objects.codec.forms import MAX_DEPTH, MismatchError, Shape
-from pyraft_lite.objects.codec.packing import Packer
-from pyraft_lite.objects.codec.unpacking import Unpacker
+from pyraft_lite.objects.codec.packing import Packer, PostInitNeededError, check_remade
+from pyraft_lite.objects.codec.unpacking import LegacyUnpacker, Unpacker
 
 UNDECODABLE = "cannot decode the arguments"
 """Starts the error for malformed exact arguments. Any other rejection of their format comes from a node up to 0.11."""
@@ -51,6 +51,10 @@ def _join(items: Sequence[bytes], *, exact: bool) -> bytes:
     return b"".join((_EXACT if exact else b"", _COMPATIBLE, len(items).to_bytes(4, "big"), *items))
 
 
+def _to_compatible(values: Sequence[Any]) -> bytes:
+    return _join([*map(conversions.encode, values)], exact=False)
+
+
 NO_ARGUMENTS = msgspec.Raw(_join((), exact=False))
 
 
@@ -75,6 +79,7 @@ class Arguments:
             struct = msgspec.defstruct(name, fields, array_like=True, forbid_unknown_fields=True)
             self._legacy = conversions.decoder_for(struct)
         self.is_new = is_new or self._legacy is None
+        self._has_renames = any(each.renamed for each in self.schema.shape.layouts.values())
 
     def encode(self, values: Sequence[Any]) -> tuple[bytes, str]:
         """Returns the encoded arguments, and a warning if one was converted for want of an annotation.
@@ -83,8 +88,12 @@ class Arguments:
             MismatchError: One would not arrive as it is.
         """
         packer = Packer(self.schema)
-        items = packer.encode(values)
-        return _join(items, exact=self.is_new or not packer.is_plain), packer.warning
+        try:
+            items = packer.encode(values)
+        except PostInitNeededError as error:
+            check_remade(self.schema, error, values, lambda: self.decode(_to_compatible(values)).values())
+            return _to_compatible(values), error.warning(self.names)
+        return _join(items, exact=self.is_new or self._has_renames or not packer.is_plain), packer.warning
 
     def decode(self, data: bytes) -> dict[str, Any]:
         """Returns the arguments by name.
@@ -93,16 +102,26 @@ class Arguments:
             MismatchError: They are exact, and do not fit this version of the method.
             ValueError: They are malformed, or do not fit.
         """
-        if is_exact(data):
-            found = dict(zip(self.names, _unpack(self._unpacker, data), strict=False))
+        if is_exact(data) or self._legacy is None or self._has_renames:
+            unpacker = self._unpacker if is_exact(data) else LegacyUnpacker(self.schema.shape, self.schema.classes)
+            found = dict(zip(self.names, _unpack(unpacker, data), strict=False))
             return found | {name: deepcopy(self._defaults[name]) for name in self.names[len(found) :]}
         try:
-            if self._legacy is None:  # A previous version of the method had simpler annotations.
-                return self.decode(_EXACT + data)
             return msgspec.structs.asdict(self._legacy.decode(data))
         except (msgspec.DecodeError, RecursionError) as error:
             text = _PLACE.sub(lambda place: self.names[int(place[1])], str(error), count=1)
             raise ValueError(text) from None
+
+    def complete(self, data: bytes) -> bytes:
+        """Returns exact arguments with the defaults that would differ between nodes, such as those of ``uuid4``."""
+        if not is_exact(data) or not self.schema.classes:
+            return data
+        unpacker = Unpacker(self.schema.shape, self.schema.classes)
+        values = _unpack(unpacker, data)
+        if not unpacker.has_defaults:
+            return data
+        first, second = (Packer(self.schema).encode(each) for each in (values, _unpack(unpacker, data)))
+        return data if first == second else _join(first, exact=True)
 
     def check_against(self, shape: Shape, data: bytes) -> None:
         """Checks that a member whose method has this shape could decode all of the arguments.
@@ -112,7 +131,7 @@ class Arguments:
         """
         if not is_exact(data):
             values = [*self.decode(data).values()][: len(split(data))]
-            data = _join(Packer(self.schema).encode(values), exact=True)
+            data = _join(Packer(self.schema, attributes=False).encode(values), exact=True)
         _unpack(Unpacker(shape), data)
 
     def to_compatible(self, data: bytes) -> bytes | None:
@@ -121,7 +140,7 @@ class Arguments:
             return None
         with suppress(Exception):  # Decoding runs the program's ``__post_init__``.
             values = _unpack(self._unpacker, data)
-            compatible = _join([*map(conversions.encode, values)], exact=False)
+            compatible = _to_compatible(values)
             packer = Packer(self.schema, details=False)
             if packer.encode([*self.decode(compatible).values()][: len(values)]) == packer.encode(values):
                 return compatible
@@ -133,7 +152,7 @@ class Arguments:
         if count <= self.schema.shape.required:
             return None
         values = [*self.decode(data).values()][:count]
-        packer = Packer(self.schema)
+        packer = Packer(self.schema, attributes=False)
         with suppress(MismatchError):
             if packer.encode(values) == packer.encode([*values[:-1], self._defaults[self.names[count - 1]]]):
                 return _join([*map(bytes, items[:-1])], exact=is_exact(data))

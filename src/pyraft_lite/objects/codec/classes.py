@@ -17,10 +17,11 @@ from typing import Any, cast, get_args, get_type_hints
 from weakref import ref
 
 from pyraft_lite.core.errors import StorageError
-from pyraft_lite.objects.codec.records import attributes_of, changes_of, is_model, stored_fields
+from pyraft_lite.objects.codec.records import attributes_of, changes_of, generic_of, is_model, stored_fields
+from pyraft_lite.objects.codec.standard import unfrozen
 
 STANDARD: dict[str, type] = {
-    kind.__name__: kind
+    unfrozen(kind).__name__: unfrozen(kind)
     for kind in (
         *(bool, bytearray, bytes, complex, dict, float, frozenset, int, list, range, set, slice, str, tuple),
         *(Counter, OrderedDict, defaultdict, deque, date, datetime, time, timedelta, timezone, Decimal, Fraction),
@@ -72,6 +73,8 @@ class Names:
         if STANDARD.get(name) is value:
             return None, name
         if _look_up(module, name) is not value and self._annotated.get(name) is not value:
+            if generic_of(value) is not value:
+                return self.of(generic_of(value))
             raise TypeError(f"{name} has no name by which it can be found: define it at the top of a module")
         return "" if module == self._root.__module__ else module, name
 

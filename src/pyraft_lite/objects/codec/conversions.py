@@ -13,6 +13,7 @@ from msgspec.msgpack import Decoder
 
 from pyraft_lite.objects.codec.forms import MismatchError
 from pyraft_lite.objects.codec.records import fields_of
+from pyraft_lite.objects.codec.standard import unfrozen
 
 _TEXTS = (complex, Fraction, PurePath, ZoneInfo, IPv4Address, IPv6Address, IPv4Network, IPv6Network)
 """Types whose constructors accept the text of a value."""
@@ -22,7 +23,9 @@ _COLLECTIONS = {deque: list, Counter: dict, OrderedDict: dict, defaultdict: dict
 
 
 def to_base(value: Any) -> Any:
-    """Returns the built-in value for an instance of a subclass of ``str`` or a numpy scalar; otherwise the value."""
+    """Returns the standard value for a subclass of ``str``, a numpy scalar or a frozen date; otherwise the value."""
+    if (real := unfrozen(type(value))) is not type(value):
+        return real(*value.__reduce_ex__(4)[1])
     if isinstance(value, str):
         return str.__str__(value)
     is_numpy = isinstance(value, getattr(sys.modules.get("numpy"), "generic", ()))

@@ -6,7 +6,7 @@ library.
 
 import copyreg
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property, partial
 from itertools import chain, islice
 from typing import Any, NamedTuple
@@ -17,7 +17,7 @@ import msgspec
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.codec import encoder as tags
 from pyraft_lite.objects.codec.classes import Lost, Names
-from pyraft_lite.objects.codec.records import changes_of, fields_of, fill, is_model
+from pyraft_lite.objects.codec.records import changes_of, default_for, fields_of, fill, is_model
 
 _CONTAINERS = frozenset((list, dict))
 _SET_THEMSELVES = ("attr._make", "pydantic.main", "pydantic.root_model")
@@ -29,13 +29,13 @@ class Shape(NamedTuple):
     Attributes:
         kind: The class.
         names: The names of the attributes; None for those of removed fields.
-        defaults: Functions that make the values of fields which the class did not have then.
+        defaults: The fields that the class did not have then.
         is_simple: All attributes are used, none is in a slot, and there are no defaults.
     """
 
     kind: type
     names: Sequence[str | None]
-    defaults: Mapping[str, Callable[[Any], Any]]
+    defaults: Sequence[str]
     is_simple: bool
 
 
@@ -201,8 +201,8 @@ class Decoder:
             for name, each in zip(names, values, strict=True):
                 if name is not None:
                     object.__setattr__(found, name, each)
-        for name, default in defaults.items():
-            object.__setattr__(found, name, default(found))
+        for name in defaults:
+            object.__setattr__(found, name, default_for(found, name))
         return found
 
     def _reduced(self, value: list[Any]) -> Any:
@@ -239,11 +239,10 @@ def _shape(kind: type, known: Sequence[str], names: Sequence[str]) -> Shape:
                 raise StorageError(f"{text}; install a newer version, or declare the field as removed or renamed")
             today[place] = None
     new = declared.keys() - {renamed.get(name, name) for name in (*known, *names)}
-    defaults = {}
-    for name in filter(new.__contains__, declared):
-        if (default := declared[name].default) is None:
+    defaults = [name for name in declared if name in new]
+    for name in defaults:
+        if declared[name].default is None:
             raise StorageError(f"the field {kind.__qualname__}.{name} is new: it needs a default")
-        defaults[name] = default
     has_slots = bool(copyreg._slotnames(kind))  # type: ignore[attr-defined]
     is_simple = None not in today and not has_slots and not defaults and not issubclass(kind, msgspec.Struct)
     return Shape(kind, today, defaults, is_simple)

@@ -3,6 +3,7 @@
 import linecache
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import lru_cache
 from itertools import count
 from traceback import walk_tb
 from typing import Any
@@ -10,7 +11,7 @@ from typing import Any
 from pyraft_lite.objects.codec.classes import Names
 from pyraft_lite.objects.codec.decoder import Decoder
 from pyraft_lite.objects.codec.encoder import Encoder
-from pyraft_lite.objects.codec.records import attributes_of, cached
+from pyraft_lite.objects.codec.records import attributes_of
 from pyraft_lite.objects.errors import RemoteTraceback, to_exception
 from pyraft_lite.objects.messages import ExactResponse, Raised
 
@@ -30,8 +31,9 @@ def pack_exception(kind: type, error: BaseException) -> Raised | None:
         module, name = names.of(type(error))
         _, args, *state = _builtin_base(type(error)).__reduce__(error)
         attributes = {**attributes_of(error), **(state[0] if state else {})}
-        if isinstance(error, AttributeError | NameError):
-            attributes.setdefault("name", error.name)
+        for slot in ("name", "filename"):  # Built-in classes have them outside of their arguments.
+            if hasattr(_builtin_base(type(error)), slot) and getattr(error, slot) is not None:
+                attributes.setdefault(slot, getattr(error, slot))
         packed = [_pack(names, each) or _pack(names, str(each)) for each in args]
         return Raised(module or "", name, packed, {name: _pack(names, each) for name, each in attributes.items()})
     except Exception:  # Its class has no name, or its own code fails.
@@ -105,7 +107,7 @@ def _unpack(kind: type, parts: Sequence[bytes]) -> Any:
     return value
 
 
-def _construct(own: type, legacy: type, args: Sequence[Any], attributes: dict[str, Any]) -> Exception:
+def _construct(own: Any, legacy: Any, args: Sequence[Any], attributes: dict[str, Any]) -> Exception:
     """Makes an exception without its own constructor, which may have different parameters."""
     base = _builtin_base(own)
     error: Exception = base.__new__(own if issubclass(own, legacy) else _both(own, legacy), *args)
@@ -120,11 +122,18 @@ def _builtin_base(kind: type) -> Any:
     return kind if kind.__module__ == "builtins" else _builtin_base(kind.__base__ or Exception)
 
 
-@cached
-def _both(own: type, legacy: type) -> type:
+class _Unnoticed:
+    __slots__ = ()
+
+    def __init_subclass__(cls) -> None:
+        """Keeps the hooks of the program, such as a registry, from seeing a subclass."""
+
+
+@lru_cache(1024)
+def _both(own: Any, legacy: Any) -> type:
     def reduce(error: Exception) -> tuple[Any, ...]:  # This class has no name for pickle, which Celery uses.
         _, args, *state = _builtin_base(own).__reduce__(error)
         return _construct, (own, legacy, args, {**attributes_of(error), **(state[0] if state else {})})
 
     names = {"__module__": own.__module__, "__qualname__": own.__qualname__, "__reduce__": reduce}
-    return type(own.__name__, (legacy,) if issubclass(legacy, own) else (own, legacy), names)
+    return type(own.__name__, (_Unnoticed, legacy) if issubclass(legacy, own) else (_Unnoticed, own, legacy), names)

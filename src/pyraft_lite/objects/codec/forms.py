@@ -100,6 +100,7 @@ class Layout(msgspec.Struct, array_like=True):
 
     Attributes:
         required: The fields without a default.
+        late: The required fields that may be unset, since the constructor does not set them.
         renamed, removed: As the class declares them.
         members: The names of an enum's members; None for other classes.
         bits: The bits that the members of a ``Flag`` have.
@@ -110,6 +111,7 @@ class Layout(msgspec.Struct, array_like=True):
     required: list[str] = []
     renamed: dict[str, str] = {}
     removed: list[str] = []
+    late: list[str] = []
     members: list[str] | None = None
     bits: int = 0
     is_text: bool = False

@@ -2,17 +2,18 @@
 
 ``standard`` describes the encoding. After its tag, an enum has the name of its member. A record has up to four parts:
 its fields; those that have their defaults, which a version without them may ignore; its other attributes; and the names
-of attributes that were left out.
+of fields that are not set.
 """
 
+import re
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from datetime import UTC
-from enum import Enum
+from enum import Enum, Flag
 from functools import cached_property
 from itertools import chain, repeat
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 from msgspec.msgpack import Ext
@@ -21,11 +22,18 @@ from pyraft_lite.objects.codec.annotations import Schema
 from pyraft_lite.objects.codec.conversions import convert, to_base
 from pyraft_lite.objects.codec.encoder import in_order
 from pyraft_lite.objects.codec.forms import ANY, MAX_DEPTH, OPEN, Form, Layout, MismatchError, Option
-from pyraft_lite.objects.codec.records import MODEL_SLOTS, POST_INIT, attributes_of, fields_of, is_model
+from pyraft_lite.objects.codec.records import MODEL_SLOTS, attributes_of, fields_of, generic_of, is_model, post_init_of
 from pyraft_lite.objects.codec.standard import CLASSES, FACTORIES, LEAVES, MAPPINGS, NAMES, SCALARS, SEQUENCES
 
 _encode = msgspec.msgpack.Encoder().encode
 _are_scalars = frozenset(SCALARS).issuperset
+
+
+class PostInitNeededError(MismatchError):
+    """A record has an attribute that cannot be sent, or a field that its ``__post_init__`` may have converted."""
+
+    def warning(self, names: list[str]) -> str:
+        return f"only the fields are sent, and __post_init__ runs again, because of {self.describe(names)}"
 
 
 class Packer:
@@ -33,6 +41,7 @@ class Packer:
 
     Args:
         details: Keep what ``==`` ignores: time zones, the length of a ``deque``, the factory of a ``defaultdict``.
+        attributes: Keep the attributes of records that are not fields.
 
     Attributes:
         is_plain: The values have only classes of MessagePack, so they are encoded as 0.11 did.
@@ -41,11 +50,13 @@ class Packer:
 
     is_plain = _may_convert = True
     _is_careful = False  # Look for numbers and strings that MessagePack cannot hold.
+    _conversions = 0
     warning = ""
 
-    def __init__(self, schema: Schema, *, details: bool = True) -> None:
+    def __init__(self, schema: Schema, *, details: bool = True, attributes: bool = True) -> None:
         self._schema = schema
         self._details = details
+        self._attributes = attributes
 
     def encode(self, values: Iterable[Any]) -> list[bytes]:
         """Returns each value as MessagePack.
@@ -72,8 +83,8 @@ class Packer:
         if kind in form.scalars:
             return self._scalar(value) if self._is_careful else value
         if depth >= MAX_DEPTH:
-            raise MismatchError(f"it contains itself, or is nested {MAX_DEPTH} levels deep: use a flat list, with ids")
-        if ANY in form.by_name and self._schema.names.get(kind) not in form.by_name:
+            raise RecursionError(f"it contains itself, or is nested {MAX_DEPTH} levels deep: use a flat list, with ids")
+        if ANY in form.by_name and self._may_convert:
             return self._any(value, depth)
         options = form.find(self._schema.names.get(kind, ""), self._schema.shape.layouts)
         if kind not in NAMES:
@@ -82,8 +93,6 @@ class Packer:
             return self._option(options[0], value, depth)
         if options:
             return self._one_of(form, options, value, depth)
-        if not self._may_convert:
-            raise _unexpected(form, value)
         return self._convert(form, value, depth)
 
     def _one_of(self, form: Form, options: list[Option], value: Any, depth: int) -> Any:
@@ -113,9 +122,20 @@ class Packer:
                 value = value.astimezone(UTC)
             return self._tagged(option.name, LEAVES[kind][0](value))
         layout = self._schema.shape.layouts[option.layout]
-        if isinstance(value, Enum):
-            return self._tagged(option.name, [value.name if value.name in type(value).__members__ else value.value])
-        return self._tagged(option.name, [str(value)] if layout.is_text else self._record(layout, value, depth + 1))
+        if isinstance(value, Enum) and value.name in type(value).__members__:
+            return self._tagged(option.name, [value.name])
+        if isinstance(value, Flag):
+            return self._tagged(option.name, [value.value])
+        if isinstance(value, Enum) or (layout.is_text and cast(Any, type(value))(str(value)) != value):
+            raise MismatchError(f"{value!r:.100} cannot be rebuilt from its name or text: send a plain value")
+        if layout.is_text:
+            return self._tagged(option.name, [str(value)])
+        allowed = self._may_convert
+        self._may_convert = allowed and not is_model(type(value))  # A validator has chosen the classes.
+        try:
+            return self._tagged(option.name, self._record(layout, value, depth + 1))
+        finally:
+            self._may_convert = allowed
 
     def _tagged(self, name: str, parts: Iterable[Any]) -> list[Any]:
         self.is_plain = False
@@ -139,15 +159,17 @@ class Packer:
                 raise error.within(f"[{step!r:.100}]") from None
         return packed
 
-    def _column(self, form: Form, values: Any, steps: Iterable[Any], depth: int) -> list[Any]:
+    def _column(self, form: Form, values: Any, steps: Iterable[Any], depth: int, *, are_keys: bool) -> list[Any]:
         if not self._is_careful and form.scalars.issuperset(map(type, values)):
             return [*values]
+        if are_keys and ANY in form.by_name and self._may_convert:
+            return [self._any(each, depth, is_key=True) for each in values]
         return self._all(repeat(form), values, steps, depth)
 
     def _sequence(self, kind: Any, option: Option, value: Any, depth: int) -> list[Any]:
         values = in_order(value) if isinstance(value, set | frozenset) else value  # The same on all nodes.
         if not option.is_fixed:
-            items = self._column(option.items[0], values, range(len(values)), depth)
+            items = self._column(option.items[0], values, range(len(values)), depth, are_keys=kind in (set, frozenset))
         elif len(values) == len(option.items):
             items = self._all(option.items, values, range(len(values)), depth)
         else:
@@ -166,8 +188,8 @@ class Packer:
             return dict(
                 zip(value, self._all(map(layout.fields.__getitem__, value), value.values(), value, depth), strict=True)
             )
-        keys = self._column(option.items[0], value.keys(), value, depth)
-        pairs = zip(keys, self._column(option.items[1], value.values(), value, depth), strict=True)
+        keys = self._column(option.items[0], value.keys(), value, depth, are_keys=True)
+        pairs = zip(keys, self._column(option.items[1], value.values(), value, depth, are_keys=False), strict=True)
         if kind is dict and _are_scalars(map(type, keys)):
             if len(packed := dict(pairs)) < len(value):
                 raise MismatchError(f"two keys are the same as {option.items[0]}: convert them yourself")
@@ -181,49 +203,64 @@ class Packer:
         attributes = dict(zip(layout.fields, value, strict=True)) if isinstance(value, tuple) else attributes_of(value)
         given, defaults, others = dict[str, Any](), dict[str, Any](), dict[str, Any]()
         unset = [name for name in layout.fields if name not in attributes]
+        conversions, chosen = self._conversions, attributes.get(MODEL_SLOTS[0], ())
         for name, each in attributes.items():
+            form = layout.fields.get(name)
             try:
-                if (form := layout.fields.get(name)) is not None:
+                if form is not None:
                     packed = self._pack(form, each, depth)
                     if form.is_constrained:
                         _check_constraints(form, each)
                     constant = fields[name].constant if fields else kind._field_defaults.get(name, self)
-                    (defaults if type(each) is type(constant) and each == constant else given)[name] = packed
-                elif not (each is None and name in MODEL_SLOTS) and not _is_cache(kind, name):
-                    others[name] = self._pack(OPEN, each, depth)
+                    is_default = name not in chosen and type(each) is type(constant) and each == constant
+                    (defaults if is_default else given)[name] = packed
+                    if self._attributes and self._conversions > conversions and post_init_of(kind):
+                        raise PostInitNeededError("its class is not the annotated one: correct the annotation")
+                elif self._attributes and not (each is None and name in MODEL_SLOTS) and not _is_cache(kind, name):
+                    others[name] = self._attribute(each, depth)
             except MismatchError as error:
-                if name in fields or not _is_made_by_post_init(kind, name):
-                    raise error.within(f".{name}") from None
-                unset.append(name)
-        if unset and (lacking := [name for name in layout.required if name in unset]):
+                raise error.within(f".{name}") from None
+        if unset and (lacking := [name for name in layout.required if name in unset and name not in layout.late]):
             raise MismatchError(f"the {kind.__name__} has no value for {lacking[0]}: set the field")
         parts = [given, defaults, others, unset]
         while parts and not parts[-1]:
             parts.pop()
         return parts
 
+    def _attribute(self, value: Any, depth: int) -> Any:
+        try:
+            return self._pack(OPEN, value, depth)
+        except (MismatchError, RecursionError) as error:
+            raise PostInitNeededError(str(error)) from None
+
     # -- conversions --------------------------------------------------------------------------------------------------
 
     def _convert(self, form: Form, value: Any, depth: int) -> Any:
         """Encodes a value whose class the form does not name."""
-        kind, classes = type(value), self._schema.classes
+        kind = type(value)
         if not isinstance(value, Enum) and type(base := to_base(value)) is not kind:
             return self._pack(form, base, depth)
         if kind is int and float in form.scalars:
-            return float(value)
-        for option in form.options:
-            target = CLASSES.get(option.name) or classes.get(option.layout)
+            return float(value) if self._may_convert else self._scalar(value)
+        targets = [(each, CLASSES.get(each.name) or self._schema.classes.get(each.layout)) for each in form.options]
+        for option, target in targets:
+            if target is not None and is_model(target) and generic_of(target) is generic_of(kind):
+                return self._option(option, value, depth)
+            if target is not None and option.name not in CLASSES and isinstance(value, target):
+                text = f"{kind.__name__} would arrive as its base class {target.__name__}"
+                raise MismatchError(f"{text}: annotate it as {target.__name__} | {kind.__name__}")
+        if not self._may_convert and not form.is_open:
+            raise _unexpected(form, value)
+        self._conversions += 1
+        for option, target in targets:
             if target in SEQUENCES and isinstance(value, SEQUENCES):
                 return self._sequence(target, option, value, depth + 1)
             if target in MAPPINGS and isinstance(value, dict):
                 return self._mapping(target, option, value, depth + 1)
-            if target is not None and is_model(target) and _generic_of(target) is _generic_of(kind):
-                return self._option(option, value, depth)
-            if target is not None and target not in NAMES and isinstance(value, target):
-                text = f"{kind.__name__} would arrive as its base class {target.__name__}"
-                raise MismatchError(f"{text}: annotate it as {target.__name__} | {kind.__name__}")
         if form.is_open:
-            raise MismatchError(f"no annotation names the class {kind.__qualname__}: declare a field of this type")
+            raise MismatchError(
+                f"no annotation names the class {kind.__qualname__}: use it in a field, or a standard type"
+            )
         try:
             converted = convert(value, form.hint)
         except MismatchError:
@@ -234,28 +271,48 @@ class Packer:
             raise _unexpected(form, value)
         return self._pack(form, converted, depth + 1)
 
-    def _any(self, value: Any, depth: int) -> Any:
+    def _any(self, value: Any, depth: int, *, is_key: bool = False) -> Any:
         """Encodes a value without an annotation. Only the classes of MessagePack arrive."""
         with suppress(MismatchError):
             trial = Packer(self._schema)
-            trial._is_careful = self._is_careful
             packed = trial._pack(OPEN, value, depth)
             if trial.is_plain:
-                return packed
+                return self._pack(OPEN, value, depth) if self._is_careful else packed
         annotation = _annotation_for(value)
         try:
-            converted = convert(value, Any)
+            converted = next(iter(convert({value: None}, Any))) if is_key else convert(value, Any)
         except (TypeError, OverflowError, UnicodeEncodeError, msgspec.DecodeError) as error:
             raise MismatchError(
                 f"{error} without an annotation: annotate it as {annotation}, or use a dataclass"
             ) from None
         if (becomes := _annotation_for(converted)) != annotation:
             self.warning = f"a {annotation} arrives as {becomes}, since it has no annotation or Any: write {annotation}"
+        elif "datetime" in annotation and repr(converted) != repr(value):
+            self.warning = f"a datetime arrives in UTC, since it has no annotation or Any: write {annotation}"
         return self._pack(OPEN, converted, depth)
 
 
+def check_remade(schema: Schema, error: PostInitNeededError, values: Sequence[Any], remake: Callable[[], Any]) -> None:
+    """Checks that the legacy encoding, whose decoder runs ``__post_init__``, keeps the fields of some values.
+
+    Args:
+        remake: Returns the values as they arrive in that encoding.
+
+    Raises:
+        PostInitNeededError: ``error``, if it does not.
+    """
+    packer = Packer(schema, details=False, attributes=False)
+    with suppress(Exception):  # Also those of the program.
+        if packer.encode(remake()) == packer.encode(values):
+            return
+    raise error
+
+
 def _unexpected(form: Form, value: Any, error: Exception | None = None) -> MismatchError:
-    reason = "" if error is None or (str(error).startswith("Expected") and "- at" not in str(error)) else f" ({error})"
+    is_useful = isinstance(error, msgspec.ValidationError) and not re.search(
+        r"^Expected[^-]*$|cannot be sent", str(error)
+    )
+    reason = f" ({error})" if is_useful else ""
     text = f"expected {form}, got {'None' if value is None else type(value).__qualname__}{reason}"
     return MismatchError(f"{text}: convert the value, or change the annotation")
 
@@ -279,17 +336,6 @@ def _check_constraints(form: Form, value: Any) -> None:
 
 def _is_cache(kind: type, name: str) -> bool:
     return isinstance(getattr(kind, name, None), cached_property)
-
-
-def _is_made_by_post_init(kind: type, name: str) -> bool:
-    """Returns whether the receiver can make an attribute that cannot be sent, such as a compiled pattern."""
-    functions = [getattr(kind, each, None) for each in POST_INIT]
-    return any(name in (*each.__code__.co_names, *each.__code__.co_consts) for each in functions if each)
-
-
-def _generic_of(kind: Any) -> Any:
-    """Returns ``Page`` for pydantic's classes ``Page`` and ``Page[Item]``, whose instances are equal."""
-    return getattr(kind, "__pydantic_generic_metadata__", {}).get("origin") or kind
 
 
 def _annotation_for(value: Any, levels: int = 5) -> str:

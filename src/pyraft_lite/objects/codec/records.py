@@ -4,25 +4,35 @@ Neither pydantic nor attrs is imported here. A program that has their classes ha
 """
 
 import dataclasses
+import logging
 import sys
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import MISSING, is_dataclass
-from functools import lru_cache, partial
-from typing import Any, NamedTuple, TypeVar, cast
+from functools import partial, wraps
+from typing import Any, NamedTuple, TypeVar
+from weakref import WeakKeyDictionary
 
 import msgspec
 
 MODEL_SLOTS = ("__pydantic_fields_set__", "__pydantic_extra__", "__pydantic_private__")
 """The attributes that a pydantic model has besides its fields."""
 
-POST_INIT = ("__post_init__", "__attrs_post_init__")
+logger = logging.getLogger("node")
 
-F = TypeVar("F", bound=Callable[..., Any])
+T = TypeVar("T")
 
 
-def cached(function: F) -> F:
-    """Caches the results of a function of classes, which mypy does not accept as keys of ``lru_cache``."""
-    return cast(F, lru_cache(1024)(function))
+def _cached(function: Callable[[type], T]) -> Callable[[type], T]:
+    """Caches a function of classes. It must not keep them alive: see ``Names.check_lost``."""
+    results: WeakKeyDictionary[type, T] = WeakKeyDictionary()
+
+    @wraps(function)
+    def find(kind: type) -> T:
+        if (found := results.get(kind)) is None:
+            found = results[kind] = function(kind)
+        return found
+
+    return find
 
 
 class Field(NamedTuple):
@@ -47,12 +57,22 @@ def is_record(kind: type) -> bool:
     return is_dataclass(kind) or issubclass(kind, msgspec.Struct) or hasattr(kind, "__attrs_attrs__") or is_model(kind)
 
 
+def post_init_of(kind: type) -> Callable[[Any], object] | None:
+    """Returns the method that completes a new record, if there is one."""
+    return getattr(kind, "__post_init__", None) or getattr(kind, "__attrs_post_init__", None)
+
+
+def generic_of(kind: Any) -> Any:
+    """Returns ``Page`` for pydantic's classes ``Page`` and ``Page[Item]``, whose instances are equal."""
+    return getattr(kind, "__pydantic_generic_metadata__", {}).get("origin") or kind
+
+
 def stored_fields(kind: type) -> dict[str, Field]:
     """Returns the fields of a class that snapshots list. Nodes up to 0.11 would reject those of other records."""
     return fields_of(kind) if is_dataclass(kind) or issubclass(kind, msgspec.Struct) else {}
 
 
-@cached
+@_cached
 def fields_of(kind: type) -> dict[str, Field]:
     """Returns the fields that a class declares, in order."""
     return dict(_fields(kind))
@@ -93,7 +113,7 @@ def _model_field(info: Any) -> Field:
     return Field(lambda owner: make(validated_data=attributes_of(owner)), constant)
 
 
-@cached
+@_cached
 def changes_of(kind: type) -> tuple[dict[str, str], set[str]]:
     """Returns the fields that a class and its bases declare as renamed, with their new names, and those removed.
 
@@ -123,6 +143,23 @@ def changes_of(kind: type) -> tuple[dict[str, str], set[str]]:
     return renamed, removed
 
 
+def default_for(target: Any, name: str) -> Any:
+    """Returns the default of a field that a stored record lacks. Warns once if it is not the same each time."""
+    kind = type(target)
+    make: Any = fields_of(kind)[name].default
+    value = make(target)
+    if (kind, name) not in _tried:
+        _tried.add((kind, name))
+        again = make(target)
+        if again != value and " at 0x" not in repr(value):
+            text = "%s.%s is new, and its default differs each time, so nodes diverge: give it a constant default"
+            logger.error(text, kind.__qualname__, name)
+    return value
+
+
+_tried: set[tuple[type, str]] = set()
+
+
 def fill(target: Any, attributes: Mapping[str, Any], unset: Collection[str] = ()) -> None:
     """Sets the attributes of an empty record, without its validators. Fields that they lack get their defaults."""
     kind = type(target)
@@ -131,7 +168,7 @@ def fill(target: Any, attributes: Mapping[str, Any], unset: Collection[str] = ()
         if name in attributes:
             object.__setattr__(target, name, attributes[name])
         elif field.default is not None and name not in unset:
-            object.__setattr__(target, name, field.default(target))
+            object.__setattr__(target, name, default_for(target, name))
     for name, value in attributes.items():
         if name not in fields and name not in MODEL_SLOTS:
             object.__setattr__(target, name, value)

@@ -6,6 +6,7 @@ is an array that starts with a tag, an extension that holds the name of its clas
 
 import ipaddress
 import pathlib
+import re
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable
 from datetime import date, datetime, time, timedelta, timezone
@@ -32,6 +33,11 @@ TEXTS = (
 """Classes whose constructors accept the text of a value."""
 
 
+def unfrozen(kind: Any) -> Any:
+    """Returns the real class for the ``date`` or ``datetime`` of freezegun, which tests use for values and imports."""
+    return kind.__base__ if getattr(kind, "__module__", "") == "freezegun.api" else kind
+
+
 def _write_time(value: datetime | time) -> list[Any]:
     """Returns the local time and its zone: a name, or otherwise the offset in microseconds."""
     zone, offset = value.tzinfo, value.utcoffset()
@@ -53,8 +59,9 @@ def _read_bytes(kind: Callable[[bytes], Any], data: bytes) -> Any:
 LEAVES: dict[type, tuple[Callable[[Any], list[Any]], Callable[..., Any]]] = {
     **{kind: (lambda value: [str(value)], kind) for kind in TEXTS},
     **{kind: (lambda x: [bytes(x)], partial(_read_bytes, kind)) for kind in (bytearray, memoryview, msgspec.Raw)},
-    **{kind: (_write_time, partial(_read_time, kind)) for kind in (datetime, time)},
-    date: (lambda value: [value.isoformat()], date.fromisoformat),
+    **{kind: (_write_time, partial(_read_time, kind)) for kind in (unfrozen(datetime), time)},
+    unfrozen(date): (lambda value: [value.isoformat()], unfrozen(date).fromisoformat),
+    re.Pattern: (lambda value: [value.pattern, value.flags], re.compile),
     timedelta: (lambda value: [value.days, value.seconds, value.microseconds], timedelta),
     Fraction: (lambda x: [*map(hex, x.as_integer_ratio())], lambda a, b: Fraction(int(a, 16), int(b, 16))),
     UUID: (lambda value: [value.bytes], lambda data: UUID(bytes=data)),

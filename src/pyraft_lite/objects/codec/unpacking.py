@@ -4,17 +4,19 @@ It constructs only classes that the annotations name, and runs none of their val
 """
 
 from collections import defaultdict, deque
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from copy import deepcopy
+from dataclasses import is_dataclass
 from itertools import cycle
 from typing import Any
 
 import msgspec
 from msgspec.msgpack import Ext
 
+from pyraft_lite.objects.codec.conversions import convert
 from pyraft_lite.objects.codec.forms import MAX_DEPTH, OPEN, OWN, Form, Layout, MismatchError, Option, Shape
-from pyraft_lite.objects.codec.records import MODEL_SLOTS, POST_INIT, fill
+from pyraft_lite.objects.codec.records import MODEL_SLOTS, fill, is_model, post_init_of
 from pyraft_lite.objects.codec.standard import CLASSES, FACTORIES, LEAVES, MAPPINGS, NAMES, SEQUENCES
 
 
@@ -24,7 +26,12 @@ class Unpacker:
     Args:
         classes: Those of the shape's layouts. Without them, it only checks whether a member could decode the values.
         is_result: Ignore new fields and names of classes, since clients are upgraded after the nodes.
+
+    Attributes:
+        has_defaults: A record lacked a field, which got its default.
     """
+
+    has_defaults = False
 
     def __init__(self, shape: Shape, classes: Mapping[str, Any] | None = None, *, is_result: bool = False) -> None:
         self._shape = shape
@@ -122,10 +129,14 @@ class Unpacker:
             return kind[member] if kind else member
         if layout.is_text:
             return kind(*parts) if kind else object()
-        attributes = self._attributes(layout, depth, *parts[:3])
-        return _build(kind, layout, attributes, parts[3] if parts[3:] else ()) if kind else object()
+        unset = parts[3] if parts[3:] else ()
+        attributes = self._attributes(layout, depth, *parts[:3], unset=unset)
+        self.has_defaults |= len(attributes.keys() & layout.fields.keys()) + len(unset) < len(layout.fields)
+        return _build(kind, layout, attributes, unset) if kind else object()
 
-    def _attributes(self, layout: Layout, depth: int, *parts: dict[str, Any]) -> dict[str, Any]:
+    def _attributes(
+        self, layout: Layout, depth: int, *parts: dict[str, Any], unset: Collection[str] = ()
+    ) -> dict[str, Any]:
         """Returns the attributes of a record by today's names."""
         given, defaults, others = (*parts, {}, {}, {})[:3]
         attributes, unknown = {}, []
@@ -142,30 +153,57 @@ class Unpacker:
             except MismatchError as error:
                 raise error.within(f".{name:.100}") from None
         # If a result also lacks a field, this one may be its new name.
-        if unknown and not (self._is_result and attributes.keys() >= layout.fields.keys()):
+        if unknown and not self._is_result:
             raise MismatchError("this field is unknown").within(f".{unknown[0]!s:.100}")
+        if unknown and (lacking := [name for name in layout.fields if name not in attributes and name not in unset]):
+            raise MismatchError("this field is missing, and may have been renamed").within(f".{lacking[0]}")
         for name in layout.required:
-            if name not in attributes:
+            if name not in attributes and not (name in unset and name in layout.late):
                 raise MismatchError("this field is required").within(f".{name}")
         return attributes
 
 
-def _build(kind: Any, layout: Layout, attributes: dict[str, Any], unset: list[str] | tuple[()]) -> Any:
+class LegacyUnpacker(Unpacker):
+    """Decodes values without classes, if msgspec cannot: an annotation has become a union, or a field was renamed.
+
+    The first option of a union that fits is taken. As with msgspec, ``__post_init__`` runs.
+    """
+
+    def _unpack(self, form: Form, packed: Any, depth: int) -> Any:
+        if form.is_open:
+            return packed
+        for option in form.options:
+            with suppress(MismatchError, msgspec.ValidationError):
+                return self._as_option(option, packed, depth, is_only=len({x.layout for x in form.options} - {""}) == 1)
+        raise MismatchError(f"expected {form}, got {type(packed).__name__}")
+
+    def _as_option(self, option: Option, packed: Any, depth: int, *, is_only: bool) -> Any:
+        kind: Any = CLASSES.get(option.name) or (self._classes or {})[option.layout]
+        if kind in SEQUENCES and type(packed) is list:
+            return kind(self._items(option, packed, depth))
+        if kind in MAPPINGS and type(packed) is dict:
+            return self._mapping(kind, option, packed, depth)
+        if type(packed) is dict and (is_dataclass(kind) or hasattr(kind, "__attrs_attrs__") or is_model(kind)):
+            layout = self._shape.layouts[option.layout]
+            parts = ({}, packed) if is_only else (packed,)  # Unknown keys were ignored, but here they tell the class.
+            new = _build(kind, layout, self._attributes(layout, depth, *parts, unset=layout.late), ())
+            if complete := post_init_of(kind):
+                complete(new)
+            return new
+        value = convert(packed, kind)
+        if option.only is not None and (value.name if option.layout else value) not in option.only:
+            raise MismatchError(f"{value!r:.100} is unknown")
+        return value
+
+
+def _build(kind: Any, layout: Layout, attributes: dict[str, Any], unset: Collection[str]) -> Any:
     if issubclass(kind, tuple):
         return tuple.__new__(kind, map((kind._field_defaults | attributes).__getitem__, layout.fields))
-    is_struct = issubclass(kind, msgspec.Struct)
-    hook = next((getattr(kind, name) for name in POST_INIT if hasattr(kind, name)), None)
-    if hook is None or not (is_struct or any(name not in layout.fields for name in unset)):
-        if is_struct:
-            return kind(**attributes)
-        fill(new := object.__new__(kind), attributes, unset)
+    if not issubclass(kind, msgspec.Struct):
+        fill(new := kind.__new__(kind), attributes, unset)
         return new
-    # The hook must run, since a Struct cannot be made without it, or to make an attribute. It gets copies to change.
-    if is_struct:
-        new = kind(**deepcopy({name: each for name, each in attributes.items() if name in layout.fields}))
-    else:
-        fill(new := object.__new__(kind), deepcopy(attributes), unset)
-        hook(new)
+    fields = {name: each for name, each in attributes.items() if name in layout.fields}
+    new = kind(**(deepcopy(fields) if post_init_of(kind) else fields))  # It runs that method, which may change them.
     for name, each in attributes.items():
-        (msgspec.structs.force_setattr if is_struct else object.__setattr__)(new, name, each)
+        (msgspec.structs.force_setattr if name in fields else setattr)(new, name, each)
     return new

@@ -8,6 +8,7 @@ confirmed, and returns them to repeated commands (see "Client interaction" in th
 import logging
 from asyncio import CancelledError
 from collections.abc import Sized
+from contextlib import suppress
 from typing import Any, BinaryIO, get_type_hints
 
 import msgspec
@@ -226,7 +227,7 @@ class ObjectMachine:
         except (KeyError, ValueError, UpgradeNeededError) as error:
             # The leader has checked them, so this node is out of date. It must stop, since the others run the command.
             text = f"the log has a command that this version of the program lacks: {error}"
-            raise StorageError(f"{text}; install a newer version") from None
+            raise StorageError(f"{text}; install a newer version, or declare what was renamed or removed") from None
         self._index, self._time = index, time
         log = self.state.log = _log(index, time, ALL_CALLS if self.version >= ClusterVersion.EXACT_CALLS else NO_CALLS)
         response = self._run(method, arguments, is_legacy=is_legacy(data))
@@ -254,6 +255,8 @@ class ObjectMachine:
             details = ()
         if is_legacy:
             return _encode(Response(error=name, details=tuple(details)))
+        with suppress(Exception):  # Some classes, such as pydantic's, keep their text elsewhere.
+            details = details or [*filter(None, [str(error).encode(errors="replace").decode()])]
         raised, trace = pack_exception(self._kind, error), format_frames(error)
         return _encode(ExactResponse(error=name, details=tuple(details), raised=raised, trace=trace))
 

@@ -13,6 +13,7 @@ from grpc_lite.messages import MAX_MESSAGE_BYTES
 from grpc_lite.server.interface import CallContext, HandlerRegistry
 from grpc_lite.status import CallError
 from pyraft_lite.core.errors import RaftError
+from pyraft_lite.objects.codec.forms import MismatchError
 from pyraft_lite.objects.errors import UpgradeNeededError
 from pyraft_lite.objects.messages import (
     REPORT_EFFECTS,
@@ -105,7 +106,7 @@ class ObjectService:
             try:
                 method = self._machine.check(command.method, command.arguments, is_command=True)
                 arguments = self.versions.admit(method, bytes(command.arguments))
-            except UpgradeNeededError as error:
+            except (UpgradeNeededError, MismatchError) as error:
                 raise _upgrade_needed(error) from None
             command = msgspec.structs.replace(command, arguments=msgspec.Raw(arguments))
         elif isinstance(command, Command):
@@ -140,7 +141,7 @@ class ObjectService:
             raise _upgrade_needed(error) from None
 
 
-def _upgrade_needed(error: UpgradeNeededError) -> CallError:
+def _upgrade_needed(error: Exception) -> CallError:
     return CallError(grpc.StatusCode.FAILED_PRECONDITION, str(error))
 
 

@@ -60,6 +60,7 @@ class Versions:
         Raises:
             UpgradeNeededError: There is none. The member would change the call, or stop.
         """
+        arguments = method.arguments.complete(arguments)
         count, announced = len(split(arguments)), self.announced
         for each in announced:
             if each.commands.get(method.name, -1) < count:
@@ -69,7 +70,9 @@ class Versions:
                     method.arguments.check_against(_decode_shape(shape), arguments)
                 except MismatchError as error:
                     text = f"node {each.node} has a different version of {method.name}, which cannot decode this call"
-                    raise UpgradeNeededError(f"{text}: {error.describe(method.arguments.names)}") from None
+                    raise UpgradeNeededError(
+                        f"{text}: {error.describe(method.arguments.names)}; finish the upgrade"
+                    ) from None
         if self._machine.version is ClusterVersion.EXACT_CALLS:
             return arguments
         if method.name not in self._machine.nesting:
