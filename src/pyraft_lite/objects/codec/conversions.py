@@ -89,8 +89,8 @@ def convert(value: Any, hint: Any) -> Any:
         Exception: There is no such conversion.
     """
     data = encode(value)
-    converted = msgspec.msgpack.decode(data, type=hint, dec_hook=_decode_other)
-    if hint is not Any and not isinstance(value, str):
+    converted = msgspec.msgpack.decode(data, type=unfrozen(hint), dec_hook=_decode_other)
+    if hint not in (Any, msgspec.Raw) and not isinstance(value, str):
         _check_keys(msgspec.msgpack.decode(data), converted)
     return converted
 

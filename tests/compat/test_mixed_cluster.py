@@ -1,0 +1,82 @@
+"""Nodes and clients of 0.11.0, from the repository's history, work with today's."""
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from pyraft_lite import UpgradeNeededError, call_timeout
+from pyraft_lite.testing import LocalCluster
+from tests.compat.till import Payment, Price, Till
+from tests.docs.walk_through import ROOT
+
+RELEASE = "1a09c4d"
+
+
+@pytest.fixture
+def old_sources(tmp_path):
+    archive = tmp_path / "old.tar"
+    command = ["git", "archive", "--output", archive, RELEASE, "src"]
+    if not shutil.which("git") or subprocess.run(command, cwd=ROOT, capture_output=True, check=False).returncode:
+        pytest.skip("needs the repository's history")
+    shutil.unpack_archive(archive, tmp_path / "old", filter="data")
+    return tmp_path / "old/src"
+
+
+class MixedCluster(LocalCluster):
+    def __init__(self, directory: Path, old_sources: Path):
+        super().__init__(Till, directory, size=2)
+        self.old = {*self.nodes}
+        self.sources = old_sources
+
+    def command(self, node):
+        python, flag, program, *arguments = super().command(node)
+        if node.name in self.old:
+            program = program.replace("sys.path = [", f"sys.path = [{str(self.sources)!r}, ")
+        return [python, flag, program, *arguments]
+
+    @staticmethod
+    def _run(command, log):
+        """Starts an interpreter: the forks of other tests have imported today's sources."""
+        return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
+    def lead(self, name):
+        address = self.nodes[name].address
+        if (leader := self.leader()) != name:
+            self.operate(leader, "LeadershipTransferToServer", id=address, address=address)
+        self.wait_for(lambda: self.leader() == name, f"{name} leads")
+
+    def upgrade(self, name):
+        self.stop(name)
+        self.old.remove(name)
+        self.start(name)
+
+    def pay_with_old_client(self):
+        program = f"""
+from tests.compat.till import Payment, Till
+with Till.connect({self.addresses!r}, timeout=30) as till:
+    assert till.pay((Payment(1),)) == (Payment(1),)
+"""
+        path = os.pathsep.join(map(str, (self.sources, ROOT)))
+        subprocess.run([sys.executable, "-c", program], env=os.environ | {"PYTHONPATH": path}, check=True)
+
+
+def test_calls_go_through_a_rolling_upgrade_or_wait_for_its_end(tmp_path, old_sources):
+    with MixedCluster(tmp_path / "nodes", old_sources) as cluster, Till.connect(cluster.addresses, 30) as till:
+        cluster.upgrade("b")
+        for leader in cluster.nodes:
+            cluster.lead(leader)
+            cluster.pay_with_old_client()
+            assert till.pay((Payment(2),)) == (Payment(2),)
+            assert till.count(Payment(2)) == next(till.watch(Till.count, Payment(2))) > 0
+            with pytest.raises(UpgradeNeededError, match=f"0.12.* {cluster.nodes['a'].address}$"), call_timeout(3):
+                till.charge(Price(1))
+            cluster.operate(leader, "Snapshot")
+        cluster.upgrade("a")
+        assert till.charge(Price(1)) == 100
+        cluster.pay_with_old_client()
+        assert (till.count(Payment(1)), till.count(Payment(2))) == (3, 2)
+        cluster.wait_until_equal()
