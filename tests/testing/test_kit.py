@@ -86,7 +86,7 @@ def test_a_restored_state_is_equal() -> None:
     sink = BytesIO()
     snapshot.persist(sink)
     restored.restore(BytesIO(sink.getvalue()))
-    assert restored.snapshot().parts == snapshot
+    assert restored.snapshot().parts == snapshot.parts
 
 
 def test_clients_that_fail_or_hang_fail_the_test() -> None:
