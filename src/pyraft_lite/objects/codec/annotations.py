@@ -66,6 +66,7 @@ class Schema:
         self.problems: dict[str, bool] = {}
         self._keys: dict[tuple[type, str], str] = {}
         self.shape.forms += [self._form(hint, _Scope()) for hint in hints]
+        self.scalars = [form.scalars for form in self.shape.forms]
 
     def _form(self, hint: Any, scope: _Scope) -> Form:
         if isinstance(hint, typing.TypeVar) and (bound := scope.variables.get(hint)):

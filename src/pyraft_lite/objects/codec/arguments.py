@@ -20,7 +20,7 @@ import msgspec
 from pyraft_lite.objects.codec import conversions
 from pyraft_lite.objects.codec.annotations import Schema
 from pyraft_lite.objects.codec.forms import MAX_DEPTH, MismatchError, Shape
-from pyraft_lite.objects.codec.packing import Packer, PostInitNeededError, check_remade
+from pyraft_lite.objects.codec.packing import Packer, PostInitNeededError, check_remade, encode_scalars
 from pyraft_lite.objects.codec.unpacking import LegacyUnpacker, Unpacker
 
 UNDECODABLE = "cannot decode the arguments"
@@ -80,6 +80,7 @@ class Arguments:
             self._legacy = conversions.decoder_for(struct)
         self.is_new = is_new or self._legacy is None
         self._has_renames = any(each.renamed for each in self.schema.shape.layouts.values())
+        self._head = _join([b""] * len(self.names), exact=self.is_new or self._has_renames)
 
     def encode(self, values: Sequence[Any]) -> tuple[bytes, str]:
         """Returns the encoded arguments, and a warning if one was converted for want of an annotation.
@@ -87,6 +88,8 @@ class Arguments:
         Raises:
             MismatchError: One would not arrive as it is.
         """
+        if (scalars := encode_scalars(self.schema, values)) is not None:
+            return self._head + scalars, ""
         packer = Packer(self.schema)
         try:
             items = packer.encode(values)
@@ -114,7 +117,7 @@ class Arguments:
 
     def complete(self, data: bytes) -> bytes:
         """Returns exact arguments with the defaults that would differ between nodes, such as those of ``uuid4``."""
-        if not is_exact(data) or not self.schema.classes:
+        if not self.schema.classes:
             return data
         unpacker = Unpacker(self.schema.shape, self.schema.classes)
         values = _unpack(unpacker, data)

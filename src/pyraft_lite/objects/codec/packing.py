@@ -13,6 +13,7 @@ from datetime import UTC
 from enum import Enum, Flag
 from functools import cached_property
 from itertools import chain, repeat
+from operator import contains
 from typing import Any, cast
 
 import msgspec
@@ -290,6 +291,16 @@ class Packer:
         elif "datetime" in annotation and repr(converted) != repr(value):
             self.warning = f"a datetime arrives in UTC, since it has no annotation or Any: write {annotation}"
         return self._pack(OPEN, converted, depth)
+
+
+def encode_scalars(schema: Schema, values: Sequence[Any]) -> bytes | None:
+    """Encodes the most common values faster than a :class:`Packer`; None unless all are scalars that fit."""
+    if not all(map(contains, schema.scalars, map(type, values))):
+        return None
+    try:
+        return b"".join(map(_encode, values))
+    except (OverflowError, UnicodeEncodeError):
+        return None
 
 
 def check_remade(schema: Schema, error: PostInitNeededError, values: Sequence[Any], remake: Callable[[], Any]) -> None:
