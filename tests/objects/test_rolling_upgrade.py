@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from pyraft_lite import Replicated, UpgradeNeededError, command, query
+from pyraft_lite.core import State
 from pyraft_lite.objects.messages import ClusterVersion
 from pyraft_lite.objects.server import serving
 from pyraft_lite.testing.simulation import play
@@ -80,7 +81,7 @@ def test_only_a_call_that_uses_something_new_waits_for_the_upgrade(leader_is_new
         leader = first if leader_is_new else others[0]
         if world.leader is not leader:
             await operate(world.target, "LeadershipTransferToServer", id=leader.address, address=leader.address)
-            await world.wait_for(lambda: world.leader is leader)
+            await world.wait_for(lambda: leader.raft.state is State.LEADER and world.is_settled)
         async with new.Flags.connect(world.target) as flags, old.Flags.connect(world.target) as old_flags:
             calls = {
                 r"flag\.percent: this field is unknown": lambda: flags.put(new.Flag("a", percent=5)),

@@ -404,9 +404,10 @@ from pyraft_lite.objects.codec.state import StateCodec
 sys.settrace(None)
 class State(Replicated): ...
 state, codec = State(), StateCodec(State())
-state.lists = [[]] * 2
-first, second = codec.decode(codec.encode(state)).lists
-assert first is second
+state.lists = [[]] * 2 + [[] for _ in range(2000)]
+state.by_name = {"last": state.lists[-1]}
+found = codec.decode(codec.encode(state))
+assert found.lists[0] is found.lists[1] and found.lists[-1] is found.by_name["last"]
 assert not {"pydantic", "attr", "numpy"} & sys.modules.keys()
 """
     subprocess.run([sys.executable, "-c", program], check=True)

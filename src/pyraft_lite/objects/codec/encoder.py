@@ -19,6 +19,7 @@ from enum import Enum
 from functools import partial
 from heapq import merge
 from itertools import chain, islice
+from sys import getrefcount
 from types import FunctionType
 from typing import Any
 from zoneinfo import ZoneInfo
@@ -63,6 +64,7 @@ class Encoder:
         self._names = names
         self._count = 0
         self._numbers: dict[int, int] = {}  # Of objects, by id.
+        self._unshared: object = None  # An object that is in one place only, so that nothing can refer to it.
         self._temporary: list[object] = []  # Keeps their ids from being used again.
         self._definitions: dict[object, int] = {}
         self._level = 0
@@ -161,6 +163,8 @@ class Encoder:
         """Returns a reference to an object that has a number; else gives it one."""
         new = self._count
         self._count += 1
+        if value is self._unshared:
+            return None
         number = self._numbers.setdefault(id(value), new)
         if id(value) in self._unfinished:
             raise TypeError(f"an object of the class {type(value).__qualname__} contains itself: use a dataclass")
@@ -178,7 +182,17 @@ class Encoder:
     def _items(self, tag: int, values: Sequence[Any]) -> Any:
         if len(values) <= _CHUNK:
             return [tag, *values] if _are_plain(map(type, values)) else [tag, *map(self._encode, values)]
-        return self._chunked(tag, map(self._encode, values), list)
+        return self._chunked(tag, self._encode_items(values) if tag == LIST else map(self._encode, values), list)
+
+    def _encode_items(self, values: Iterable[Any]) -> Iterator[Any]:
+        """Encodes the values of a list or dictionary. To remember them all would take 100 MB for a million.
+
+        ``map`` counts in C, where an unshared value has two references: the container's, and its own. A debugger can
+        only add more, and then the value is remembered.
+        """
+        for references, value in zip(map(getrefcount, values), values, strict=True):
+            self._unshared = value if references == 2 else None
+            yield self._encode(value)
 
     def _dict(self, value: dict[Any, Any]) -> Any:
         if reference := self._reference(value):
@@ -187,7 +201,7 @@ class Encoder:
             return self._pairs(value)
         if len(value) <= _CHUNK and _are_plain(map(type, value.values())):
             return value
-        items = zip(value, map(self._encode, value.values()), strict=True)
+        items = zip(value, self._encode_items(value.values()), strict=True)
         return dict(items) if len(value) <= _CHUNK else self._chunked(DICT, items, dict)
 
     def _pairs(self, value: dict[Any, Any]) -> Any:
