@@ -13,6 +13,7 @@ from pyraft_lite.admin.backup import save
 from pyraft_lite.core import State
 from pyraft_lite.locks import LockLostError, Locks
 from pyraft_lite.node.options import NodeOptions
+from pyraft_lite.objects.client.proxy import make_proxy
 from pyraft_lite.objects.client.sending import LARGE_COMMAND
 from pyraft_lite.objects.embedded import NodeClient
 from pyraft_lite.objects.server.machine import ObjectMachine
@@ -162,9 +163,7 @@ class Customers:
     async def run_node(self, options: NodeOptions) -> None:
         """Runs a node inside of a program that reads its own writes."""
         async with NodeClient(Shop, options, FOREVER) as client:
-            shop = Shop.__new__(Shop)
-            shop.__dict__["_client"] = client
-            using = asyncio.create_task(self._use_node(shop, client))
+            using = asyncio.create_task(self._use_node(make_proxy(Shop, client), client))
             await asyncio.wait([client._running])
             using.cancel()
 
