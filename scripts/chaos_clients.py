@@ -16,7 +16,7 @@ import msgspec
 from grpc_lite.client.channel import Channel
 from grpc_lite.status import CallError
 from pyraft_lite import LeaderChannel, OutcomeUnknownError
-from pyraft_lite.objects.messages import Command, Response
+from pyraft_lite.objects.messages import Command, decode_response
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.sim import Violation
 from pyraft_lite.storage.backups import open_backup
@@ -190,7 +190,7 @@ class Payments(Load):
 
     async def state(self, node: Channel) -> tuple[dict[str, int], str]:
         query = msgspec.msgpack.encode(Command(0, 0, 0, "state", msgspec.Raw(b"\x90")))  # From this very node.
-        response = msgspec.msgpack.decode(await node.unary_unary("/Bank/Query")(query), type=Response)
+        response = decode_response(await node.unary_unary("/Bank/Query")(query))
         state: tuple[dict[str, int], str] = ObjectMachine(Bank).methods["state"].result_of(Bank, response)
         return state
 
