@@ -60,7 +60,7 @@ def _command(kind: type[Base], main: Callable[..., Any]) -> click.Command:
     parameters = (
         click.argument("address", type=Address(), envvar="RAFT_ADDRESS"),
         click.option("--data", "directory", type=UserPath(), required=True, help="The directory for the node's data."),
-        click.option("--bootstrap", is_flag=True, help="Begin a new cluster with this node."),
+        click.option("--bootstrap", is_flag=True, help="Bootstrap a new cluster with this node."),
         click.option(
             "--id", "node_id", type=NodeId(), help="The node's id in the cluster; never change it.  [ADDRESS]"
         ),
