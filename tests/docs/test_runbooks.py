@@ -69,7 +69,8 @@ FAULTS = {
         cp words.backup node1/disk
         raftadmin --leader $NODES apply_log {LATER} ''
         on node1 'systemctl stop pyraft-lite@node1; rm -r /var/lib/pyraft-lite/node1'
-        on node1 'RAFT_RESTORE=/var/lib/pyraft-lite/words.backup systemctl start pyraft-lite@node1' || true""",
+        on node1 'RAFT_RESTORE=/var/lib/pyraft-lite/words.backup systemctl start pyraft-lite@node1' || true
+        until grep 'leave out --restore' node1/log; do sleep 0.1; done # It serves before it hears from its peers.""",
     "Expired certificate": """
         cp short.pem node2/etc/node2.pem
         cp short.key node2/etc/node2.key
