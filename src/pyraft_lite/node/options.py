@@ -7,6 +7,8 @@ from grpc_lite.server.engines import ENGINES
 from pyraft_lite.program.security import PLAINTEXT, Security
 from pyraft_lite.runtime import Config
 
+STATE_CHECKS = "repair", "report", "off"
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeOptions:
@@ -27,6 +29,8 @@ class NodeOptions:
         security: Encryption and authorization.
         owns_process: End on signals, at the latest after some seconds, and tell systemd when the node serves and stops.
             Only the main thread can do this.
+        state_checks: What the nodes of a replicated class do about different states, one of ``STATE_CHECKS``.
+        max_command_time: Seconds of CPU time after which a method of a replicated class is interrupted.
     """
 
     raft: Config
@@ -41,3 +45,5 @@ class NodeOptions:
     http_address: str | None = None
     security: Security = PLAINTEXT
     owns_process: bool = True
+    state_checks: str = STATE_CHECKS[0]
+    max_command_time: float = 60.0

@@ -89,9 +89,6 @@ _LOG_FLAGS = (
 _STARTS = ("bootstrap", "peers", "join")
 """The ways to start a new node. It needs one of them at most."""
 
-_SET_HERE = ("raft", "listen", "owns_process")
-"""The fields of :class:`NodeOptions` that are no flags, or have another default."""
-
 
 def options_flags(*, apply_on_loop: bool) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     """Adds the flags that describe a node to a click command. The function below receives them as
@@ -132,7 +129,7 @@ def options_flags(*, apply_on_loop: bool) -> Callable[[Callable[..., Any]], Call
                 )
             except ValueError as error:
                 raise click.UsageError(str(error)) from error
-            flags = {each.name: others.pop(each.name) for each in fields(NodeOptions) if each.name not in _SET_HERE}
+            flags = {each.name: others.pop(each.name) for each in fields(NodeOptions) if each.name in others}
             return use(NodeOptions(raft=config, listen=listen or address, **flags), **others)
 
         return add_flags(security_flags(main), *_FLAGS)

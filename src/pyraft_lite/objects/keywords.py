@@ -26,6 +26,8 @@ class NodeKeywords(TypedDict, total=False):
     snapshot_threshold: int | str | None
     trailing_logs: int | str | None
     max_append_entries: int | str | None
+    state_checks: str | None
+    max_command_time: Duration | None
     grpc_engine: str | None
     tls_cert: str | PathLike[str] | None
     tls_key: str | PathLike[str] | None

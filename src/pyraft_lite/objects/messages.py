@@ -82,6 +82,43 @@ class Member(msgspec.Struct, array_like=True, frozen=True, tag=4):
     shapes: dict[str, bytes] = {}
 
 
+class Check(msgspec.Struct, array_like=True, frozen=True, tag=5):
+    """At this entry, each node computes the digests of a slice of its state. From cluster version 4.
+
+    Attributes:
+        share: How much of each field the slice covers.
+        round: The index of the check that started this round; 0 starts one. None for a spot check, which covers the
+            first slice, and leaves the round alone.
+        is_urgent: An operator waits for it, so a node that lags computes it too.
+    """
+
+    share: int
+    round: int | None
+    is_urgent: bool = False
+
+
+class Digests(msgspec.Struct, array_like=True, frozen=True, tag=6):
+    """The leader's digests at the entry ``check``. They count only in the term of that entry.
+
+    Attributes:
+        release: Identifies the source code of the leader's class.
+    """
+
+    check: int
+    slice: bytes
+    release: int
+
+
+class Overrule(msgspec.Struct, array_like=True, frozen=True, tag=7):
+    """The leader has interrupted the command at ``index``, so all other nodes must take its state."""
+
+    index: int
+    command: str
+
+
+CheckEntry: TypeAlias = Check | Digests | Overrule
+
+
 class Watch(msgspec.Struct, array_like=True, frozen=True, forbid_unknown_fields=True):
     """A request for the results of a query, now and after each change.
 

@@ -14,6 +14,7 @@ from pyraft_lite.core.replication import Progress
 from pyraft_lite.runtime.api import Timing
 from pyraft_lite.runtime.config import Config
 from pyraft_lite.runtime.fsm_runner import FsmRunner
+from pyraft_lite.runtime.guard import Guard
 from pyraft_lite.runtime.operations import OperationLimit, call_back
 from pyraft_lite.runtime.snapshots import Snapshots
 from pyraft_lite.runtime.stats import collect_stats
@@ -31,6 +32,7 @@ class Telemetry:
         elections: How often this node was elected, by cause.
         removed: Set when this node was removed from its cluster.
         limits: The limits of operations in flight.
+        guard: Set by an application that compares its replicas.
         notice: Returns a remark of the application for the status, or "".
     """
 
@@ -48,6 +50,7 @@ class Telemetry:
         self.milestones: deque[effects.Milestone] = deque(maxlen=50)
         self.elections: dict[str, int] = dict.fromkeys(effects.Cause, 0)
         self.removed = asyncio.Event()
+        self.guard = Guard()
         self.notice: Callable[[], str] = str
         self._observers: list[Callable[[effects.RoleChanged], None]] = []
         self._member_observers: list[Callable[[], None]] = []

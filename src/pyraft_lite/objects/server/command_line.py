@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from pyraft_lite.node.options import NodeOptions
+from pyraft_lite.node.options import STATE_CHECKS, NodeOptions
 from pyraft_lite.node.program import node_flags, options_flags
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.server.serving import run
@@ -63,6 +63,15 @@ def _command(kind: type[Base], main: Callable[..., Any]) -> click.Command:
         click.option("--bootstrap", is_flag=True, help="Bootstrap a new cluster with this node."),
         click.option(
             "--id", "node_id", type=NodeId(), help="The node's id in the cluster; never change it.  [ADDRESS]"
+        ),
+        click.option(
+            "--state_checks",
+            type=click.Choice(STATE_CHECKS),
+            default=STATE_CHECKS[0],
+            help="What to do about a node whose state differs.",
+        ),
+        click.option(
+            "--max_command_time", type=Duration(), default="60s", help="CPU time after which a call is interrupted."
         ),
     )
     text = f"Runs a node of {kind.__name__} that peers and clients reach at ADDRESS."

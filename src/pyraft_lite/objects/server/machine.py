@@ -7,8 +7,9 @@ confirmed, and returns them to repeated commands (see "Client interaction" in th
 
 import logging
 from asyncio import CancelledError
-from collections.abc import Sized
+from collections.abc import Callable, Sized
 from contextlib import suppress
+from copy import copy
 from typing import Any, BinaryIO, get_type_hints
 
 import msgspec
@@ -28,6 +29,7 @@ from pyraft_lite.objects.messages import (
     RESPONSE_DROPPED,
     SESSION_ENDED,
     SWITCHES,
+    CheckEntry,
     ClusterVersion,
     Command,
     End,
@@ -57,7 +59,7 @@ _encode = msgspec.msgpack.encode
 _ENTRIES = {
     ClusterVersion.FIRST: Decoder(Command | Announcement),
     ClusterVersion.EXACT_STATE: Decoder(Command | Announcement | SessionCommand | End),
-    ClusterVersion.EXACT_CALLS: Decoder(Command | Announcement | SessionCommand | End | Member),
+    ClusterVersion.EXACT_CALLS: Decoder(Command | Announcement | SessionCommand | End | Member | CheckEntry),
 }
 
 
@@ -74,6 +76,10 @@ class ObjectMachine:
         state: The object.
         version: The cluster version in effect.
         codec: Encodes and decodes the object.
+        last_runs: The index at which each command last ran in this process.
+        on_check: Receives the entries that compare the replicas. They do not change the state.
+        on_interrupt: Receives the index and the name of a command that was interrupted.
+        on_restore: Called when a snapshot has replaced the state.
 
     Raises:
         TypeError: The class is declared wrongly, or a field of the object cannot be stored.
@@ -97,6 +103,10 @@ class ObjectMachine:
         self._time, self._time_from = 0.0, 0.0  # The time of the last entry, and when it ran.
         self._index = 0  # Of the last entry that this process has applied.
         self._sessions = Sessions()
+        self.last_runs: dict[str, int] = {}
+        self.on_check: Callable[[Entry, CheckEntry], None] = lambda entry, check: None
+        self.on_interrupt: Callable[[int, str], None] = lambda index, command: None
+        self.on_restore: Callable[[], None] = lambda: None
 
     def check(self, name: str, arguments: msgspec.Raw, *, is_command: bool) -> Method:
         """Checks a call before it runs or enters the log, and returns its method.
@@ -129,13 +139,18 @@ class ObjectMachine:
         return _ENTRIES[self.version].decode(add_tag(data) if self.version < ClusterVersion.EXACT_CALLS else data)
 
     def apply(self, entry: Entry) -> bytes:
-        self._time, self._time_from = max(self._time, entry.appended_at / NANOSECONDS), system.monotonic()
-        self._index = entry.index
-        self._sessions.end_idle(self._time)
         try:
             command = self.decode_entry(entry.data)
         except msgspec.DecodeError as error:  # From ``raftadmin apply_log``, which checks nothing.
-            return _encode(Response(error="ValueError", details=(f"malformed command: {error}",)))
+            command = Response(error="ValueError", details=(f"malformed command: {error}",))
+        if isinstance(command, CheckEntry):
+            self.on_check(entry, command)
+            return _encode(Response())
+        self._time, self._time_from = max(self._time, entry.appended_at / NANOSECONDS), system.monotonic()
+        self._index = entry.index
+        self._sessions.end_idle(self._time)
+        if type(command) is Response:
+            return _encode(command)
         if isinstance(command, Member | Announcement):
             self.members[command.node] = command if isinstance(command, Member) else to_member(command)
             return _encode(Response())
@@ -209,11 +224,21 @@ class ObjectMachine:
         return ObjectSnapshot(contents, self.codec, self._check_interrupted)
 
     def restore(self, source: BinaryIO) -> None:
-        found = read_snapshot(source.read(), self._kind, self.codec)
+        self.install(*self.load(source.read()))
+
+    def load(self, snapshot: bytes) -> tuple[Contents, StateCodec]:
+        """Decodes a snapshot for :meth:`install`, and changes nothing."""
+        codec = copy(self.codec)  # It remembers the attributes of the state that it has decoded.
+        return read_snapshot(snapshot, self._kind, codec), codec
+
+    def install(self, found: Contents, codec: StateCodec) -> None:
+        """Replaces the state."""
+        self.codec = codec
         self.version, self.members, self._timers = found.version, found.members, found.timers
         self._time, self._time_from = found.time, system.monotonic()
         self.state = found.state  # After the time, since queries run on another thread meanwhile.
         self._sessions = Sessions(found.sessions)
+        self.on_restore()
 
     def run_command(self, command: Command, index: int, time: float) -> bytes:
         """Runs a command whose place in the log is ``index`` and ``time``, and returns the encoded response."""
@@ -229,6 +254,7 @@ class ObjectMachine:
             text = f"the log has a command that this version of the program lacks: {error}"
             raise StorageError(f"{text}; install a newer version, or declare what was renamed or removed") from None
         self._index, self._time = index, time
+        self.last_runs[method.name] = index
         log = self.state.log = _log(index, time, ALL_CALLS if self.version >= ClusterVersion.EXACT_CALLS else NO_CALLS)
         response = self._run(method, arguments, is_legacy=is_legacy(data))
         log._may_call = QUERIES

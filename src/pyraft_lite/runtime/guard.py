@@ -1,0 +1,89 @@
+"""How an application that compares its replicas takes part in the node's decisions, and what it reports."""
+
+from collections.abc import Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext
+from dataclasses import dataclass
+from enum import StrEnum
+
+
+class Outcome(StrEnum):
+    """The result of comparing a node's state with the leader's."""
+
+    EQUAL = "equal"
+    DIFFERENT = "different"
+    NOT_COMPARED = "not compared"
+
+
+@dataclass(slots=True)
+class Difference:
+    """A divergence of this node.
+
+    Attributes:
+        time: The Unix time at which it was found.
+        fields: The fields that differ; none if a command was interrupted.
+        first, last: The range of entries in which it arose.
+        commands: The commands in that range, the latest first.
+        text: Names all that, such as "the field stock differs after entries 5 to 9 (commands: add)".
+        is_rollout: The nodes run different releases of the application, so it does not affect the cluster's health.
+        resolution: Such as "repaired with the state of node2"; "" while the node differs.
+        obstacle: Why it is not resolved yet, and the operator's next step; "" if a repair is under way.
+    """
+
+    time: float
+    fields: Sequence[str]
+    first: int
+    last: int
+    commands: Sequence[str]
+    text: str
+    is_rollout: bool = False
+    resolution: str = ""
+    obstacle: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Findings:
+    """What a node knows about its state.
+
+    Attributes:
+        reason: Why the state was not compared, or how it differs.
+        index: The entry at which the last finished round of checks started; 0 if there is none.
+        progress: The finished part of the current round, from 0 to 1.
+        differences: Those of the last day, the oldest first. If the node differs, the last one says how.
+        count: The number of differences since the start.
+        is_ready: False from the first difference until the first repair.
+    """
+
+    outcome: Outcome
+    reason: str = ""
+    index: int = 0
+    progress: float = 0.0
+    differences: Sequence[Difference] = ()
+    count: int = 0
+    is_ready: bool = True
+
+
+class Guard:
+    """The hooks of such an application. This class compares nothing."""
+
+    def findings(self) -> Findings | None:
+        """Returns None if the application does not compare its replicas."""
+        return None
+
+    def verify(self) -> None:
+        """Starts a round of checks at full speed, if this node leads.
+
+        Raises:
+            RaftError: It does not lead, or cannot check now.
+        """
+
+    def allow_snapshot(self) -> None:
+        """Raises a RaftError if the state must not be stored."""
+
+    @property
+    def snapshots_at_stop(self) -> bool:
+        """Whether the node takes a snapshot when it stops cleanly."""
+        return False
+
+    def stepping_down(self, successor: str) -> AbstractAsyncContextManager[str]:
+        """Returns the context in which a leader gives up its role. It yields the id of the successor; "": any voter."""
+        return nullcontext(successor)
