@@ -20,7 +20,7 @@ from pyraft_lite.sim.faults import Fault
 from pyraft_lite.testing.simulation import draw_faults, draw_profile, play
 from pyraft_lite.testing.world.cluster import PATIENCE, World
 from pyraft_lite.testing.world.loop import PROCESS
-from tests.sim.ledger import no_traceback
+from tests.sim.ledger import check_no_alarm, no_traceback
 from tests.sim.shop import FOREVER, LEASE, Customers, Shop
 from tests.sim.stories.harness import changed, operate
 
@@ -48,6 +48,7 @@ def run_shop(seed: int, only: Collection[int] | None = None) -> World:
                 raise violation
     for error in world.loop.errors:
         raise Violation("NoException", str(error)) from error.get("exception")
+    check_no_alarm(world)
     return world
 
 

@@ -24,7 +24,7 @@ from pyraft_lite.sim import Violation
 from pyraft_lite.sim.faults import Fault
 from pyraft_lite.testing import check_linearizability
 from pyraft_lite.testing.simulation import FORMATION, Run, draw_faults, run_object
-from pyraft_lite.testing.world.cluster import PATIENCE
+from pyraft_lite.testing.world.cluster import PATIENCE, World
 from pyraft_lite.testing.world.loop import START
 from tests.sim.payments import Ledger
 
@@ -80,7 +80,8 @@ def run_ledger(seed: int, only: Collection[int] | None = None) -> Run[Ledger]:
         except Exception as error:
             raise AssertionError(f"a call failed: {error!r}") from error
 
-    run = run_object(Ledger, use, seed, [each.number for each in plan_faults(seed)] if only is None else only)
+    faults = [each.number for each in plan_faults(seed)] if only is None else only
+    run = run_object(Ledger, use, seed, faults, state_checks="repair")
     with check_linearizability(Ledger), old_connections_end(), idle_sessions_end(), no_traceback():
         run()
     state = run.world.machines[0].fsm.state
@@ -88,6 +89,7 @@ def run_ledger(seed: int, only: Collection[int] | None = None) -> Run[Ledger]:
         counted = state.paid.get(name, 0)
         assert paid[name] <= counted <= paid[name] + unknown[name], f"{name}: {counted} payments, not {paid[name]}"
     check_calm(run)
+    check_no_alarm(run.world)
     return run
 
 
@@ -111,6 +113,13 @@ def check_calm(run: Run[Ledger]) -> None:
     end = (START + FORMATION + first) * NANOSECONDS
     terms = {entry.term for entry in run.world.log.values() if entry.appended_at < end}
     assert len(terms) <= 1, f"the leader changed without a fault: terms {terms}"
+
+
+def check_no_alarm(world: World) -> None:
+    """Fails if a node of a correct class has reported a difference."""
+    for machine in world.machines:
+        for difference in machine.differences:
+            raise Violation("G12", f"false alarm on {machine.address}: {difference.text}")
 
 
 @contextmanager

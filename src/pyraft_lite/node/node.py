@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 from grpc_health.v1.health_pb2_grpc import add_HealthServicer_to_server
 
 from grpc_lite.addresses import ListenError
+from grpc_lite.client.channel import Channel
 from grpc_lite.server.admission import ServiceLimits
 from grpc_lite.server.engines import new_server
 from grpc_lite.server.interface import HandlerRegistry
@@ -197,6 +198,10 @@ class Node:
             self._server.limit_service(f"{name}/{method}", limits)
         add_to_server(servicer, interceptor)
         self._server.add_generic_rpc_handlers([interceptor])
+
+    def channel(self, address: str) -> Channel:
+        """Returns the channel that Raft's small requests to a member share."""
+        return self._transport.channel(address)
 
     def stop(self) -> None:
         """Lets :meth:`run` return, as a signal does."""

@@ -1,9 +1,17 @@
 """How an application that compares its replicas takes part in the node's decisions, and what it reports."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import dataclass
 from enum import StrEnum
+from typing import NamedTuple
+
+from pyraft_lite.core.errors import RaftError
+from pyraft_lite.runtime.fsm import FSMSnapshot
+
+
+class DivergedError(RaftError):
+    """The node's state differs from the leader's, so the node neither stores nor sends it."""
 
 
 class Outcome(StrEnum):
@@ -62,6 +70,19 @@ class Findings:
     is_ready: bool = True
 
 
+class Replacement(NamedTuple):
+    """The state of a different node, which this node has already decoded.
+
+    Attributes:
+        install: Makes it the state of the state machine. Cannot fail.
+        snapshot: Writes it.
+    """
+
+    index: int
+    install: Callable[[], None]
+    snapshot: FSMSnapshot
+
+
 class Guard:
     """The hooks of such an application. This class compares nothing."""
 
@@ -77,7 +98,7 @@ class Guard:
         """
 
     def allow_snapshot(self) -> None:
-        """Raises a RaftError if the state must not be stored."""
+        """Raises DivergedError if the state must not be stored."""
 
     @property
     def snapshots_at_stop(self) -> bool:

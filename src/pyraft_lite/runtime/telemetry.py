@@ -52,7 +52,7 @@ class Telemetry:
         self.removed = asyncio.Event()
         self.guard = Guard()
         self.notice: Callable[[], str] = str
-        self._observers: list[Callable[[effects.RoleChanged], None]] = []
+        self._observers: list[Callable[[effects.RoleChanged], object]] = []
         self._member_observers: list[Callable[[], None]] = []
 
     @property
@@ -116,6 +116,11 @@ class Telemetry:
         """The Unix time of the latest snapshot that this node has stored, or None."""
         snapshot = self._core.snapshot
         return int(snapshot.id.rpartition("-")[2]) / 1000 if snapshot else None
+
+    @property
+    def freeze_time(self) -> float:
+        """Seconds for which a snapshot keeps this node from applying entries."""
+        return self._fsm.freeze_time
 
     @property
     def snapshot_error(self) -> str:
@@ -199,7 +204,7 @@ class Telemetry:
         """Returns statistics for people and monitoring, with hashicorp/raft's keys."""
         return collect_stats(self._core, system.boot_time(), self.applied_index, self._fsm.pending)
 
-    def observe(self, observer: Callable[[effects.RoleChanged], None]) -> Callable[[], None]:
+    def observe(self, observer: Callable[[effects.RoleChanged], object]) -> Callable[[], None]:
         """Calls ``observer`` at every change of the state, term or leader. Returns a function that removes it.
 
         Exceptions of the observer are logged.

@@ -4,14 +4,18 @@ import contextlib
 import tarfile
 import zlib
 from collections.abc import Iterator
+from dataclasses import replace
 from gzip import BadGzipFile
 from io import BytesIO
 from pathlib import Path
 from typing import BinaryIO, cast
 
+from fastcrc import crc64
+
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.core.messages import SnapshotMeta
-from pyraft_lite.storage.snapshots import DamagedSnapshotError, check_state, parse_description
+from pyraft_lite.storage.files import sync_directory, sync_file
+from pyraft_lite.storage.snapshots import DamagedSnapshotError, check_state, format_description, parse_description
 
 try:
     from lzma import LZMAError
@@ -35,6 +39,20 @@ def backup_parts(meta: SnapshotMeta, description: bytes, state: BinaryIO) -> Ite
             yield data
         yield bytes(-size % tarfile.BLOCKSIZE)
     yield bytes(2 * tarfile.BLOCKSIZE)
+
+
+def write_backup(path: Path, meta: SnapshotMeta, state: bytes) -> None:
+    """Writes a backup durably, or nothing. The state determines ``meta.size``."""
+    meta, temporary = replace(meta, size=len(state)), path.with_name("backup.tmp")
+    try:
+        with temporary.open("wb") as file:
+            file.writelines(backup_parts(meta, format_description(meta, crc64.xz(state)), BytesIO(state)))
+            file.flush()
+            sync_file(file.fileno())
+        temporary.rename(path)
+        sync_directory(path.parent)
+    finally:
+        temporary.unlink(missing_ok=True)
 
 
 @contextlib.contextmanager

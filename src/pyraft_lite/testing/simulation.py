@@ -14,6 +14,7 @@ from tempfile import TemporaryDirectory
 from typing import Any, Generic, TypeVar, cast
 
 from pyraft_lite.core import Settings
+from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.replicated import Replicated
 from pyraft_lite.objects.server import serving
 from pyraft_lite.sim import Profile, Violation
@@ -77,12 +78,17 @@ def run_object(
     seed: int,
     only: Collection[int] | None = None,
     earlier: type[Replicated] | None = None,
+    state_checks: str = "report",
 ) -> "Run[T]":
-    """Returns a simulation of a replicated class. See :func:`simulate`."""
+    """Returns a simulation of a replicated class; see :func:`simulate`. By default, no repair hides a difference."""
+
+    def serve(version: type[Replicated], options: NodeOptions) -> Coroutine[Any, Any, None]:
+        return serving.run(version, replace(options, state_checks=state_checks))
+
     if earlier is not None and earlier.__name__ != kind.__name__:
         raise ValueError(f"{earlier.__name__} cannot be an earlier version of {kind.__name__}: it has another name")
     versions: list[type[Replicated]] = [earlier, kind] if earlier else [kind]
-    programs = [partial(serving.run, each) for each in versions]
+    programs = [partial(serve, each) for each in versions]
     return Run(programs, partial(kind.connect, timeout=inf), client, seed, only)
 
 
@@ -205,7 +211,8 @@ async def _settle(world: World) -> Any:
     first, *others = [each.snapshot for each in world.machines]
     for number, other in enumerate(others, 1):
         if other != first:
-            raise Violation("StateMachineSafety", f"the state of n{number} differs from that of n0")
+            found = [f"; {each.text}" for machine in world.machines for each in machine.differences]
+            raise Violation("StateMachineSafety", f"the state of n{number} differs from that of n0{''.join(found[:1])}")
     return world.machines[0].state
 
 

@@ -26,6 +26,8 @@ from pyraft_lite.objects.messages import (
     Watch,
 )
 from pyraft_lite.objects.methods import Method
+from pyraft_lite.objects.server.checks.guard import StateGuard
+from pyraft_lite.objects.server.checks.peers import Fetch, Question
 from pyraft_lite.objects.server.legacy import Announcement, add_tag, to_member
 from pyraft_lite.objects.server.machine import ObjectMachine, limit_response
 from pyraft_lite.objects.server.versions import Versions
@@ -43,7 +45,9 @@ _REFUSALS = CallError, RaftError, ValueError
 class ObjectService:
     """The service of a replicated object, with the name of its class."""
 
-    def __init__(self, raft: Raft, machine: ObjectMachine) -> None:
+    def __init__(self, raft: Raft, machine: ObjectMachine, guard: StateGuard) -> None:
+        self._guard = guard
+        self._leadership = guard.leadership
         self._raft = raft
         self._machine = machine
         self._watched = WatchedQueries(raft, machine)
@@ -51,6 +55,7 @@ class ObjectService:
 
     async def command(self, request: bytes, context: object) -> bytes:
         await self.versions.prepare()
+        await self._leadership.admit_command()
         applied = await self._raft.apply(self._checked(request))
         assert isinstance(applied.response, bytes)
         return limit_response(applied.response, "command")
@@ -63,6 +68,7 @@ class ObjectService:
         node, commands = _decode(request, tuple[str, list[bytes]])
         try:
             await self.versions.prepare()
+            await self._leadership.admit_command()
         except RaftError as error:
             if not _knows_effects(context):
                 raise
@@ -124,6 +130,7 @@ class ObjectService:
         query = _decode(add_tag(request), Command)
         method = self._check(query)
         if not method.is_local:
+            await self._leadership.admit_query()
             await self._raft.read_index()
         return limit_response(self._machine.query(method, query.arguments, self._raft.applied_index), "query")
 
@@ -133,6 +140,12 @@ class ObjectService:
         async with aclosing(self._watched.follow(watch)) as results:
             async for index, response in results:
                 yield msgspec.msgpack.encode((index, limit_response(response, "query")))
+
+    async def compare(self, request: bytes, context: object) -> bytes:
+        return await self._guard.compare(_decode(request, Question))
+
+    def state(self, request: bytes, context: object) -> AsyncIterator[bytes]:
+        return self._guard.state(_decode(request, Fetch))
 
     def _check(self, query: Command | Watch) -> Method:
         try:
@@ -183,7 +196,9 @@ def add_to_server(name: str, service: ObjectService, server: HandlerRegistry) ->
         "Announce": grpc.unary_unary_rpc_method_handler(service.announce),
         "Command": grpc.unary_unary_rpc_method_handler(service.command),
         "Commands": grpc.unary_unary_rpc_method_handler(service.commands),
+        "Compare": grpc.unary_unary_rpc_method_handler(service.compare),
         "Query": grpc.unary_unary_rpc_method_handler(service.query),
+        "State": grpc.unary_stream_rpc_method_handler(service.state),
         "Watch": grpc.unary_stream_rpc_method_handler(service.watch),
     }
     server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler(name, methods)])

@@ -16,6 +16,8 @@ from pyraft_lite.node.node import Node
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.messages import ClusterVersion, Member
+from pyraft_lite.objects.server.checks.comparison import Comparison
+from pyraft_lite.objects.server.checks.guard import StateGuard
 from pyraft_lite.objects.server.legacy import to_announcement
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.objects.server.service import ObjectService, add_to_server
@@ -43,7 +45,9 @@ async def run(kind: type[Base], options: NodeOptions) -> None:
 async def serving(kind: type[Base], options: NodeOptions, machine: ObjectMachine | None = None) -> AsyncIterator[Node]:
     """Starts a node of the object, whose :meth:`Node.run` then serves it."""
     machine = machine or ObjectMachine(kind, ClusterVersion.FIRST)
-    async with _with_way_out(options), Node(options, machine) as node:
+    node = Node(options, machine)
+    comparison = Comparison(machine, options.state_checks, lambda: node.raft.last_index)  # Before the log is replayed.
+    async with _with_way_out(options), node:
         me = options.raft
         listed = options.peers or options.join or ((me.local_address,) if options.bootstrap or options.restore else ())
         others = [server.address for server in node.raft.configuration if server.id != me.local_id]
@@ -52,9 +56,10 @@ async def serving(kind: type[Base], options: NodeOptions, machine: ObjectMachine
             raise RaftError(f"{options.directory} has no data: use --peers with all nodes, --bootstrap or --join")
         announced = asyncio.Event()
         node.raft.before_join = announced.wait  # The leader refuses commands that a member does not know.
-        service = ObjectService(node.raft, machine)
+        guard = node.raft.guard = StateGuard(node, machine, comparison, options)
+        service = ObjectService(node.raft, machine, guard)
         add = partial(add_to_server, kind.__name__)
-        node.add_service(kind.__name__, service, add, streams=MAX_WATCHERS, peers_only=["Announce"])
+        node.add_service(kind.__name__, service, add, streams=MAX_WATCHERS, peers_only=["Announce", "Compare", "State"])
         commands = [each for each in machine.methods.values() if each.is_command]
         parameters, shapes = {x.name: x.parameters for x in commands}, {x.name: x.shape for x in commands}
         member = Member(me.local_id, max(ClusterVersion), parameters, shapes)
@@ -63,7 +68,7 @@ async def serving(kind: type[Base], options: NodeOptions, machine: ObjectMachine
             await _announce(kind.__name__, options, member, known or listed)
             announced.set()
 
-        timers = Timers(node.raft, machine, service.versions)
+        timers = Timers(node.raft, machine, service.versions, guard.leadership)
         node.raft.notice = lambda: "; ".join(filter(None, (timers.notice(), service.versions.notice())))
         node.raft.supervise("announcing this node's version", announce())
         node.raft.supervise("running timed commands", timers.run())

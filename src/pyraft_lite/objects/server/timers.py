@@ -9,6 +9,7 @@ import msgspec
 from grpc_lite import system
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.objects.messages import ClusterVersion
+from pyraft_lite.objects.server.checks.leadership import Leadership
 from pyraft_lite.objects.server.machine import ObjectMachine, log_error
 from pyraft_lite.objects.server.versions import Versions
 from pyraft_lite.runtime import Raft, State
@@ -25,7 +26,8 @@ class Timers:
     Two leaders may propose the same command. It takes effect only if it is due by the clock of the log.
     """
 
-    def __init__(self, raft: Raft, machine: ObjectMachine, versions: Versions) -> None:
+    def __init__(self, raft: Raft, machine: ObjectMachine, versions: Versions, leadership: Leadership) -> None:
+        self._leadership = leadership
         self._raft = raft
         self._machine = machine
         self._versions = versions
@@ -51,6 +53,7 @@ class Timers:
             if not self._older_members(command.method):
                 # A member that starts later with version 0.1.0 stops at this entry. It would skip the timed command.
                 await self._versions.adopt(for_timers=True)
+                await self._leadership.admit_command()
                 applied = await self._raft.apply(msgspec.msgpack.encode(command))
                 log_error(command, cast(bytes, applied.response))
 

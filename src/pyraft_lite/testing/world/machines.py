@@ -17,6 +17,7 @@ from pyraft_lite.node.node import Node
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.runtime import FSM, Config, Raft
+from pyraft_lite.runtime.guard import Difference
 from pyraft_lite.storage import JournaledStore
 from pyraft_lite.testing.world.disks import Disks, InterruptedJournal, Writing
 from pyraft_lite.testing.world.loop import PROCESS, Process
@@ -140,6 +141,12 @@ class Machine:
     def fsm(self) -> Any:
         """The state machine of the latest process."""
         return self.process.parts["fsm"]
+
+    @property
+    def differences(self) -> list[Difference]:
+        """What the state checks of this machine's processes have found."""
+        rafts = [process.parts["raft"] for process in self.processes if "raft" in process.parts]
+        return [each for raft in rafts if (found := raft.guard.findings()) for each in found.differences]
 
     @property
     def snapshot(self) -> bytes:

@@ -1,0 +1,217 @@
+"""Compares the digests of this node with those in the log. None of this is part of the replicated state."""
+
+import logging
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+import msgspec
+
+from grpc_lite import system
+from pyraft_lite.core.entry import Entry
+from pyraft_lite.objects.codec.digests import BUDGET, Round, Slice, compare
+from pyraft_lite.objects.messages import Check, CheckEntry, Digests, Overrule
+from pyraft_lite.objects.server.checks.release import release_of
+from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.runtime.guard import Difference
+
+CURRENT = 64
+"""A node always computes the checks among so many last entries of its log."""
+
+LAGGING_RATE = 20 * BUDGET
+"""The cost per second that a node spends on older checks: a tenth of its time. It skips the others."""
+
+logger = logging.getLogger("node")
+
+
+@dataclass(slots=True)
+class Walk:
+    """A round of checks on this node.
+
+    Attributes:
+        index: The entry at which it started.
+        slices: The share and the digests of each check so far.
+        skipped: The fields that are no longer compared, each with the reason.
+        different: The fields that differ.
+        is_waiting: The leader's digests of the last slice are not in the log yet.
+    """
+
+    index: int
+    state: object
+    round: Round
+    slices: list[tuple[int, Slice]] = field(default_factory=list)
+    skipped: dict[str, str] = field(default_factory=dict)
+    different: set[str] = field(default_factory=set)
+    is_waiting: bool = False
+
+
+class _Latest(NamedTuple):
+    """The last check that this node has computed."""
+
+    index: int
+    term: int
+    walk: Walk
+    last_runs: dict[str, int]
+
+
+class Comparison:
+    """What a node knows about its state.
+
+    Args:
+        mode: See ``NodeOptions.state_checks``.
+        last_index: Returns the end of the node's log.
+
+    Attributes:
+        walk: The round in progress, if this node takes part.
+        finished: The last round, unless this node has missed one since.
+        matched: The last check at which this node had the leader's digests.
+        difference: How this node differs; None if it does not, as far as it knows.
+        history: The latest differences, including the current one.
+        interrupted: A command that this node or the leader has interrupted, until the node is repaired.
+        is_outrun: This node has interrupted a command that the leader finished.
+        on_difference: Called when a difference is found.
+    """
+
+    def __init__(self, machine: ObjectMachine, mode: str, last_index: Callable[[], int]) -> None:
+        self._machine = machine
+        self._last_index = last_index
+        self.mode = mode
+        self.release = release_of(type(machine.state))
+        self.history: deque[Difference] = deque(maxlen=20)
+        self.count = 0
+        self.difference: Difference | None = None
+        self.on_difference: Callable[[], None] = lambda: None
+        self.checked_at = system.monotonic()
+        self._credit = 0.0
+        self.reset("")
+        machine.on_check, machine.on_interrupt = self._apply, self._interrupt
+        machine.on_restore = lambda: self.reset("replaced by a snapshot from the leader")
+
+    def reset(self, resolution: str, index: int = 0) -> None:
+        """Forgets what was known about the state, which counts as correct at ``index``."""
+        self.walk: Walk | None = None
+        self.finished: Walk | None = None
+        self.matched = 0
+        self.interrupted: Overrule | None = None
+        self.is_outrun = self._is_overruled = False
+        self._latest: _Latest | None = None
+        self._equal_at: dict[str, int] = {}  # By field.
+        self._origin = index
+        self.resolve(resolution)
+
+    def resolve(self, resolution: str) -> None:
+        """Closes the current difference, if there is one."""
+        if difference := self.difference:
+            difference.resolution, difference.obstacle, self.difference = resolution, "", None
+            logger.warning("the state of this node no longer differs: %s", resolution)
+
+    @property
+    def needs_repair(self) -> bool:
+        """An interruption is repaired in every mode, since the nodes themselves have caused the difference."""
+        return self.difference is not None and (self.mode == "repair" or self.interrupted is not None)
+
+    @property
+    def is_unchanged(self) -> bool:
+        """No command has run since the last round started."""
+        return self.finished is not None and max(self._machine.last_runs.values(), default=0) < self.finished.index
+
+    def slice_at(self, index: int) -> Slice | None:
+        """Returns this node's digests at the latest check, if that has this index."""
+        return self._latest.walk.slices[-1][1] if self._latest and self._latest.index == index else None
+
+    def differing(self, first: Slice | None, second: Slice | None) -> list[str]:
+        """Returns the fields in which two slices are known to differ."""
+        return compare(first, second, type(self._machine.state))[0] if first and second else []
+
+    def look_again(self) -> Iterator[list[str]]:
+        """Repeats the last round while no command runs, and yields the fields that have changed in each slice."""
+        if (walk := self.finished) is None:
+            return
+        again = Round(walk.state)
+        for share, before in walk.slices:
+            if self.finished is not walk or not self.is_unchanged or self.difference:
+                return
+            yield self.differing(again.advance(share), before)
+
+    def diverge(self, fields: Sequence[str], index: int, cause: str = "") -> None:
+        """Records that these fields differ at the entry ``index``, though no digests in the log show it."""
+        self._diverge(fields, index, self._machine.last_runs, cause)
+
+    # -- entries ------------------------------------------------------------------------------------------------------
+
+    def _apply(self, entry: Entry, check: CheckEntry) -> None:
+        if isinstance(check, Overrule):
+            self._interrupt(check.index, check.command, "the leader")
+            self.is_outrun, self._is_overruled = False, True
+        elif isinstance(check, Digests):
+            # A leader that has interrupted the command logs no digests until it has overruled the other nodes.
+            self.is_outrun |= bool(self.interrupted and self.interrupted.index < check.check and not self._is_overruled)
+            self._compare(entry, check)
+        elif self.mode != "off":
+            self._compute(entry, check)
+
+    def _compute(self, entry: Entry, check: Check) -> None:
+        now, state = system.monotonic(), self._machine.state
+        self._credit, self.checked_at = min(self._credit + (now - self.checked_at) * LAGGING_RATE, 10 * BUDGET), now
+        walk = self.walk if check.round else Walk(entry.index, state, Round(state))
+        may_skip = not check.is_urgent and self._last_index() - entry.index > CURRENT
+        if walk is None or check.round not in (None, 0, walk.index) or (may_skip and self._credit < 0):
+            if check.round is not None:
+                self.walk = self.finished = None
+            return
+        if check.round is not None:
+            self.walk = walk
+        spent = sum(walk.round.costs.values())
+        walk.slices.append((check.share, walk.round.advance(check.share)))
+        walk.is_waiting = True
+        self._credit = max(self._credit - (sum(walk.round.costs.values()) - spent), -10 * BUDGET)
+        self._latest = _Latest(entry.index, entry.term, walk, {**self._machine.last_runs})
+
+    def _compare(self, entry: Entry, logged: Digests) -> None:
+        if self._latest is None or self._latest[:2] != (logged.check, entry.term):
+            return
+        walk, own = self._latest.walk, self._latest.walk.slices[-1][1]
+        try:
+            theirs = msgspec.msgpack.decode(logged.slice, type=Slice)
+        except msgspec.DecodeError:  # From a later release, or from ``raftadmin apply_log``.
+            return
+        different, skipped = compare(own, theirs, type(walk.state))
+        walk.is_waiting = False
+        walk.skipped = skipped | walk.skipped
+        if different := [name for name in different if name not in walk.skipped]:
+            walk.different.update(different)
+            self._diverge(different, logged.check, self._latest.last_runs, is_rollout=logged.release != self.release)
+        elif not walk.different:
+            self.matched = logged.check
+        done = {name for name, part in theirs.parts.items() if part.is_last}
+        self._equal_at |= dict.fromkeys(done - walk.skipped.keys() - walk.different, walk.index)
+        if walk is self.walk and len(done) == len(theirs.parts):
+            self.walk, self.finished = None, walk
+            found = None if self.interrupted else self.difference
+            if found and all(self._equal_at.get(name, 0) > found.last for name in found.fields) and not walk.different:
+                self.resolve("equal again")
+
+    def _interrupt(self, index: int, command: str, node: str = "this node") -> None:
+        self.interrupted, self._is_overruled = Overrule(index, command), False
+        text = f"{node} has interrupted the command {command} at entry {index}"
+        self._record(Difference(system.unix_time(), (), index, index, (command,), text))
+
+    def _diverge(
+        self, fields: Sequence[str], last: int, runs: Mapping[str, int], cause: str = "", *, is_rollout: bool = False
+    ) -> None:
+        first = min(self._equal_at.get(name, self._origin) for name in fields) + 1
+        commands = sorted((name for name in runs if runs[name] >= first), key=runs.__getitem__, reverse=True)
+        ran = f"commands: {', '.join(commands)}" if commands else "no commands: a query or a thread may have changed it"
+        cause = "the leader ran a different release" if is_rollout else cause
+        subject = f"the field {fields[0]} differs" if len(fields) == 1 else f"the fields {', '.join(fields)} differ"
+        text = f"{subject} after entries {min(first, last)} to {last} ({ran}){cause and '; '}{cause}"
+        self._record(Difference(system.unix_time(), fields, min(first, last), last, commands, text, is_rollout))
+
+    def _record(self, difference: Difference) -> None:
+        if self.difference is None:
+            self.difference = difference
+            self.history.append(difference)
+            self.count += 1
+            logger.error("the state of this node has diverged: %s", difference.text)
+        self.on_difference()

@@ -1,0 +1,127 @@
+"""Ties the checks of a node together, and answers the node and its peers."""
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator
+from contextlib import AbstractAsyncContextManager
+
+import msgspec
+
+from grpc_lite import system
+from pyraft_lite.core.errors import NotLeaderError, RaftError
+from pyraft_lite.node.node import Node
+from pyraft_lite.node.options import NodeOptions
+from pyraft_lite.objects.messages import ClusterVersion
+from pyraft_lite.objects.server.checks.comparison import Comparison
+from pyraft_lite.objects.server.checks.leadership import Leadership
+from pyraft_lite.objects.server.checks.peers import Fetch, Peers, Question, Report
+from pyraft_lite.objects.server.checks.repair import Repair, send_state
+from pyraft_lite.objects.server.checks.rounds import Rounds
+from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.runtime import State
+from pyraft_lite.runtime.guard import DivergedError, Findings, Guard, Outcome
+
+HISTORY = 86_400
+"""Seconds for which the status lists a difference."""
+
+logger = logging.getLogger("node")
+
+
+class StateGuard(Guard):
+    """Runs the checks and repairs of a node until it stops."""
+
+    def __init__(self, node: Node, machine: ObjectMachine, comparison: Comparison, options: NodeOptions) -> None:
+        raft = self._raft = node.raft
+        self._machine = machine
+        self._comparison = comparison
+        peers = Peers(type(machine.state).__name__, raft, node.channel)
+        self._rounds = Rounds(raft, machine, comparison, peers)
+        self._repair = Repair(raft, machine, comparison, peers, options)
+        self.leadership = Leadership(raft, machine, comparison, peers, self._rounds)
+        raft.supervise("comparing states", self._check())
+        raft.supervise("repairing the state", self._repair.run())
+
+    async def _check(self) -> None:
+        while True:
+            await asyncio.sleep(self._rounds.interval)
+            try:
+                if self._raft.state is State.LEADER and not self.leadership.is_confirmed:
+                    self.leadership.confirm()
+                elif self._obstacle:
+                    continue
+                elif self._raft.state is not State.LEADER:
+                    await self._rounds.follow()
+                elif self.leadership.is_open:
+                    await self._rounds.lead()
+            except RaftError as error:  # The next leader continues, or this one in a moment.
+                logger.debug("could not check the state: %s", error)
+
+    @property
+    def _obstacle(self) -> str:
+        """Why this node runs no checks; "" if it does."""
+        if self._comparison.mode == "off":
+            return "--state_checks is off"
+        return (
+            "" if self._machine.version is ClusterVersion.EXACT_CALLS else "checks need pyraft-lite 0.12 on all members"
+        )
+
+    # -- the hooks of the node ----------------------------------------------------------------------------------------
+
+    def findings(self) -> Findings:
+        comparison, walk = self._comparison, self._comparison.finished
+        if comparison.difference is not None:
+            outcome, reason = Outcome.DIFFERENT, comparison.difference.text
+            if not comparison.needs_repair:
+                comparison.difference.obstacle = "--state_checks=report repairs nothing: restart it without that flag"
+        elif walk is None:
+            outcome, reason = Outcome.NOT_COMPARED, self._obstacle or "it has not finished a round of checks yet"
+        else:
+            reason = "; ".join(f"{name}: {why}" for name, why in walk.skipped.items())
+            outcome = Outcome.NOT_COMPARED if reason else Outcome.EQUAL
+        recent = [x for x in comparison.history if x.time > system.unix_time() - HISTORY or not x.resolution]
+        is_ready = self._repair.is_tried or not comparison.needs_repair
+        index = walk.index if walk else 0
+        return Findings(outcome, reason, index, self._rounds.progress, recent, comparison.count, is_ready)
+
+    def verify(self) -> None:
+        if self._raft.state is not State.LEADER:
+            raise NotLeaderError
+        if self._obstacle:
+            raise RaftError(f"cannot compare the states: {self._obstacle}")
+        self._rounds.is_urgent = True
+
+    def allow_snapshot(self) -> None:
+        if self._comparison.needs_repair:
+            raise DivergedError(f"the state of {self._raft.id} differs from the leader's, and is not repaired yet")
+
+    @property
+    def snapshots_at_stop(self) -> bool:
+        """Snapshots of older cluster versions mark no defaults, so they would prevent a rollback of the class."""
+        return self._machine.version is ClusterVersion.EXACT_CALLS
+
+    def stepping_down(self, successor: str) -> AbstractAsyncContextManager[str]:
+        return self.leadership.stepping_down(successor)
+
+    # -- the methods that peers call ----------------------------------------------------------------------------------
+
+    async def compare(self, question: Question) -> bytes:
+        comparison = self._comparison
+        self._rounds.is_wanted |= question.wants_round
+        if comparison.difference is None:
+            await self._raft.wait_applied(question.index)
+        if question.is_urgent:
+            self._repair.hurry()
+        differs = comparison.difference is not None
+        return msgspec.msgpack.encode(Report(differs, comparison.matched, comparison.slice_at(question.index)))
+
+    async def state(self, request: Fetch) -> AsyncIterator[bytes]:
+        """Sends a fresh snapshot, since a stored one may lack a change that no command has made."""
+        self.allow_snapshot()
+        await self._raft.wait_applied(request.index)
+        await self.leadership.admit_query()
+        frozen = await self._raft.freeze()
+        self.allow_snapshot()
+        if self._raft.term != request.term:
+            raise RaftError("the leader has changed")
+        async for part in send_state(*frozen):
+            yield part

@@ -1,0 +1,215 @@
+"""Decides whose state wins when the leader changes (G14, G15)."""
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+
+import msgspec
+
+from pyraft_lite.core.configuration import Server
+from pyraft_lite.core.errors import NotLeaderError, RaftError, TransferError
+from pyraft_lite.objects.messages import ClusterVersion
+from pyraft_lite.objects.server.checks.comparison import Comparison
+from pyraft_lite.objects.server.checks.peers import Peers, Question, Report
+from pyraft_lite.objects.server.checks.rounds import WITHOUT_COMMAND, Rounds
+from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.runtime import Raft, State
+
+ANSWER_TIMEOUT = 1.0
+"""Seconds that a new leader waits for a report on which its decision depends."""
+
+STEP_DOWN_TIMEOUT = 2.0
+"""Seconds that a leader holds commands while it waits for a successor with its state."""
+
+RETRY_INTERVAL = 0.05
+
+_OUTRUN = "no node that finished the command answers: start one, or restart this one with a higher --max_command_time"
+
+logger = logging.getLogger("node")
+
+
+class Leadership:
+    """Holds calls until a new leader knows that its state wins, and while a leader steps down."""
+
+    def __init__(self, raft: Raft, machine: ObjectMachine, comparison: Comparison, peers: Peers, rounds: Rounds):
+        self._raft = raft
+        self._machine = machine
+        self._comparison = comparison
+        self._peers = peers
+        self._rounds = rounds
+        self._confirmed_term = 0
+        self._confirming: asyncio.Task[None] | None = None
+        self._error: RaftError | None = None
+        self._stepping_down = asyncio.Lock()
+        raft.observe(lambda change: change.state is State.LEADER and self.confirm())
+
+    @property
+    def is_confirmed(self) -> bool:
+        """This node leads, and its state is the one that counts."""
+        return self._confirmed_term == self._raft.term and self._raft.state is State.LEADER and not self._differs
+
+    @property
+    def is_open(self) -> bool:
+        """This node may propose commands."""
+        return self.is_confirmed and not self._stepping_down.locked()
+
+    @property
+    def _differs(self) -> bool:
+        return self._comparison.needs_repair and self._machine.version is ClusterVersion.EXACT_CALLS
+
+    def confirm(self) -> asyncio.Task[None]:
+        """Returns the task that confirms this leader, or replaces it. Starts it if necessary."""
+        if self._confirming is None or self._confirming.done():
+            self._confirming = self._raft.supervise("checking the state of the new leader", self._try_to_confirm())
+        return self._confirming
+
+    async def admit_command(self) -> None:
+        """Returns when a command may be proposed.
+
+        Raises:
+            RaftError: This node does not lead, or its log accepts no entries. The command has no effect.
+        """
+        while not self.is_open:
+            if self._raft.state is not State.LEADER:
+                raise NotLeaderError
+            if self._stepping_down.locked():
+                async with self._stepping_down:
+                    continue
+            await asyncio.wait([self.confirm()])
+            if self._error is not None and self._error.had_no_effect:
+                raise self._error.with_traceback(None)
+
+    async def admit_query(self) -> None:
+        """Waits until this leader is confirmed. Queries must work on full disks, which accept no check."""
+        while self._raft.state is State.LEADER and not self.is_confirmed:
+            await asyncio.wait([self.confirm()], timeout=2 * ANSWER_TIMEOUT)
+            if not self._differs:
+                return
+            await asyncio.sleep(RETRY_INTERVAL)
+
+    # -- a new leader -------------------------------------------------------------------------------------------------
+
+    async def _try_to_confirm(self) -> None:
+        self._error = None
+        try:
+            while self._raft.state is State.LEADER and not self.is_confirmed:
+                async with self._rounds.lock:
+                    await self._decide(self._raft.term)
+                if self._raft.state is State.LEADER and not self.is_confirmed:
+                    await asyncio.sleep(ANSWER_TIMEOUT / 2)
+        except RaftError as error:
+            self._error = error
+
+    async def _decide(self, term: int) -> None:
+        raft, comparison = self._raft, self._comparison
+        if self._machine.version is not ClusterVersion.EXACT_CALLS or comparison.mode != "repair":
+            await raft.read_index()  # Previous leaders may have raised the version, or interrupted a command.
+        if self._machine.version is ClusterVersion.EXACT_CALLS and (comparison.mode == "repair" or self._differs):
+            index = await self._rounds.spot_check()
+            if fields := next(comparison.look_again(), None):
+                comparison.diverge(fields, index, WITHOUT_COMMAND)
+            reports = await self._collect_reports(index)
+            if raft.term != term:
+                return
+            if comparison.difference is None and (fields := self._find_outvoted(index, reports)):
+                comparison.diverge(fields, index, "a majority agrees against this new leader")
+            if self._differs and not await self._prevail(reports):
+                return
+        self._confirmed_term = term
+
+    async def _collect_reports(self, index: int) -> dict[Server, Report]:
+        """Asks the other voters, until their reports decide whether this leader's state wins."""
+        reports, voters, own = {}, self._peers.voters, self._comparison.slice_at(index)
+        possible = len(voters)  # The nodes that may still agree against this one.
+        if not self._differs and possible < self._majority:
+            return {}
+        async with self._peers.ask_all(voters, Question(index), ANSWER_TIMEOUT * (1 + self._differs)) as answers:
+            async for server, report in answers:
+                if report is not None:
+                    reports[server] = report
+                possible -= report is None or report.differs or not self._comparison.differing(own, report.slice)
+                if report is not None and not report.differs if self._differs else possible < self._majority:
+                    break
+        return reports
+
+    @property
+    def _majority(self) -> int:
+        return len(self._raft.configuration.voters) // 2 + 1
+
+    def _find_outvoted(self, index: int, reports: dict[Server, Report]) -> list[str]:
+        """Returns the fields in which a majority agrees against this node. Leaves only that majority in ``reports``."""
+        differing, own = self._comparison.differing, self._comparison.slice_at(index)
+        against = {server: x.slice for server, x in reports.items() if not x.differs and differing(own, x.slice)}
+        for theirs in against.values():
+            agreeing = [server for server, other in against.items() if not differing(theirs, other)]
+            if len(agreeing) >= self._majority:
+                for server in reports.keys() - agreeing:
+                    del reports[server]
+                return differing(own, theirs)
+        return []
+
+    async def _prevail(self, reports: dict[Server, Report]) -> bool:
+        """Transfers leadership to a node that does not differ. If there is none, keeps this state, and returns True."""
+        comparison = self._comparison
+        assert comparison.difference is not None
+        if better := [server for server, report in reports.items() if not report.differs]:
+            logger.warning("this leader steps down in favor of %s, whose state does not differ", better[0].id)
+            with suppress(TransferError):  # The core has logged it.
+                await self._raft.leadership_transfer(better[0].id)
+            return False
+        if comparison.is_outrun and comparison.difference.obstacle != _OUTRUN:
+            comparison.difference.obstacle = _OUTRUN
+            logger.error("this leader accepts no calls: %s", _OUTRUN)
+        if comparison.is_outrun or len(reports) + 1 < self._majority:
+            return False
+        if comparison.interrupted is not None:
+            await self._raft.apply(msgspec.msgpack.encode(comparison.interrupted))
+        comparison.reset("kept as the leader's state, since no node that answers has a better one")
+        self._raft.supervise("storing the leader's state", self._store())
+        return True
+
+    async def _store(self) -> None:
+        """Takes a snapshot, so that the next start does not replay the entries at which this node differed."""
+        try:
+            await self._raft.snapshot()
+        except RaftError as error:
+            logger.warning("could not take a snapshot of the leader's state: %s", error)
+
+    # -- stepping down ------------------------------------------------------------------------------------------------
+
+    @asynccontextmanager
+    async def stepping_down(self, successor: str) -> AsyncIterator[str]:
+        """See :meth:`Guard.stepping_down`.
+
+        Raises:
+            TransferError: The successor differs, or all voters do.
+        """
+        is_checked = self._comparison.mode == "repair" and self._machine.version is ClusterVersion.EXACT_CALLS
+        if not is_checked or not self.is_open or not self._peers.voters:  # The next leader's own check remains.
+            yield successor
+            return
+        async with self._stepping_down:
+            yield await self._choose(successor)
+
+    async def _choose(self, successor: str) -> str:
+        silences = self._raft.silences
+        candidates = [x for x in self._peers.voters if successor in ("", x.id) and silences[x.id] < ANSWER_TIMEOUT]
+        differing: dict[Server, None] = {}
+        with suppress(RaftError, TimeoutError):
+            async with asyncio.timeout(STEP_DOWN_TIMEOUT), self._rounds.lock:
+                index = await self._rounds.publish(await self._rounds.spot_check()) if candidates else 0
+                while True:
+                    async with self._peers.ask_all(candidates, Question(index, True), STEP_DOWN_TIMEOUT) as answers:
+                        async for server, report in answers:
+                            if report is not None and not report.differs:
+                                return server.id
+                            if report is not None:
+                                differing[server] = None
+                    if not differing:
+                        break
+                    await asyncio.sleep(RETRY_INTERVAL)
+        if differing:
+            names = ", ".join(each.id for each in differing)
+            raise TransferError(f"cannot transfer leadership: the state of {names} differs, and is not repaired yet")
+        return successor

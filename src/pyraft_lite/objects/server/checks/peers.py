@@ -1,0 +1,101 @@
+"""The requests with which the nodes learn about each other's states."""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager
+
+import msgspec
+
+from grpc_lite.client.channel import Channel
+from grpc_lite.status import CallError
+from pyraft_lite.core.configuration import Server
+from pyraft_lite.objects.codec.digests import Slice
+from pyraft_lite.runtime import Raft
+from pyraft_lite.runtime.transport import TransportError
+
+
+class Question(msgspec.Struct, array_like=True, frozen=True):
+    """The request of ``Compare``.
+
+    Attributes:
+        index: The node answers when it has applied this entry, or knows that it differs.
+        is_urgent: The leader is about to step down, so a node that differs skips its backoff.
+        wants_round: The caller has not been compared, so the leader starts a round, even if it is idle.
+    """
+
+    index: int = 0
+    is_urgent: bool = False
+    wants_round: bool = False
+
+
+class Report(msgspec.Struct, array_like=True, frozen=True):
+    """The response of ``Compare``.
+
+    Attributes:
+        matched: The last check at which the node had the leader's digests.
+        slice: The node's digests, if the entry is a check that it has computed.
+    """
+
+    differs: bool
+    matched: int
+    slice: Slice | None
+
+
+class Fetch(msgspec.Struct, array_like=True, frozen=True):
+    """The request of ``State``. The responses are the index of a snapshot, and then its parts.
+
+    Attributes:
+        index: The snapshot must include this entry.
+    """
+
+    term: int
+    index: int
+
+
+Answer = tuple[Server, Report | None]
+"""A node and its report; None if it gave none in time."""
+
+
+class Peers:
+    """Calls the other nodes.
+
+    Args:
+        service: The name of the replicated class.
+        channel: Returns the channel to an address.
+    """
+
+    def __init__(self, service: str, raft: Raft, channel: Callable[[str], Channel]) -> None:
+        self.service = service
+        self._raft = raft
+        self._channel = channel
+
+    @property
+    def voters(self) -> list[Server]:
+        """The other voters."""
+        return [each for each in self._raft.configuration.voters if each.id != self._raft.id]
+
+    async def ask(self, address: str, question: Question, timeout: float) -> Report | None:
+        """Returns the report of a node; None if it gives none within ``timeout`` seconds."""
+        try:
+            call = self._channel(address).unary_unary(f"/{self.service}/Compare")
+            return msgspec.msgpack.decode(await call(msgspec.msgpack.encode(question), timeout=timeout), type=Report)
+        except (CallError, TransportError, msgspec.DecodeError):
+            return None
+
+    @asynccontextmanager
+    async def ask_all(
+        self, servers: Sequence[Server], question: Question, timeout: float
+    ) -> AsyncIterator[AsyncIterator[Answer]]:
+        """Yields the answers as they arrive, so that a dead node delays no decision that does not depend on it."""
+        arrived: asyncio.Queue[Answer] = asyncio.Queue()
+
+        async def ask(server: Server) -> None:
+            self._raft.tell_commit(server.id)
+            arrived.put_nowait((server, await self.ask(server.address, question, timeout)))
+
+        calls = [self._raft.supervise("comparing states", ask(server)) for server in servers]
+        try:
+            yield (await arrived.get() for _ in servers)
+        finally:
+            for call in calls:
+                call.cancel()

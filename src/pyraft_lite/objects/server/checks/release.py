@@ -1,0 +1,38 @@
+"""Identifies the release of an application, so that a rollout can be told from a bug."""
+
+import sys
+from contextlib import suppress
+from pathlib import Path
+from types import ModuleType
+
+from fastcrc import crc64
+
+
+def release_of(kind: type) -> int:
+    """Returns a digest of the source of a class's module, and of the application's modules that it uses."""
+    module = sys.modules.get(kind.__module__)
+    home = _home(module)
+    seen, waiting = set(), [module]
+    sources = {kind.__qualname__.encode()}
+    while home and waiting:
+        module = waiting.pop()
+        if module in seen or not (file := getattr(module, "__file__", None)) or not Path(file).is_relative_to(home):
+            continue
+        seen.add(module)
+        if "site-packages" not in Path(file).relative_to(home).parts:  # A virtual environment may lie next to a script.
+            with suppress(OSError):
+                sources.add(Path(file).read_bytes())
+            waiting += map(_module_of, [*vars(module).values()])
+    return crc64.xz(b"".join(sorted(sources)))
+
+
+def _home(module: ModuleType | None) -> Path | None:
+    """Returns the directory of a module's top-level package, or of a script."""
+    file = getattr(module, "__file__", None)
+    return Path(file).parents[(getattr(module, "__package__", None) or "").count(".")] if file else None
+
+
+def _module_of(value: object) -> ModuleType | None:
+    with suppress(Exception):  # A proxy, such as Flask's ``request``, may raise anything.
+        return value if isinstance(value, ModuleType) else sys.modules.get(value.__module__)
+    return None

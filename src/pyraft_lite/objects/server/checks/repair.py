@@ -1,0 +1,181 @@
+"""Replaces the state of a follower that differs (G13)."""
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from io import BytesIO
+from pathlib import Path
+
+import msgspec
+
+from grpc_lite import system
+from grpc_lite.client.channel import Channel
+from grpc_lite.status import CallError
+from pyraft_lite.core.errors import RaftError
+from pyraft_lite.core.messages import SnapshotMeta
+from pyraft_lite.node.options import NodeOptions
+from pyraft_lite.objects.server.checks.comparison import Comparison
+from pyraft_lite.objects.server.checks.peers import Fetch, Peers, Question
+from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.runtime import Raft, State
+from pyraft_lite.runtime.fsm import FSMSnapshot, Sink
+from pyraft_lite.runtime.guard import Difference, Replacement
+from pyraft_lite.runtime.snapshots import CHUNK_BYTES
+from pyraft_lite.storage.backups import write_backup
+from pyraft_lite.storage.files import make_directory
+
+SOURCE_TIMEOUT = 0.25
+"""Seconds that a node waits for a matching follower, before it takes the leader's state."""
+
+STALL_TIMEOUT = 10.0
+"""Seconds, besides the time for a snapshot, after which a node gives up on a silent source."""
+
+MIN_BACKOFF, MAX_BACKOFF = 1.0, 16.0
+"""Seconds between two repairs of a small state. The backoff doubles while the node keeps diverging."""
+
+BACKOFF_FACTOR = 30
+"""For each follower, the backoff is at least so many times the duration of a snapshot, which delays the source."""
+
+logger = logging.getLogger("node")
+
+
+@dataclass
+class _Fetched:
+    data: bytes
+
+    def persist(self, sink: Sink) -> None:
+        sink.write(self.data)
+
+
+class Repair:
+    """Repairs this node whenever it differs and follows a leader.
+
+    Attributes:
+        is_tried: A repair has succeeded since the start, or has failed only because the releases differ.
+    """
+
+    def __init__(self, raft: Raft, machine: ObjectMachine, comparison: Comparison, peers: Peers, options: NodeOptions):
+        self._raft = raft
+        self._machine = machine
+        self._comparison = comparison
+        self._peers = peers
+        self._options = options
+        self.is_tried = False
+        self._saved: Difference | None = None
+        self._is_due = asyncio.Event()
+        self._skips_backoff = asyncio.Event()
+        self._is_due.set()
+        comparison.on_difference = partial(asyncio.get_running_loop().call_soon_threadsafe, self._is_due.set)
+        raft.observe(lambda _: self._is_due.set())
+
+    def hurry(self) -> None:
+        """Ends the backoff."""
+        self._skips_backoff.set()
+
+    async def run(self) -> None:
+        raft, backoff, resumed_at = self._raft, 0.0, 0.0
+        while True:
+            difference = self._comparison.difference
+            if not (difference and self._comparison.needs_repair and self._follows):
+                await self._is_due.wait()
+                self._is_due.clear()
+                continue
+            is_repeated = system.monotonic() < resumed_at + MAX_BACKOFF
+            backoff = min(max(2 * backoff * is_repeated, MIN_BACKOFF), MAX_BACKOFF)
+            await self._repair(difference)
+            self._skips_backoff.clear()
+            with suppress(TimeoutError):
+                share = BACKOFF_FACTOR * raft.freeze_time * (len(raft.configuration.servers) - 1)
+                await asyncio.wait_for(self._skips_backoff.wait(), max(backoff, share))
+            resumed_at = system.monotonic()
+
+    @property
+    def _follows(self) -> bool:
+        return self._raft.state is State.FOLLOWER and bool(self._raft.leader.address)
+
+    async def _repair(self, difference: Difference) -> None:
+        try:
+            if self._saved is not difference:
+                await self._save_own_state()
+                self._saved = difference
+            if self._follows and self._comparison.difference is difference:
+                await self._raft.replace_state(partial(self._fetch, difference))
+        except (RaftError, CallError) as error:
+            self.is_tried |= difference.is_rollout
+            logger.warning("could not repair the state of this node: %s", error)
+            if not difference.resolution:
+                difference.obstacle = f"its repair failed, and will be retried: {error}"
+
+    async def _save_own_state(self) -> None:
+        """A node that cannot save its state is still repaired: the state may be corrupt, or the disk full."""
+        try:
+            path = await asyncio.to_thread(_save, self._options.directory / "diverged", *await self._raft.freeze())
+        except (RaftError, OSError) as error:
+            logger.warning("could not save the state of this node before its repair: %s", error)
+        else:
+            logger.warning("saved the state of this node as %s", path)
+
+    async def _fetch(self, difference: Difference, index: int) -> Replacement:
+        raft = self._raft
+        name, address = await self._choose_source(difference, index)
+        timeout, request = STALL_TIMEOUT + 3 * raft.freeze_time, msgspec.msgpack.encode(Fetch(raft.term, index))
+        parts: list[bytes] = []
+        try:
+            # A connection of its own, since a large state would delay Raft's requests.
+            async with asyncio.timeout(timeout) as limit, Channel(address, self._options.security.outgoing) as source:
+                async for part in source.unary_stream(f"/{self._peers.service}/State")(request):
+                    parts.append(part)
+                    limit.reschedule(asyncio.get_running_loop().time() + timeout)
+        except TimeoutError:
+            raise RaftError(f"{name} has sent nothing for {timeout:.0f} s") from None
+        index, data = msgspec.msgpack.decode(parts[0]), b"".join(parts[1:])
+        parts.clear()
+        try:
+            loaded = await asyncio.to_thread(self._machine.load, data)
+        except Exception as error:  # The application's code runs, such as ``__post_init__``.
+            raise RaftError(f"cannot restore the state of {name}: {error}") from error
+
+        def install() -> None:
+            self._comparison.resolve(f"repaired with the state of {name}")
+            self._machine.install(*loaded)
+            self._comparison.reset("", index)
+            self.is_tried = True
+
+        return Replacement(index, install, _Fetched(data))
+
+    async def _choose_source(self, difference: Difference, index: int) -> tuple[str, str]:
+        """Returns the id and the address of a follower that has matched the leader since the difference arose, so that
+        no client waits for the snapshot; otherwise those of the leader."""
+        raft = self._raft
+        followers = [x for x in raft.configuration if x.id != raft.id and x.address != raft.leader.address]
+        async with self._peers.ask_all(followers, Question(index), SOURCE_TIMEOUT) as answers:
+            async for server, report in answers:
+                if report is not None and not report.differs and report.matched >= difference.last:
+                    return server.id, server.address
+        return raft.leader.id, raft.leader.address
+
+
+async def send_state(meta: SnapshotMeta, frozen: FSMSnapshot) -> AsyncIterator[bytes]:
+    """Yields the responses of ``State``."""
+    yield msgspec.msgpack.encode(meta.index)
+    state = BytesIO()
+    await asyncio.to_thread(frozen.persist, state)
+    state.seek(0)
+    while part := state.read(CHUNK_BYTES):
+        yield part
+
+
+def _save(directory: Path, meta: SnapshotMeta, frozen: FSMSnapshot) -> Path:
+    """Writes a backup, and keeps the first and the last two."""
+    state = BytesIO()
+    frozen.persist(state)
+    make_directory(directory)
+    name = f"{meta.term}-{meta.index}-{int(system.unix_time() * 1000)}"
+    path = directory / f"{meta.index:020}.backup"
+    write_backup(path, replace(meta, id=name), state.getvalue())
+    for old in sorted(directory.glob("[0-9]*.backup"))[1:-2]:
+        old.unlink()
+    return path

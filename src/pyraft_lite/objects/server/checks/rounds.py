@@ -1,0 +1,135 @@
+"""Writes the checks of a leader, and looks for changes that no command has made."""
+
+import asyncio
+import logging
+from collections.abc import Iterator
+from math import inf
+
+import msgspec
+
+from grpc_lite import system
+from pyraft_lite.core.errors import RaftError
+from pyraft_lite.objects.codec.digests import Round, choose_share
+from pyraft_lite.objects.messages import Check, Digests
+from pyraft_lite.objects.server.checks.comparison import Comparison
+from pyraft_lite.objects.server.checks.peers import Peers, Question
+from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.runtime import Raft
+
+SLICE_INTERVAL = 0.25
+"""Seconds between two slices, which take 2 % of that."""
+
+URGENT_INTERVAL = 0.005
+"""The same while an operator waits."""
+
+ROUND_INTERVAL = 1.0
+"""Least seconds between the starts of two rounds."""
+
+WITHOUT_COMMAND = "the state has changed without a command"
+
+logger = logging.getLogger("node")
+
+
+class Rounds:
+    """Runs one slice of a node's checks at a time.
+
+    Attributes:
+        is_wanted: A round is due, even if no command has run.
+        is_urgent: The next round runs at full speed, and replaces the current one.
+        lock: Held from a check until its digests are in the log.
+    """
+
+    def __init__(self, raft: Raft, machine: ObjectMachine, comparison: Comparison, peers: Peers) -> None:
+        self._raft = raft
+        self._machine = machine
+        self._comparison = comparison
+        self._peers = peers
+        self.is_wanted = self.is_urgent = False
+        self.lock = asyncio.Lock()
+        self._urgent_round = 0
+        self._started_at = self._looked_at = -inf
+        self._looks: Iterator[list[str]] = iter(())
+
+    @property
+    def interval(self) -> float:
+        """Seconds until the next slice."""
+        return URGENT_INTERVAL if self._is_hurried else SLICE_INTERVAL
+
+    @property
+    def _is_hurried(self) -> bool:
+        return self._comparison.walk is not None and self._comparison.walk.index == self._urgent_round
+
+    @property
+    def _costs(self) -> dict[str, int]:
+        return self._comparison.finished.round.costs if self._comparison.finished else {}
+
+    @property
+    def progress(self) -> float:
+        """The finished part of the current round, estimated by the previous one."""
+        done = sum(self._comparison.walk.round.costs.values()) if self._comparison.walk else 0
+        return done / max(sum(self._costs.values()), done * 1.01, 1) if self._costs else 0.0
+
+    async def lead(self) -> None:
+        """Checks the next slice, if one is due. A new leader continues the round of the previous one."""
+        comparison, walk = self._comparison, self._comparison.walk
+        if walk is not None and not walk.is_waiting and not self.is_urgent:
+            check = Check(choose_share(walk.round, self._costs), walk.index, self._is_hurried)
+        elif comparison.is_unchanged and not (walk or self.is_wanted or self.is_urgent):
+            if fields := self._look():
+                logger.warning("%s, in %s; the other nodes will take it", WITHOUT_COMMAND, ", ".join(fields))
+                comparison.finished = None
+            return
+        elif self.is_urgent or system.monotonic() >= self._started_at + ROUND_INTERVAL:
+            check = Check(self._first_share(), 0, self.is_urgent)
+            self.is_wanted, self.is_urgent, self._started_at = False, False, system.monotonic()
+        else:
+            return
+        async with self.lock:
+            index = await self._append(check)
+            if check.is_urgent and not check.round:
+                self._urgent_round = index
+            await self.publish(index)
+
+    async def follow(self) -> None:
+        """Looks for changes without a command, or asks an idle leader for a round that this node has missed."""
+        comparison, leader = self._comparison, self._raft.leader.address
+        is_idle = system.monotonic() > comparison.checked_at + 2 * SLICE_INTERVAL
+        if fields := self._look():
+            comparison.diverge(fields, self._raft.applied_index, WITHOUT_COMMAND)
+        elif leader and is_idle and not (comparison.finished or comparison.needs_repair) and self._may_start():
+            await self._peers.ask(leader, Question(wants_round=True), ROUND_INTERVAL)
+
+    def _look(self) -> list[str]:
+        """Repeats the next slice of the last round, and returns the fields that have changed since."""
+        fields = next(self._looks, None)
+        if fields is None and self._comparison.is_unchanged and self._may_start():
+            self._looks = self._comparison.look_again()
+            fields = next(self._looks, None)
+        return fields or []
+
+    def _may_start(self) -> bool:
+        """Returns True at most once in ROUND_INTERVAL."""
+        if may_start := system.monotonic() >= self._looked_at + ROUND_INTERVAL:
+            self._looked_at = system.monotonic()
+        return may_start
+
+    async def spot_check(self) -> int:
+        """Logs a check of the first slice, and returns its index. The caller holds the lock."""
+        return await self._append(Check(self._first_share(), None))
+
+    async def publish(self, index: int) -> int:
+        """Logs this node's digests at a check, and returns the index of that entry.
+
+        Raises:
+            RaftError: This node no longer leads, or must not vouch for its state.
+        """
+        own = self._comparison.slice_at(index)
+        if own is None or self._comparison.needs_repair:
+            raise RaftError("this node has no digests that others may rely on")
+        return await self._append(Digests(index, msgspec.msgpack.encode(own), self._comparison.release))
+
+    def _first_share(self) -> int:
+        return choose_share(Round(self._machine.state), self._costs)
+
+    async def _append(self, entry: Check | Digests) -> int:
+        return (await self._raft.apply(msgspec.msgpack.encode(entry))).index

@@ -1,0 +1,145 @@
+"""Simulates whole nodes of a class that makes them diverge, under the usual faults (G12 to G14)."""
+
+import asyncio
+import itertools
+from collections.abc import Collection
+from contextlib import suppress
+from functools import partial
+from random import Random
+
+from pyraft_lite import CommandError, OutcomeUnknownError
+from pyraft_lite.core import State
+from pyraft_lite.objects.server import serving
+from pyraft_lite.runtime.guard import Outcome
+from pyraft_lite.sim import Violation
+from pyraft_lite.testing.simulation import FORMATION, draw_faults, draw_profile, play
+from pyraft_lite.testing.world.cluster import PATIENCE, World
+from pyraft_lite.testing.world.machines import Machine
+from tests.sim.depot import Corrected, Depot, Extended
+from tests.sim.ledger import check_no_alarm, no_traceback
+
+MISTAKES = ("random", "set order", "release", "query", "interruption")
+
+SCENARIOS = ((), ("damage",), *((each,) for each in MISTAKES), MISTAKES)
+
+COMPARED = ("orders", "tickets", "lockers", "fees", "stock", "steps", "vault")
+
+
+def run_depot(seed: int, only: Collection[int] | None = None, mistakes: Collection[str] | None = None) -> World:
+    """Runs the simulation of a seed.
+
+    Args:
+        only: The numbers of the faults to inject; None: all.
+        mistakes: One of SCENARIOS; by default, the seed chooses.
+
+    Raises:
+        Violation: A guarantee does not hold. It has the number of that guarantee.
+    """
+    simulation = DepotSimulation(seed, only, mistakes)
+    newest = Corrected.Depot if "release" in simulation.mistakes else Extended.Depot
+    with no_traceback():
+        world = play(simulation.run, [partial(serving.run, x) for x in (Depot, newest)], simulation.size, seed)
+    for error in world.loop.errors:
+        raise Violation("NoException", str(error)) from error.get("exception")
+    if not simulation.mistakes:
+        check_no_alarm(world)
+    return world
+
+
+def outcome(machine: Machine) -> Outcome | None:
+    findings = machine.raft.guard.findings() if machine.raft else None
+    return findings and findings.outcome
+
+
+def contents(machine: Machine) -> str:
+    """Describes the fields that mistakes change, without the help of digests."""
+    return repr([getattr(machine.fsm.state, name) for name in COMPARED])
+
+
+async def converge(world: World) -> None:
+    """Waits until all running nodes have equal states, and say so."""
+    running = [each for each in world.machines if each.process.is_alive]
+    try:
+        await world.wait_for(
+            lambda: {*map(outcome, running)} == {Outcome.EQUAL} and len({*map(contents, running)}) == 1
+        )
+    except Violation:
+        found = [each.raft and each.raft.guard.findings() for each in running]
+        raise Violation("G12", f"the nodes do not converge: {found}; {world.describe()}") from None
+
+
+class DepotSimulation:
+    def __init__(self, seed: int, only: Collection[int] | None, mistakes: Collection[str] | None) -> None:
+        self._random = Random(f"depot {seed}")
+        self._plan = [each for each in draw_faults(seed) if only is None or each.number in only]
+        self.size, self._end = draw_profile(seed).voters, FORMATION + draw_profile(seed).duration
+        self.mistakes = self._random.choice(SCENARIOS) if mistakes is None else mistakes
+        self._numbers = itertools.count(1)
+        self._acknowledged: set[int] = set()
+        self._excused: set[str] = set()
+
+    async def run(self, world: World) -> None:
+        self._world, loop = world, world.loop
+        world.start(self._plan, FORMATION)
+        loop.call_at(self._end, world.repair, context=loop.outside)
+        async with asyncio.timeout(self._end + PATIENCE):
+            await asyncio.gather(self._damage(), self._watch(), *(self._call() for _ in range(3)))
+        await world.wait_for(lambda: world.is_settled and {x.program for x in world.machines} == {world.leader.newest})
+        await converge(world)
+        state = world.leader.fsm.state
+        if wrong := {x: state.orders.get(x) for x in {*state.orders, *self._acknowledged} if state.orders.get(x) != 1}:
+            raise Violation("G13", f"orders did not run exactly once: {wrong}")
+        if spread := {*state.vault} - self._excused:
+            raise Violation("G14", f"the damage {spread} has reached all nodes")
+
+    async def _call(self) -> None:
+        random, hosts = self._random, [each.host for each in self._world.machines]
+        async with Depot.connect(self._world.target, timeout=2 * PATIENCE) as depot:
+            mistakes = {
+                "random": depot.draw,
+                "set order": lambda _: depot.take_locker(),
+                "release": lambda _: depot.charge(),
+                "query": depot.count,
+                # If a leader finished it and lost its disk, only an operator could continue: see the stories.
+                "interruption": lambda number: depot.migrate(number, hosts),
+            }
+            calls = [mistakes[each] for each in self.mistakes if each in mistakes]
+            while self._world.loop.now < self._end:
+                number, choice = next(self._numbers), random.random()
+                with suppress(CommandError, OutcomeUnknownError):
+                    if choice < 0.5:
+                        await depot.order(number)
+                        self._acknowledged.add(number)
+                    elif choice < 0.6 and calls:
+                        await random.choice(calls)(number)
+                    else:
+                        await (depot.shelve(random.randrange(10_000)) if choice < 0.9 else depot.labels())
+                await asyncio.sleep(random.expovariate(1 / 0.3) if random.random() < 0.97 else 3)
+
+    async def _damage(self) -> None:
+        """Changes the state of one follower at a time."""
+        world = self._world
+        while "damage" in self.mistakes and world.loop.now < self._end:
+            await asyncio.sleep(self._random.expovariate(1 / 2))
+            rafts = [each.raft for each in world.machines]
+            if all(rafts) and not any({*each.fsm.state.vault} - self._excused for each in world.machines):
+                machine = self._random.choice(world.machines)
+                if machine.raft.state is State.FOLLOWER and not self._may_be_copied(machine):
+                    machine.fsm.state.vault.append(f"damage {next(self._numbers)}")
+
+    def _may_be_copied(self, machine: Machine) -> bool:
+        """With a second node that differs, this would be two failures at a time."""
+        return Outcome.DIFFERENT in map(outcome, self._world.machines)
+
+    async def _watch(self) -> None:
+        """Checks that no applied index goes back. Excuses a damaged node that leads before any check has shown that."""
+        world, applied = self._world, {}
+        while world.loop.now < self._end + 5:
+            for machine in world.machines:
+                if raft := machine.raft:
+                    if raft.applied_index < applied.get(raft, 0):
+                        raise Violation("G13", f"the applied index of {machine.address} went back")
+                    applied[raft] = raft.applied_index
+                    if raft.state is State.LEADER and outcome(machine) is not Outcome.DIFFERENT:
+                        self._excused.update(machine.fsm.state.vault)
+            await asyncio.sleep(0.02)
