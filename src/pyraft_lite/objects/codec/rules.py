@@ -1,0 +1,163 @@
+"""Defines which parts of a value count in a digest. They are the same on all Python versions, and after a restart."""
+
+import copyreg
+import dataclasses
+import sys
+from collections import Counter, OrderedDict, defaultdict, deque
+from collections.abc import Callable, Sequence
+from datetime import timezone
+from enum import Enum, Flag
+from functools import cached_property, lru_cache, partial
+from ipaddress import IPv6Address, IPv6Interface, IPv6Network
+from operator import attrgetter
+from types import FunctionType
+from typing import Any, NamedTuple
+
+from fastcrc import crc64
+from msgspec import UNSET
+
+from pyraft_lite.objects.codec.records import fields_of, generic_of, is_model
+from pyraft_lite.objects.codec.standard import LEAVES, MAPPINGS, SEQUENCES, unfrozen
+
+Met = dict[Any, set[str]]
+"""The classes and functions that a walk has met, each with the undeclared attributes of its instances."""
+
+_IMMUTABLE = (int, float, str, bytes, tuple, frozenset, range, timezone)
+_STORE_ATTRIBUTES = [each.__reduce__ for each in (object, set, frozenset, deque, OrderedDict)]
+_LIBRARIES = (None, "dataclasses", "attr._make")
+_MAX_ATTRIBUTES = 256
+
+_LEAVES: dict[type, Callable[[Any], Sequence[Any]]] = {
+    **{kind: write for kind, (write, _) in LEAVES.items()},
+    # The text of an IPv4-mapped address depends on the Python version.
+    IPv6Address: lambda value: [value.packed],
+    IPv6Interface: lambda value: [value.packed, value.network.prefixlen],
+    IPv6Network: lambda value: [value.network_address.packed, value.prefixlen],
+}
+
+
+class Rule(NamedTuple):
+    """How to take the instances of a class apart.
+
+    Attributes:
+        name: The name of the class, without its module, which differs between nodes.
+        cost: The cost of an instance without its parts.
+        is_mutable: Commands can change an instance.
+        parts: Returns the parts of an instance, except the items of a container.
+        container: The standard container that the class is or extends.
+    """
+
+    name: str
+    cost: int
+    is_mutable: bool
+    parts: Callable[[Any], Sequence[Any]] | None
+    container: type | None = None
+
+
+def canonical(kind: type) -> type:
+    """Returns the class whose rule applies. A snapshot may replace ``Page[Item]`` with ``Page``."""
+    found: type = unfrozen(generic_of(kind))
+    return found
+
+
+def rule_for(kind: Any, met: Met) -> Rule:
+    """Returns the rule for a canonical class. The rule adds the classes and attributes that it meets to ``met``."""
+    name = kind.__qualname__
+    if kind in _LEAVES:
+        return Rule(name, 25, kind is bytearray, _LEAVES[kind])
+    if kind in (*SEQUENCES, *MAPPINGS):  # The factory of a defaultdict is code, which a new version may replace.
+        return Rule(name, 5, kind not in _IMMUTABLE, _getter(["maxlen"]) if kind is deque else None, kind)
+    if issubclass(kind, type | FunctionType):
+        return Rule("definition", 15, False, partial(_definition_parts, met))
+    if kind is partial:
+        return Rule(name, 5, True, _getter(["func", "args", "keywords"]))
+    attributes = met.setdefault(kind, set())
+    if issubclass(kind, Enum):  # Combined flags have no name, and Python renames members of HTTPStatus.
+        return Rule(name, 5, False, _getter(["_value_" if issubclass(kind, Flag | int) else "_name_"]))
+    container = next((each for each in kind.__mro__ if each in (*SEQUENCES, *MAPPINGS)), None)
+    is_mutable = not (issubclass(kind, _IMMUTABLE) or _is_frozen(kind))
+    if is_model(kind):
+        return Rule(name, 8, is_mutable, _getter([*compared_fields(kind), "__pydantic_extra__"]))
+    if fields_of(kind) and getattr(kind.__getstate__, "__module__", None) in _LIBRARIES:
+        return Rule(name, 8, is_mutable, _getter(compared_fields(kind)), container)
+    if container is None:
+        return Rule(name, 60, is_mutable, partial(_reduced_parts, attributes))
+    if container in (Counter, defaultdict) or kind.__reduce__ not in _STORE_ATTRIBUTES:
+        return Rule(name, 5, is_mutable, None, container)
+    return Rule(name, 20, is_mutable, lambda value: [_state_of(value, value.__getstate__(), attributes)], container)
+
+
+def compared_fields(kind: Any) -> list[str]:
+    """Returns the declared fields that count, sorted by name."""
+    skipped = {each.name for each in getattr(kind, "__attrs_attrs__", ()) if not each.eq}
+    if dataclasses.is_dataclass(kind):
+        skipped |= {each.name for each in dataclasses.fields(kind) if not each.compare}
+    return sorted(fields_of(kind).keys() - skipped)
+
+
+def is_cache(kind: type, name: str) -> bool:
+    """Returns whether an attribute is added by Python, so that only some nodes may have it."""
+    return name == "__orig_class__" or isinstance(getattr(kind, name, None), cached_property)
+
+
+@lru_cache(1024)
+def version_of(definition: Any) -> int:
+    """Returns a checksum of the aliases of a class or function, and of its fields or members."""
+    module = getattr(sys.modules.get(definition.__module__), "__dict__", {})
+    names: list[Any] = sorted(name for name, each in [*module.items()] if each is definition)
+    if isinstance(definition, type) and issubclass(definition, Enum):
+        members = definition.__members__.items()
+        names += [(name, each.name, isinstance(each.value, int) and each.value) for name, each in members]
+    elif isinstance(definition, type):
+        names += [compared_fields(definition), getattr(definition, "_fields", ())]
+    return crc64.xz(ascii(names).encode())
+
+
+def _is_frozen(kind: Any) -> bool:
+    options = getattr(kind, "__dataclass_params__", None) or getattr(kind, "__struct_config__", None)
+    is_frozen_model = is_model(kind) and kind.model_config.get("frozen")
+    return bool(is_frozen_model or getattr(options, "frozen", False) or "frozen" in kind.__setattr__.__name__)
+
+
+def _getter(names: Sequence[str]) -> Callable[[Any], Sequence[Any]]:
+    """Returns a function that reads attributes, which may be unset, without creating ``__dict__``."""
+    read = attrgetter(*names) if names else lambda _: ()
+
+    def get(value: Any) -> Any:
+        try:
+            return (read(value),) if len(names) == 1 else read(value)
+        except AttributeError:
+            return [getattr(value, name, UNSET) for name in names]
+
+    return get
+
+
+def _definition_parts(met: Met, value: Any) -> list[str]:
+    definition = canonical(value)
+    met.setdefault(definition, set())
+    return [definition.__qualname__]
+
+
+def _reduced_parts(attributes: set[str], value: Any) -> list[Any]:
+    """Returns the parts that a snapshot stores of an object without declared fields."""
+    build, args, state, *_ = *value.__reduce_ex__(4), None
+    if build is copyreg.__newobj__:  # type: ignore[attr-defined]
+        build, args = args[0], args[1:]
+    if build is not type(value):
+        raise TypeError(f"an object of the class {type(value).__qualname__} cannot be stored")
+    if isinstance(value, AttributeError):  # Its state has more entries since Python 3.12.
+        state = vars(value)
+    return [*args, _state_of(value, state, attributes)]
+
+
+def _state_of(value: Any, state: Any, attributes: set[str]) -> Any:
+    """Returns the result of ``__getstate__`` without caches, and with the attributes sorted by name."""
+    kind = type(value)
+    if type(state) is tuple and kind.__getstate__ is object.__getstate__ and kind.__reduce__ in _STORE_ATTRIBUTES:
+        state = {**(state[0] or {}), **state[1]}  # The second part has the slots.
+    if type(state) is not dict or len(state) > _MAX_ATTRIBUTES or not {str}.issuperset(map(type, state)):
+        return state
+    names = compared_fields(kind) if fields_of(kind) else sorted(state)
+    state = {name: state[name] for name in names if name in state and not is_cache(kind, name)}
+    attributes.update(state)
+    return state or None
