@@ -255,6 +255,7 @@ def test_a_new_version_reads_old_snapshots_and_an_old_one_refuses_new_fields(log
     newer = ObjectMachine(Newer)
     newer.restore(snapshot_of(log.machine))
     assert (newer.state.balance, newer.state.limit) == (5, 100)  # type: ignore[attr-defined]
+    newer.state.limit = 50  # type: ignore[attr-defined]
     with pytest.raises(StorageError, match=r"the field Account\.limit, which this version of the program lacks"):
         log.machine.restore(snapshot_of(newer))
 

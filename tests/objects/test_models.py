@@ -181,6 +181,5 @@ def test_fields_of_the_state_can_be_added_renamed_and_removed(upgrade, head):  #
     assert not hasattr(flag, "owner")
     with pytest.raises(StorageError, match=r"the field Flag\.size is new: it needs a default"):
         after("name: str", "owner: str", "size: int")
-    if "slots=False" not in head:  # It keeps the value as an attribute.
-        with pytest.raises(StorageError, match=r"the snapshot has the field Flag\.owner, which this version"):
-            after("name: str")
+    with pytest.raises(StorageError, match=r"the snapshot has the field Flag\.owner, which this version"):
+        after("name: str")

@@ -5,11 +5,13 @@ library.
 """
 
 import copyreg
+import gc
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from functools import cached_property, partial
 from itertools import chain, islice
 from typing import Any, NamedTuple
+from weakref import WeakValueDictionary
 from zoneinfo import ZoneInfo
 
 import msgspec
@@ -17,7 +19,15 @@ import msgspec
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.codec import encoder as tags
 from pyraft_lite.objects.codec.classes import Lost, Names
-from pyraft_lite.objects.codec.records import changes_of, default_for, fields_of, fill, is_model
+from pyraft_lite.objects.codec.records import (
+    changes_of,
+    default_for,
+    fields_of,
+    fill,
+    is_model,
+    is_record,
+    post_init_of,
+)
 
 _CONTAINERS = frozenset((list, dict))
 _SET_THEMSELVES = ("attr._make", "pydantic.main", "pydantic.root_model")
@@ -39,6 +49,13 @@ class Shape(NamedTuple):
     is_simple: bool
 
 
+class _LackingError(StorageError):
+    """Stands in for an enum member or a factory that this version lacks. Only ignored fields may have it."""
+
+    def __call__(self) -> None:
+        raise self
+
+
 class Decoder:
     """Decodes one state.
 
@@ -46,9 +63,18 @@ class Decoder:
         names: The names of the program's classes.
         parts: What the encoder returned.
         target: Receives the attributes of the root.
+        marks: The fields that have their defaults, by class.
     """
 
-    def __init__(self, names: Names, parts: Sequence[msgspec.Raw | bytes], target: object = None) -> None:
+    def __init__(
+        self,
+        names: Names,
+        parts: Sequence[msgspec.Raw | bytes],
+        target: object = None,
+        marks: Mapping[type, Set[str]] | None = None,
+    ) -> None:
+        self._names, self._root, self._marks = names, type(target), marks or {}
+        self._lacking: WeakValueDictionary[str, StorageError] = WeakValueDictionary()
         self._parts = parts
         self._target = target  # An empty object whose contents come next.
         self._objects: list[Any] = [] if target is None else [target]
@@ -64,9 +90,9 @@ class Decoder:
             tags.INTEGER: lambda value: int.from_bytes(value[1], "big", signed=True),
             tags.TEXT: lambda value: value[1].decode(errors="surrogatepass"),
             tags.NAME: partial(self._define, names.find),
-            tags.MEMBER: partial(self._define, _member),
+            tags.MEMBER: partial(self._define, self._member),
             tags.ZONE: partial(self._define, ZoneInfo),
-            tags.FACTORY: partial(self._define, names.factory_at),
+            tags.FACTORY: partial(self._define, self._factory),
             tags.SHAPE: self._shaped,
             tags.NEW: self._reduced,
             tags.CALL: self._reduced,
@@ -82,10 +108,15 @@ class Decoder:
         Raises:
             StorageError: This version of the program lacks a class or field of the state.
         """
+        lacking = self._lacking
         try:
             return self._decode(self._part(0))
         finally:
             vars(self).clear()  # Frees the memory, which would else need a garbage collection: it refers to itself.
+            if lacking:
+                gc.collect()  # Deletes the values of ignored fields.
+            for error in lacking.values():
+                raise error
 
     def _decode(self, value: Any) -> Any:
         kind = type(value)
@@ -173,9 +204,26 @@ class Decoder:
         self._definitions[number] = made = make(*self._rest(value))
         return made
 
+    def _lack(self, name: str, advice: str) -> StorageError:
+        text = f"the snapshot needs {name}, which this version of the program lacks; {advice}"
+        return self._lacking.setdefault(name, _LackingError(text))
+
+    def _member(self, kind: Any, name: str | int) -> Any:
+        try:
+            return kind[name] if isinstance(name, str) else kind(name)
+        except (KeyError, ValueError):
+            return self._lack(f"{kind.__qualname__}.{name}", "if it was renamed, add the old name as an alias")
+
+    def _factory(self, kind: type | None, name: str, depth: int) -> Any:
+        owner = kind or self._root
+        renamed, removed = changes_of(owner)
+        if name in self._marks.get(owner, ()) and name not in {*fields_of(owner), *renamed, *removed}:
+            return self._lack(f"the factory of {owner.__qualname__}.{name}", "install a newer version")
+        return self._names.factory_at(kind, name, depth)
+
     def _shaped(self, value: list[Any]) -> Any:
-        root = type(self._target)
-        return self._object(self._define(lambda kind, *fields: _shape(kind or root, *fields), value[:4]), value, 4)
+        shape = self._define(lambda kind, *fields: _shape(self._marks, kind or self._root, *fields), value[:4])
+        return self._object(shape, value, 4)
 
     def _object(self, shape: Shape, value: list[Any], start: int) -> Any:
         kind, names, defaults, is_simple = shape
@@ -217,7 +265,7 @@ class Decoder:
             raise StorageError(text) from None
         state, items, pairs = parts
         if state is not None:
-            _set_state(found, state)
+            _set_state(found, state, self._marks)
         if items:
             found.extend(items)
         if pairs:
@@ -227,18 +275,21 @@ class Decoder:
         return found
 
 
-def _shape(kind: type, known: Sequence[str], names: Sequence[str]) -> Shape:
+def _shape(marks: Mapping[type, Set[str]], kind: type, known: Sequence[str], names: Sequence[str]) -> Shape:
     """Compares the fields that a class had with those of today."""
     declared = fields_of(kind)
     renamed, removed = changes_of(kind)
     today: list[str | None] = [renamed.get(name, name) for name in names]
+    new = declared.keys() - {renamed.get(name, name) for name in (*known, *names)}
+    if kind in marks and is_record(kind) and not new:  # Otherwise a marked field may be a new one by another name.
+        made = getattr(getattr(post_init_of(kind), "__code__", None), "co_names", ())  # Attributes of this version.
+        removed = removed | {name for name in marks[kind] if name not in made}
     for place, name in enumerate(names):
         if (name in known or name in removed) and today[place] not in declared:
             if name not in removed and not issubclass(kind, Lost):
                 text = f"the snapshot has the field {kind.__qualname__}.{name}, which this version of the program lacks"
                 raise StorageError(f"{text}; install a newer version, or declare the field as removed or renamed")
             today[place] = None
-    new = declared.keys() - {renamed.get(name, name) for name in (*known, *names)}
     defaults = [name for name in declared if name in new]
     for name in defaults:
         if declared[name].default is None:
@@ -248,27 +299,19 @@ def _shape(kind: type, known: Sequence[str], names: Sequence[str]) -> Shape:
     return Shape(kind, today, defaults, is_simple)
 
 
-def _member(kind: Any, name: str | int) -> Any:
-    try:
-        return kind[name] if isinstance(name, str) else kind(name)
-    except (KeyError, ValueError):
-        text = f"the snapshot needs {kind.__qualname__}.{name}, which this version of the program lacks"
-        raise StorageError(f"{text}; if it was renamed, add the old name as an alias") from None
-
-
-def _set_state(target: Any, state: Any) -> None:
+def _set_state(target: Any, state: Any, marks: Mapping[type, Set[str]]) -> None:
     """Sets the state of an object as ``copy`` does."""
     if hasattr(target, "__setstate__"):
         target.__setstate__(state)
         if getattr(target.__setstate__, "__module__", "") in _SET_THEMSELVES and type(state) is dict:
-            _update_fields(target, state)
+            _update_fields(target, state, marks)
         return
     for attributes in state if type(state) is tuple else (state,):
         for name, each in (attributes or {}).items():
             object.__setattr__(target, name, each)
 
 
-def _update_fields(target: Any, state: dict[str, Any]) -> None:
+def _update_fields(target: Any, state: dict[str, Any], marks: Mapping[type, Set[str]]) -> None:
     """Applies today's fields to a pydantic model or an attrs class with slots, which store themselves."""
     kind, others = type(target), {}
     if is_model(kind):
@@ -277,8 +320,8 @@ def _update_fields(target: Any, state: dict[str, Any]) -> None:
         if state.keys() == fields_of(kind).keys() and not kind.__private_attributes__:
             return
         vars(target).clear()
-    elif state.keys() == fields_of(kind).keys() or not fields_of(kind):
+    elif state.keys() == fields_of(kind).keys() or not is_record(kind):
         return
     known = [name for name in state if not isinstance(getattr(kind, name, None), cached_property)]
-    names = _shape(kind, [name for name in known if not (others and name.startswith("_"))], [*state]).names
+    names = _shape(marks, kind, [name for name in known if not (others and name.startswith("_"))], [*state]).names
     fill(target, {name: each for name, each in zip(names, state.values(), strict=True) if name is not None} | others)

@@ -8,11 +8,14 @@ begin. So have classes, constants and the names of attributes, which are defined
 
 Objects may refer to each other in long chains, which recursion could not follow. So the contents of an object on a low
 level follow after the value, in the order in which these objects begin.
+
+From cluster version 4, a last part has the marks: for each record class, the fields that have their defaults in all its
+objects. A version of the class that lacks such a field can ignore it.
 """
 
 import copyreg
-from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections import defaultdict, deque
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Sized
 from contextlib import closing
 from dataclasses import is_dataclass
 from enum import Enum
@@ -20,14 +23,21 @@ from functools import partial
 from heapq import merge
 from itertools import chain, islice
 from sys import getrefcount
-from types import FunctionType
+from types import BuiltinFunctionType, FunctionType
 from typing import Any
 from zoneinfo import ZoneInfo
 
 import msgspec
 
 from pyraft_lite.objects.codec.classes import STANDARD, Names
-from pyraft_lite.objects.codec.records import attributes_of, has_only_attributes, stored_fields
+from pyraft_lite.objects.codec.records import (
+    attributes_of,
+    fields_of,
+    fixed_defaults,
+    has_only_attributes,
+    is_model,
+    stored_fields,
+)
 
 # The tags. Higher numbers are definitions. All numbers are part of the format.
 REFERENCE, LIST, TUPLE, SET, FROZENSET, PAIRS, INTEGER, TEXT = range(8)
@@ -56,14 +66,21 @@ class Encoder:
     Args:
         names: The names of the program's classes.
         check: Called for each chunk. It can raise an exception.
+        marks: Whether ``encode_root`` appends the marks.
     """
 
-    def __init__(self, names: Names, check: Callable[[], object] = bool) -> None:
+    def __init__(self, names: Names, check: Callable[[], object] = bool, *, marks: bool = False) -> None:
+        self._has_marks = marks
+        self._fields_of = fields_of if marks else stored_fields
+        self._marked: dict[
+            type, list[tuple[str, Any]]
+        ] = {}  # The fields that are unchanged so far, and their defaults.
+        self._mutable: dict[tuple[type, str], list[object]] = defaultdict(list)  # The mutable parts of their values.
         self._check = check
         self._chunks: list[bytes] = []
         self._names = names
         self._count = 0
-        self._numbers: dict[int, int] = {}  # Of objects, by id.
+        self._numbers: dict[int, int] = {}  # Of objects, by id. Negative once an object is in several places.
         self._unshared: object = None  # An object that is in one place only, so that nothing can refer to it.
         self._temporary: list[object] = []  # Keeps their ids from being used again.
         self._definitions: dict[object, int] = {}
@@ -99,8 +116,10 @@ class Encoder:
         self._numbers[id(value)], self._count = 0, 1
         names, kind = tuple(attributes), type(value)
         with closing(self):
-            root = self._define((kind, names), SHAPE, None, tuple(stored_fields(kind)), names, *attributes.values())
-            return self._finish(root)
+            self._unmark(kind, attributes)
+            root = self._define((kind, names), SHAPE, None, tuple(self._fields_of(kind)), names, *attributes.values())
+            parts = self._finish(root)
+            return (*parts, self._encode_marks(kind)) if self._has_marks else parts
 
     def close(self) -> None:
         """Frees the memory at once. The encoder refers to itself, so this would else need a garbage collection."""
@@ -135,11 +154,8 @@ class Encoder:
 
     def _leave(self, value: object) -> list[Any]:
         """Encodes an object without its contents."""
-        new = self._count
-        self._count += 1
-        number = self._numbers.setdefault(id(value), new)
-        if number != new:
-            return [REFERENCE, number]
+        if reference := self._reference(value):
+            return reference
         self._later.append(value)
         return [EMPTY, self._named(type(value))]
 
@@ -155,9 +171,11 @@ class Encoder:
         self._names.add_factories(kind)
         if issubclass(kind, msgspec.Struct):
             return self._struct
-        if kind.__hash__ in (None, object.__hash__):  # Else a set or dictionary needs the contents at once.
-            self._contents[kind] = lambda value: self._shaped(kind, attributes_of(value))
-        return lambda value: self._reference(value) or self._shaped(kind, attributes_of(value))
+        has_extras = hasattr(kind, "__slots__") or hasattr(kind, "__class_getitem__")
+        read: Callable[[Any], Any] = attributes_of if has_extras else vars  # The second is faster.
+        if _is_mutable(kind):  # Else a set or dictionary needs the contents at once.
+            self._contents[kind] = lambda value: self._shaped(kind, read(value))
+        return lambda value: self._reference(value) or self._shaped(kind, read(value))
 
     def _reference(self, value: object) -> list[int] | None:
         """Returns a reference to an object that has a number; else gives it one."""
@@ -168,7 +186,10 @@ class Encoder:
         number = self._numbers.setdefault(id(value), new)
         if id(value) in self._unfinished:
             raise TypeError(f"an object of the class {type(value).__qualname__} contains itself: use a dataclass")
-        return None if number == new else [REFERENCE, number]
+        if number == new:
+            return None
+        self._numbers[id(value)] = -abs(number)
+        return [REFERENCE, abs(number)]
 
     def _define(self, key: object, tag: int, *content: object) -> list[Any]:
         """Returns a reference to a definition; or the definition, where it is used first."""
@@ -225,7 +246,13 @@ class Encoder:
         """Encodes an object by its attributes. Their names are defined once."""
         names, values = tuple(attributes), attributes.values()
         if (number := self._definitions.get((kind, names))) is None:
-            return self._define((kind, names), SHAPE, kind, tuple(stored_fields(kind)), names, *values)
+            self._unmark(kind, attributes)
+            return self._define((kind, names), SHAPE, kind, tuple(self._fields_of(kind)), names, *values)
+        for name, default in self._marked[kind]:  # Saves a call in the common cases.
+            value = attributes.get(name, self)
+            if value is not default and not (type(value) is type(default) is str and value == default):
+                self._unmark(kind, attributes)
+                break
         return [number, *values] if _are_plain(map(type, values)) else [number, *map(self._encode, values)]
 
     def _struct(self, value: msgspec.Struct) -> list[Any]:
@@ -261,6 +288,8 @@ class Encoder:
         if build is not kind or (tag == CALL and STANDARD.get(kind.__name__) is not kind):
             text = f"an object of the class {kind.__qualname__} cannot be stored"
             raise TypeError(f"{text}: use a dataclass or another kind of data")
+        if self._marked.get(kind, True):
+            self._unmark(kind, attributes_of(value))
         state, items, pairs = [*rest, None, None, None][:3]
         lists = [items and [*items], pairs and [each for pair in pairs for each in pair]]
         self._temporary.append((args, state, lists))
@@ -275,6 +304,67 @@ class Encoder:
     def _function(self, value: FunctionType) -> list[Any]:
         place = self._names.place_of(value)
         return self._define(place, FACTORY, *place) if place else self._named(value)
+
+    # -- marks --------------------------------------------------------------------------------------------------------
+
+    def _unmark(self, kind: type, attributes: Mapping[str, Any]) -> None:
+        """Removes the marks of the fields that do not have their defaults in this object."""
+        if (marked := self._marked.get(kind)) is None:
+            marked = self._marked[kind] = [*fixed_defaults(kind).items()] if self._has_marks else []
+        for name, default in marked:
+            try:
+                is_default = _is_same(attributes[name], default, self._mutable[kind, name])
+            except Exception:  # The field is not set, its default has a cycle, or the user's ``__len__`` has failed.
+                is_default = False
+            if not is_default:
+                self._marked[kind] = [each for each in self._marked[kind] if each[0] != name]
+
+    def _encode_marks(self, root: type) -> bytes:
+        """Omits fields whose values are also in other places, since a new default would not be shared."""
+        marks = []
+        for kind in filter(fields_of, self._marked):
+            names = [name for name, _ in self._marked[kind] if not any(map(self._is_shared, self._mutable[kind, name]))]
+            marks.append((None if kind is root else self._names.of(kind), names))
+        return _pack(marks)
+
+    def _is_shared(self, value: object) -> bool:
+        return self._numbers.get(id(value), 0) < 0
+
+
+def _is_mutable(kind: Any) -> bool:
+    return kind.__hash__ in (None, object.__hash__)
+
+
+def _is_same(value: Any, default: Any, mutable: list[object]) -> bool:
+    """Compares types and values at any depth, without the user's ``__eq__``. Adds the mutable parts to a list."""
+    kind = type(value)
+    if kind is not type(default):
+        return False
+    if kind in _PLAIN:
+        return repr(value) == repr(default) if kind is float else bool(value == default)  # For -0.0 and NaN.
+    if kind in (list, dict, set) and not (value or default):
+        mutable.append(value)
+        return True
+    if isinstance(value, _CONSTANTS):
+        return getattr(value, "__code__", value) is getattr(default, "__code__", default)
+    if isinstance(value, Sized) and len(value) != len(default):
+        return False
+    if _is_mutable(kind):
+        if value is default and value:  # A command may have changed the default itself.
+            return False
+        mutable.append(value)
+    return all(_is_same(*pair, mutable) for pair in zip(_parts_of(value), _parts_of(default), strict=True))
+
+
+def _parts_of(value: Any) -> Any:
+    kind = type(value)
+    if kind in (list, tuple, dict):
+        return value.items() if kind is dict else value
+    if kind in (set, frozenset):
+        return in_order(value)
+    if is_model(kind) or has_only_attributes(value):
+        return attributes_of(value).items()
+    return [tuple(each) if isinstance(each, Iterator) else each for each in value.__reduce_ex__(4)]
 
 
 def find_path(names: Names, value: Any, attributes: Mapping[str, Any]) -> str:
@@ -367,3 +457,5 @@ def _text_of(value: Any, levels: int = 3) -> str:
 _LONGEST_PATH = 200
 
 _CONTAINERS = (list, dict, set, deque)
+
+_CONSTANTS = (type, Enum, ZoneInfo, FunctionType, BuiltinFunctionType)

@@ -7,8 +7,11 @@ import dataclasses
 import logging
 import sys
 from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import MISSING, is_dataclass
+from enum import Enum
 from functools import partial, wraps
+from types import FunctionType, ModuleType
 from typing import Any, NamedTuple, TypeVar
 from weakref import WeakKeyDictionary
 
@@ -41,10 +44,12 @@ class Field(NamedTuple):
     Attributes:
         default: Returns the default for an object that has the preceding fields; None if there is no default.
         constant: The default, if it is known without running code of the program; otherwise ``MISSING``.
+        factory: The function or class that makes the default, if there is one.
     """
 
     default: Callable[[Any], Any] | None
     constant: Any = MISSING
+    factory: Any = None
 
 
 def is_model(kind: type) -> bool:
@@ -94,7 +99,8 @@ def _fields(kind: Any) -> Iterator[tuple[str, Field]]:
         if not hasattr(default, "takes_self"):
             yield each.name, _field(default, nothing, nothing)
         else:
-            yield each.name, Field(default.factory) if default.takes_self else _field(MISSING, default.factory)
+            field = _field(MISSING, default.factory)
+            yield each.name, Field(default.factory, MISSING, default.factory) if default.takes_self else field
 
 
 def _field(value: Any, factory: Any, missing: Any = MISSING) -> Field:
@@ -102,7 +108,7 @@ def _field(value: Any, factory: Any, missing: Any = MISSING) -> Field:
         return Field(lambda _: value, value)
     if factory is missing:
         return Field(None)
-    return Field(lambda _: factory(), factory() if factory in (list, dict, set, frozenset, tuple) else MISSING)
+    return Field(lambda _: factory(), factory() if factory in (list, dict, set, frozenset, tuple) else MISSING, factory)
 
 
 def _model_field(info: Any) -> Field:
@@ -110,7 +116,38 @@ def _model_field(info: Any) -> Field:
         return Field(None)
     constant = _field(MISSING, info.default_factory).constant if info.default_factory else info.default
     make = partial(info.get_default, call_default_factory=True)
-    return Field(lambda owner: make(validated_data=attributes_of(owner)), constant)
+    return Field(lambda owner: make(validated_data=attributes_of(owner)), constant, info.default_factory)
+
+
+def fixed_defaults(kind: type) -> dict[str, Any]:
+    """Returns the defaults that are the same on every node and at any time, by field."""
+    found = {}
+    for name, field in fields_of(kind).items():
+        if field.default is not None and _is_deterministic(field.factory):
+            with suppress(Exception):  # The factory may need the other fields.
+                found[name] = field.default(None)
+    return found
+
+
+def _is_deterministic(factory: Any, callers: tuple[object, ...] = ()) -> bool:
+    """Returns whether a factory uses only literals, enum members and constructors.
+
+    It is not run: it may have side effects, and two equal results of ``date.today`` would prove nothing.
+    """
+    if factory is None or isinstance(factory, Enum) or factory in callers:
+        return True
+    if isinstance(factory, partial):
+        used = [factory.func]
+    elif isinstance(factory, type):
+        used = [field.factory for field in fields_of(factory).values() if field.factory]
+    elif isinstance(factory, FunctionType) and not factory.__closure__:
+        names, scope = factory.__code__.co_names, factory.__builtins__ | factory.__globals__
+        for each in map(scope.get, names):  # The later names may be its attributes.
+            scope |= vars(each) if isinstance(each, ModuleType) else getattr(each, "__members__", {})
+        used = [scope.get(name, MISSING) for name in names if not isinstance(scope.get(name), ModuleType)]
+    else:
+        return False
+    return all(each is not None and _is_deterministic(each, (*callers, factory)) for each in used)
 
 
 @_cached
@@ -151,9 +188,10 @@ def default_for(target: Any, name: str) -> Any:
     if (kind, name) not in _tried:
         _tried.add((kind, name))
         again = make(target)
-        if again != value and " at 0x" not in repr(value):
-            text = "%s.%s is new, and its default differs each time, so nodes diverge: give it a constant default"
-            logger.error(text, kind.__qualname__, name)
+        with suppress(Exception):  # The user's ``__eq__`` must not fail a restore.
+            if again != value and " at 0x" not in repr(value):
+                text = "%s.%s is new, and its default differs each time, so nodes diverge: give it a constant default"
+                logger.error(text, kind.__qualname__, name)
     return value
 
 

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from pyraft_lite.objects.base import Base
-from pyraft_lite.objects.codec.classes import Names
+from pyraft_lite.objects.codec.classes import Lost, Names
 from pyraft_lite.objects.codec.decoder import Decoder
 from pyraft_lite.objects.codec.encoder import Encoder, find_path
 from pyraft_lite.objects.codec.records import attributes_of, fields_of
@@ -35,8 +35,10 @@ class StateCodec:
         self._sizes = {name: _sizes_of(value) for name, value in self._made.items()}
         self._constants = self._encode_constants()
 
-    def encode(self, state: Base, check: Callable[[], object] = bool) -> tuple[bytes, ...]:
+    def encode(self, state: Base, check: Callable[[], object] = bool, *, marks: bool = False) -> tuple[bytes, ...]:
         """Returns the parts of the encoded object, which are MessagePack. Calls ``check`` again and again.
+
+        With ``marks``, the last part lists the fields that have their defaults, which older versions can ignore.
 
         Raises:
             TypeError: A value cannot be stored, or a command has changed the class.
@@ -48,7 +50,7 @@ class StateCodec:
             name: value for name, value in _state_of(state).items() if self._made.get(name, self) is not value
         }
         try:
-            parts = Encoder(self._names, check).encode_root(state, attributes)
+            parts = Encoder(self._names, check, marks=marks).encode_root(state, attributes)
         except (TypeError, RecursionError) as error:
             raise TypeError(f"{find_path(self._names, state, attributes)}: {error}") from None
         self._check_made(state, parts)
@@ -68,8 +70,8 @@ class StateCodec:
     def encode_value(self, value: Any) -> tuple[bytes, ...]:
         return Encoder(self._names).encode(value)
 
-    def decode(self, parts: Sequence[msgspec.Raw | bytes]) -> Any:
-        """Returns the object. A field that it lacks has its default.
+    def decode(self, parts: Sequence[msgspec.Raw | bytes], *, marks: bool = False) -> Any:
+        """Returns the object. A field that it lacks has its default. ``marks`` tells whether the parts have marks.
 
         Raises:
             StorageError: This version of the program lacks a class or field of the object.
@@ -79,16 +81,26 @@ class StateCodec:
         new = _state_of(state)
         for name in new:  # Decoding adds them in their order.
             object.__delattr__(state, name)
-        Decoder(self._names, parts, state).decode()
+        marked = self._decode_marks(parts[-1], new.keys() - fields_of(self._kind).keys()) if marks else {}
+        Decoder(self._names, parts, state, marked).decode()
         self._names.check_lost()
         missing = new.keys() - _state_of(state).keys()  # Among them those that are new in this version.
         for name in missing:
             object.__setattr__(state, name, new[name])
         if missing and hasattr(state, "__post_init__"):
-            self._make_again(state, parts, missing)
+            self._make_again(state, missing, Decoder(self._names, parts, state, marked))
         return state
 
-    def _make_again(self, state: Any, parts: Sequence[msgspec.Raw | bytes], missing: Set[str]) -> None:
+    def _decode_marks(self, part: msgspec.Raw | bytes, attributes: Set[str]) -> dict[type, set[str]]:
+        """Returns the marked fields by class, except those that are plain attributes of this version's root."""
+        found: dict[type, set[str]] = {}
+        for name, fields in msgspec.msgpack.decode(part):
+            kind, marked = (self._names.find(*name), {*fields}) if name else (self._kind, {*fields} - attributes)
+            if not issubclass(kind, Lost):  # A reference would keep the stand-in alive.
+                found[kind] = found.get(kind, marked) & marked  # Two names may be aliases of one class.
+        return found
+
+    def _make_again(self, state: Any, missing: Set[str], decoder: Decoder) -> None:
         """Runs ``__post_init__``, which may make an index of the fields, but must change nothing that is stored."""
         stored = {name: value for name, value in _state_of(state).items() if name not in missing}
         before = Encoder(self._names).encode_root(state, stored)
@@ -97,7 +109,7 @@ class StateCodec:
         for name, value in stored.items():
             object.__setattr__(state, name, value)
         if Encoder(self._names).encode_root(state, stored) != before:
-            Decoder(self._names, parts, state).decode()
+            decoder.decode()
 
     def _find_made(self, example: Base) -> dict[str, Any]:
         """Returns the attributes of a new object that cannot be stored."""

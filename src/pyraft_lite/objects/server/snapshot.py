@@ -1,7 +1,7 @@
 """Snapshots of a replicated class: arrays of MessagePack.
 
 The elements are a head that tells the cluster version; the clock of the log; the sessions; the members and timers; and
-the parts of the state.
+the parts of the state, which end with its marks from cluster version 4.
 """
 
 from collections.abc import Callable
@@ -44,11 +44,11 @@ class ObjectSnapshot:
     def __init__(self, contents: Contents, codec: StateCodec, check: Callable[[], object]) -> None:
         version, time, sessions, members, timers, state = contents
         self._unchecked = type(state) if version is ClusterVersion.FIRST else None
+        is_legacy = version < ClusterVersion.EXACT_CALLS
         if version is ClusterVersion.FIRST:
             head, *parts = legacy.encode_state(state)
         else:
-            head, *parts = _encode(_HEADS[version]), *codec.encode(state, check)
-        is_legacy = version < ClusterVersion.EXACT_CALLS
+            head, *parts = _encode(_HEADS[version]), *codec.encode(state, check, marks=not is_legacy)
         cluster = legacy.encode_announcements(members, timers) if is_legacy else _encode((members, timers))
         self.parts = (head, _encode(time), _encode(sessions), cluster, *parts)
 
@@ -73,9 +73,9 @@ def read_snapshot(snapshot: bytes, kind: type, codec: StateCodec) -> Contents:
         text = "the snapshot is not of a replicated class: start the program that wrote it, or use another directory"
         raise StorageError(text) from error
     version = next((each for each in _HEADS if _HEADS[each] == _decode(head)), ClusterVersion.FIRST)
-    is_first = version is ClusterVersion.FIRST
-    state = legacy.decode_state(kind, _decode(head), parts[0]) if is_first else codec.decode(parts)
-    if version < ClusterVersion.EXACT_CALLS:
+    is_first, is_legacy = version is ClusterVersion.FIRST, version < ClusterVersion.EXACT_CALLS
+    state = legacy.decode_state(kind, _decode(head), parts[0]) if is_first else codec.decode(parts, marks=not is_legacy)
+    if is_legacy:
         members, timers = legacy.decode_announcements(cluster)
     else:
         members, timers = _decode(cluster, type=tuple[dict[str, Member], dict[str, int]])
