@@ -169,6 +169,15 @@ def test_a_field_of_a_record_is_ignored_if_all_objects_have_the_default(head):
             start(old, after)
 
 
+@pytest.mark.parametrize(("default", "other"), [("0.0", "-0.0"), ("0", "False"), ("1000", "1000.0"), ("'a'", "'b'")])
+def test_the_last_object_decides_too(default, other):
+    new = start(with_jobs("dataclass", f"extra: Any = {default}"))
+    run(f"state.kept = [Job(), Job(), Job({other})]", new)
+    snapshot = save(new)
+    with pytest.raises(StorageError, match=LACKS):
+        start(with_jobs("dataclass", "pass"), snapshot)
+
+
 @pytest.mark.parametrize("head", HEADS)
 def test_a_renamed_field_is_not_ignored(head):
     new = start(with_jobs(head, "extra: int = 2", "renamed_fields: ClassVar = {'size': 'extra'}"))

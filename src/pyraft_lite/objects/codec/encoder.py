@@ -22,6 +22,7 @@ from enum import Enum
 from functools import partial
 from heapq import merge
 from itertools import chain, islice
+from math import copysign
 from sys import getrefcount
 from types import BuiltinFunctionType, FunctionType
 from typing import Any
@@ -250,9 +251,11 @@ class Encoder:
             return self._define((kind, names), SHAPE, kind, tuple(self._fields_of(kind)), names, *values)
         for name, default in self._marked[kind]:  # Saves a call in the common cases.
             value = attributes.get(name, self)
-            if value is not default and not (type(value) is type(default) is str and value == default):
-                self._unmark(kind, attributes)
-                break
+            if value is default:
+                continue
+            is_equal = type(value) is type(default) in _PLAIN and value == default
+            if not is_equal or (value == 0 and copysign(1, value) != copysign(1, default)):
+                self._compare(kind, name, value, default)
         return [number, *values] if _are_plain(map(type, values)) else [number, *map(self._encode, values)]
 
     def _struct(self, value: msgspec.Struct) -> list[Any]:
@@ -312,12 +315,15 @@ class Encoder:
         if (marked := self._marked.get(kind)) is None:
             marked = self._marked[kind] = [*fixed_defaults(kind).items()] if self._has_marks else []
         for name, default in marked:
-            try:
-                is_default = _is_same(attributes[name], default, self._mutable[kind, name])
-            except Exception:  # The field is not set, its default has a cycle, or the user's ``__len__`` has failed.
-                is_default = False
-            if not is_default:
-                self._marked[kind] = [each for each in self._marked[kind] if each[0] != name]
+            self._compare(kind, name, attributes.get(name, self), default)
+
+    def _compare(self, kind: type, name: str, value: object, default: object) -> None:
+        try:
+            is_default = _is_same(value, default, self._mutable[kind, name])
+        except Exception:  # The default has a cycle, or the user's ``__len__`` or ``__getstate__`` has failed.
+            is_default = False
+        if not is_default:
+            self._marked[kind] = [each for each in self._marked[kind] if each[0] != name]
 
     def _encode_marks(self, root: type) -> bytes:
         """Omits fields whose values are also in other places, since a new default would not be shared."""
