@@ -84,6 +84,15 @@ groups:
           summary: "{{ $labels.peer }} of {{ $labels.job }} cannot receive the snapshot that it needs"
           next_step: Run "raftadmin HOST:PORT status" for the reason, and remove it. The leader tries again by itself.
 
+      - alert: RaftStateDiffers
+        # While the node differs, and for 15 minutes after the difference was found: a repair can be faster than a scrape.
+        expr: raft_state_difference_age_seconds{rollout="false"} < 900
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.member }} of {{ $labels.job }} diverged in entries {{ $labels.entries }} (fields: {{ or $labels.fields `unknown` }}; commands: {{ or $labels.commands `none` }})"
+          next_step: Run "raftadmin HOST:PORT status" to see whether it is repaired. Then make these commands deterministic.
+          runbook: runbooks.md#diverged-node
+
       - alert: RaftCertificateExpires
         # Within two weeks, and within the last sixth of its lifetime.
         expr: |

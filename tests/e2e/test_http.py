@@ -52,7 +52,8 @@ def test_metrics_are_documented_and_change_and_probes_follow_the_node(tmp_path: 
         cluster.start("a", "--raft_bootstrap", "--http_address", address, *tls, *asyncio_server)
         cluster.leader()
         idle = get_metrics(address)
-        documented = re.findall(r"^\| `(\w+)` \|", (ROOT / "docs/metrics.md").read_text(), re.MULTILINE)
+        manual = (ROOT / "docs/metrics.md").read_text().partition("### State checks")[0]
+        documented = re.findall(r"^\| `(\w+)` \|", manual, re.MULTILINE)
         assert list(idle) == documented
 
         def find_waiting() -> dict[str, str] | None:

@@ -42,3 +42,31 @@ tests:
           - {labels: '{alertname="RaftCertificateExpires"}', value: 1}
           - {labels: '{alertname="RaftCallsRefused"}', value: 1}
           - {labels: '{alertname="RaftHandshakesFail"}', value: 1}
+
+  # "a" is repaired between two scrapes, "b" keeps differing, and "c" differs during a rollout.
+  - interval: 1m
+    input_series:
+      - series: 'raft_state_difference_age_seconds{job="raft", member="a", fields="stock", entries="5 to 9", commands="add, sell", rollout="false"}'
+        values: _x10 30+60x20
+      - {series: 'raft_state_difference_age_seconds{job="raft", member="b", entries="7 to 7", commands="loop", rollout="false"}', values: _x20 0x10}
+      - {series: 'raft_state_difference_age_seconds{job="raft", member="c", fields="stock", entries="5 to 9", rollout="true"}', values: 0x30}
+    promql_expr_test:
+      - expr: ALERTS
+        eval_time: 9m
+    alert_rule_test:
+      - alertname: RaftStateDiffers
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {job: raft, member: a, fields: stock, entries: 5 to 9, commands: "add, sell", rollout: "false", severity: warning}
+            exp_annotations:
+              summary: "a of raft diverged in entries 5 to 9 (fields: stock; commands: add, sell)"
+              next_step: &next_step Run "raftadmin HOST:PORT status" to see whether it is repaired. Then make these commands deterministic.
+              runbook: runbooks.md#diverged-node
+      - alertname: RaftStateDiffers
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: raft, member: b, entries: 7 to 7, commands: loop, rollout: "false", severity: warning}
+            exp_annotations:
+              summary: "b of raft diverged in entries 7 to 7 (fields: unknown; commands: loop)"
+              next_step: *next_step
+              runbook: runbooks.md#diverged-node

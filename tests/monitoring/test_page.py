@@ -3,6 +3,7 @@
 ``SCREENSHOT=docs/page.png scripts/monitoring -k page`` also updates the picture in docs/programs.md.
 """
 
+import asyncio
 import os
 import re
 import shutil
@@ -16,6 +17,7 @@ from playwright.sync_api import Browser, Page, Route, expect, sync_playwright
 
 from pyraft_lite.testing.processes import PATIENCE, LocalClusterError, free_ports
 from tests.e2e.harness import FLAGS, Cluster
+from tests.node.guarded_nodes import AWKWARD, difference, guarded_nodes
 
 expect.set_options(timeout=1000 * PATIENCE)
 
@@ -98,6 +100,7 @@ def test_the_page_follows_the_cluster(cluster: ClusterWithPages, browser: Browse
     expect(verdict).to_contain_text("tolerates 1 failure")
     expect(timeline).to_contain_text(f"nodeC is a voter at {cluster.nodes['nodeC'].address}")
     check_accessibility(page)
+    expect(page.locator("main")).not_to_contain_text(re.compile("State:|Differences"), use_inner_text=True)
 
     cluster.operate("nodeA", "Snapshot")
     expect(timeline).to_contain_text("nodeA took a snapshot")
@@ -150,6 +153,29 @@ def test_the_page_shows_why_a_snapshot_fails_until_one_succeeds(cluster: Cluster
     expect(row.locator("[data-snapshot]")).to_contain_text(":")  # The node tries again.
     expect(row).not_to_contain_text("failed")
     expect(verdict).to_contain_text("Healthy", ignore_case=True)
+
+
+async def test_the_page_shows_outcomes_and_differences_as_text(tmp_path: Path) -> None:
+    def look(address: str) -> None:
+        with sync_playwright() as playwright, playwright.chromium.launch(executable_path=shutil.which("chromium")) as b:
+            page = b.new_page()
+            page.goto(f"http://{address}/")
+            expect(page.locator("#detail")).to_contain_text(f"{bad.id} has diverged: the field stock differs")
+            expect(page.locator("#step")).to_have_text("Next step: restart it")
+            expect(page.locator("tr", has_text=leader.id).locator("[data-state]")).to_have_text("State: equal")
+            expect(page.locator("tr", has_text=slow.id)).to_contain_text("State: not compared – it has not finished")
+            expect(page.locator("tr.different")).to_contain_text("State: different – the field stock differs")
+            items = page.locator("#differences li")
+            expect(items).to_have_count(11)
+            expect(items.first).to_contain_text("after entries 1 to 2 (commands: add); restart it")
+            expect(items.nth(1)).to_contain_text("<b>[red]")
+            expect(items.last).to_contain_text("and 10 more")
+            check_accessibility(page)
+
+    async with guarded_nodes(tmp_path) as (leader, bad, slow):
+        slow.report(index=1)
+        bad.differ(*[difference(resolution=AWKWARD) for _ in range(19)], difference(obstacle="restart it"))
+        await asyncio.to_thread(look, leader.http)
 
 
 def test_the_page_works_below_a_path_of_a_reverse_proxy(cluster: ClusterWithPages, browser: Browser) -> None:

@@ -25,6 +25,7 @@ from pyraft_lite.pb.raft_status_pb2_grpc import add_RaftStatusServicer_to_server
 from pyraft_lite.program.security import PLAINTEXT
 from pyraft_lite.runtime import Raft
 from pyraft_lite.runtime.api import Applied, State
+from pyraft_lite.runtime.guard import Guard
 from pyraft_lite.runtime.streams import apply_stream
 from raftexample.pb.example_pb2_grpc import ExampleServicer, ExampleStub, add_ExampleServicer_to_server
 from tests.engines import chosen_engine
@@ -63,6 +64,7 @@ class ScriptedRaft(RaftInterface):
     waits_for: str = ""
     awaited_leader: str = ""
     notice: Callable[[], str] = str
+    guard: Guard = field(default_factory=Guard)
     is_removed: bool = False
     is_about_to_lead: bool = False
     watched: asyncio.Event = field(default_factory=asyncio.Event)

@@ -18,6 +18,7 @@ from grpc_lite.client.channel import Channel
 from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.status import CallError
 from grpc_lite.tls import Tls
+from pyraft_lite.admin.comparison import DIFFERENT, EQUAL
 from pyraft_lite.clients.leader_channel import LeaderChannel
 from pyraft_lite.core.errors import RaftError, StorageError
 from pyraft_lite.pb.raft_admin_pb2 import AwaitResponse, BarrierRequest
@@ -27,6 +28,7 @@ from pyraft_lite.pb.raft_backup_pb2_grpc import RaftBackupStub
 from pyraft_lite.pb.raft_status_pb2 import ClusterRequest, ClusterResponse
 from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.program.flags import UserPath
+from pyraft_lite.program.logs import escape_control
 from pyraft_lite.program.process import run_process
 from pyraft_lite.program.signals import stop_signals
 from pyraft_lite.storage.backups import open_backup
@@ -66,7 +68,9 @@ async def _save_until_signal(target: str, tls: Tls | None, timeout: float, file:
 
 
 async def save(target: str, tls: Tls | None, timeout: float, file: Path) -> None:
-    """Writes a backup (G9). A follower sends it, if there is one, since a snapshot may delay the clients of a leader.
+    """Writes a backup (G9). Members that are equal are asked first, and members that differ last.
+
+    Within each group, followers come first, since a snapshot may delay the clients of a leader.
 
     Raises:
         CallError: No node could send it.
@@ -84,7 +88,8 @@ async def save(target: str, tls: Tls | None, timeout: float, file: Path) -> None
     members = [each for each in status.members if not each.error and each.node.role in ("Follower", "Leader")]
     if not members:
         raise RaftError(f"no member can send a backup: {status.verdict}")
-    members.sort(key=lambda each: (each.node.role == "Leader", each.lag))
+    ranks = {EQUAL: -1, DIFFERENT: 1}
+    members.sort(key=lambda each: (ranks.get(each.comparison.outcome, 0), each.node.role == "Leader", each.lag))
     for number, member in enumerate(members, 1):
         try:
             async with Channel(member.address, tls) as node:
@@ -95,6 +100,9 @@ async def save(target: str, tls: Tls | None, timeout: float, file: Path) -> None
             click.echo(f"{member.id} sends no backup: {error}; asking another node", err=True)
         else:
             click.echo(f"{file} holds the state of {member.id}", err=True)
+            if member.comparison.outcome == DIFFERENT:
+                warning = f"warning: only {member.id} could send a backup, and it has diverged"
+                click.echo(escape_control(f"{warning}: {member.comparison.reason}"), err=True)
             return
 
 

@@ -17,6 +17,7 @@ from grpc_lite.status import CallError
 from grpc_lite.tls import Tls
 from pyraft_lite.admin.status_table import status
 from pyraft_lite.admin.textformat import multi_line, printable
+from pyraft_lite.admin.verify import verify
 from pyraft_lite.clients.leader_channel import RAFT_LEADER, LeaderChannel
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.pb import raft_admin_pb2 as pb
@@ -171,16 +172,19 @@ def main(leader: bool, health_check_service: str, timeout: float, tls: Tls | Non
 
     "PATH check" says what a backup or the data of a stopped node holds, and whether it is whole.
 
-    COMMAND is "status", which describes the whole cluster, "backup FILE", which saves its state, or a method of the
-    RaftAdmin service in any spelling: add_voter, AddVoter, add-voter. Without COMMAND, all commands are listed.
+    COMMAND is "status", which describes the whole cluster, "verify", which compares the states of its members,
+    "backup FILE", which saves its state, or a method of the RaftAdmin service in any spelling: add_voter, AddVoter,
+    add-voter. Without COMMAND, all commands are listed.
     """
     try:
-        commands = sorted(["backup", "check", "status", *map(command_name, SERVICE.methods)])
+        commands = sorted(["backup", "check", "status", "verify", *map(command_name, SERVICE.methods)])
         if len(arguments) < 2 or (arguments[0] in commands and arguments[1] != "check"):
             raise AdminError(f"Usage: raftadmin <host:port> <command> <args...>\nCommands: {', '.join(commands)}")
         target, command, *rest = arguments
         if command == "status":
             status.main(rest, obj=(target, tls, timeout))
+        if command == "verify":
+            verify.main(rest, obj=(target, tls, timeout))
         if command == "backup":
             from pyraft_lite.admin.backup import backup  # Its libraries take time to load.
 

@@ -6,11 +6,11 @@ from typing import Any
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.json_format import MessageToJson
 
-from pyraft_lite.pb.raft_status_pb2 import ClusterResponse, Member, NodeResponse
+from pyraft_lite.pb.raft_status_pb2 import ClusterResponse, Difference, Findings, Member, NodeResponse
 
 _INTEGERS = {
     field.name
-    for kind in (Member, NodeResponse)
+    for kind in (Member, NodeResponse, Findings, Difference)
     for field in kind.DESCRIPTOR.fields
     if field.cpp_type in (FieldDescriptor.CPPTYPE_INT64, FieldDescriptor.CPPTYPE_UINT64)
 }

@@ -2,6 +2,7 @@
 
 import asyncio
 import sys
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from datetime import datetime
 
@@ -13,6 +14,7 @@ from rich.table import Column, Table
 from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.status import CallError
 from grpc_lite.tls import Tls
+from pyraft_lite.admin.comparison import compare
 from pyraft_lite.admin.status_json import to_json
 from pyraft_lite.clients.targets import endpoints_of, parse_target
 from pyraft_lite.pb.raft_status_pb2 import ClusterRequest, ClusterResponse, Member
@@ -33,10 +35,17 @@ UNLIMITED = 100_000
 LONGEST_WAIT = 2.0
 """Seconds that a node has to answer, unless ``--timeout`` is shorter. It asks the others for less than that."""
 
+MAX_DIFFERENCES = 5
+"""Differences below the table. The JSON has all."""
+
+NO_SERVICE = "hashicorp/raft has no such command"
+
+output_option = click.option("--output", type=click.Choice(["table", "json"]), default="table", show_default=True)
+
 
 @click.command("raftadmin TARGET status")
 @click.option("--watch", is_flag=True, help="Print the table every second.")
-@click.option("--output", type=click.Choice(["table", "json"]), default="table", show_default=True)
+@output_option
 @click.pass_obj
 def status(connection: tuple[str, Tls | None, float], watch: bool, output: str) -> None:
     """Prints the state of the whole cluster, and what to do about it.
@@ -48,24 +57,54 @@ def status(connection: tuple[str, Tls | None, float], watch: bool, output: str) 
 
 async def show(target: str, tls: Tls | None, timeout: float, watch: bool, as_json: bool) -> int:
     """Asks the nodes at ``target`` for the status of their cluster, and prints it. Returns the exit code."""
-    width = None if sys.stdout.isatty() else UNLIMITED
-    console = Console(width=width, markup=False, highlight=False, emoji=False)
-    addresses = parse_target(target)
     while True:
-        found = max(await asyncio.gather(*(ask(address, tls, timeout) for address in addresses)), key=authority)
+        found = await ask_all(target, tls, timeout)
         if watch:
-            console.clear()
-        if as_json:
-            print(to_json(found), flush=True)  # At once, in a pipe, too.
-        else:
-            table = Table(*(Column(name, overflow="fold") for name in COLUMNS), box=None, pad_edge=False)
-            for member in found.members:
-                table.add_row(*map(escape_control, row(member)), style="red" if member.error else None)
-            console.print(escape_control(found.verdict), style=COLOURS[found.health], soft_wrap=True)
-            console.print("", table, sep="\n")
+            Console().clear()
+        print_status(found, as_json)
         if not watch:
             return EXIT_CODES[found.health]
         await asyncio.sleep(INTERVAL)
+
+
+def print_status(found: ClusterResponse, as_json: bool) -> None:
+    """Prints a status as JSON, or as a table between the verdict and the notes on state checks."""
+    if as_json:
+        print(to_json(found), flush=True)  # At once, in a pipe, too.
+        return
+    console = Console(width=None if sys.stdout.isatty() else UNLIMITED, markup=False, highlight=False, emoji=False)
+    columns = (*COLUMNS, "state") if any(member.comparison.outcome for member in found.members) else COLUMNS
+    table = Table(*(Column(name, overflow="fold") for name in columns), box=None, pad_edge=False)
+    for member in found.members:
+        cells = dict(zip(COLUMNS, row(member), strict=False), state=member.comparison.outcome)
+        table.add_row(*(escape_control(cells.get(x, "")) for x in columns), style="red" if member.error else None)
+    console.print(escape_control(found.verdict), style=COLOURS[found.health], soft_wrap=True)
+    console.print("", table, sep="\n")
+    if notes := [*_notes(found.members)]:
+        console.print("", *map(escape_control, notes), sep="\n", soft_wrap=True)
+
+
+def _notes(members: Sequence[Member]) -> Iterator[str]:
+    """Yields the reasons for the column "state", and the latest differences."""
+    yield from (f"{x.id} is {x.comparison.outcome}: {x.comparison.reason}" for x in members if x.comparison.reason)
+    differences = [(x.id, each) for x in members for each in x.node.findings.differences]
+    differences.sort(key=lambda pair: -pair[1].time)
+    for name, each in differences[:MAX_DIFFERENCES]:
+        result = each.resolution or each.obstacle or "a repair is under way"
+        yield f"{_clock(each.time)} {name}{' (during a rollout)' if each.is_rollout else ''}: {each.text}; {result}"
+    if len(differences) > MAX_DIFFERENCES:
+        yield f"and {len(differences) - MAX_DIFFERENCES} more in the last day: see --output json"
+
+
+def _clock(time: float) -> str:
+    return datetime.fromtimestamp(time).isoformat(" ", "seconds")
+
+
+async def ask_all(target: str, tls: Tls | None, timeout: float) -> ClusterResponse:
+    """Returns the most authoritative answer of the nodes at ``target``."""
+    found = max(await asyncio.gather(*(ask(address, tls, timeout) for address in parse_target(target))), key=authority)
+    compare(found.members)  # A node of 0.11 only relays the findings.
+    return found
 
 
 async def ask(address: str, tls: Tls | None, timeout: float) -> ClusterResponse:
@@ -85,7 +124,7 @@ async def _ask(node: GrpcConnection, timeout: float) -> ClusterResponse:
         response: ClusterResponse = await RaftStatusStub(node).Cluster(ClusterRequest(), timeout=timeout)
     except CallError as error:
         is_go = error.code() is grpc.StatusCode.UNIMPLEMENTED
-        reason = "hashicorp/raft has no such command" if is_go else error
+        reason = NO_SERVICE if is_go else error
         return ClusterResponse(health=ClusterResponse.UNAVAILABLE, verdict=f"no status from {node.address}: {reason}")
     finally:
         node.disconnect()
@@ -106,6 +145,6 @@ def row(member: Member) -> list[str]:
     role = node.role if member.suffrage == "Voter" else member.suffrage
     latency = f"{node.disk_latency * 1000:.1f} ms"
     numbers = (node.term, node.applied_index, member.lag)
-    taken = datetime.fromtimestamp(node.snapshot_time).isoformat(" ", "seconds") if node.snapshot_time else ""
+    taken = _clock(node.snapshot_time) if node.snapshot_time else ""
     snapshot = f"{taken or 'none'}; failed: {node.snapshot_error}" if node.snapshot_error else taken
     return [member.id, member.address, role, silence, *map(str, numbers), latency, node.version, snapshot]

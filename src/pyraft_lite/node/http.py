@@ -21,6 +21,7 @@ from pyraft_lite.core.configuration import Suffrage
 from pyraft_lite.node.metrics import NodeMetrics
 from pyraft_lite.node.services.cluster_status import StatusService
 from pyraft_lite.node.services.verdict import LARGEST_LAG
+from pyraft_lite.program.logs import escape_control
 from pyraft_lite.runtime import Raft, State
 
 INTERVAL = 0.5
@@ -186,6 +187,9 @@ class HttpServer:
         raft = self._raft
         if raft.state is State.SHUTDOWN:
             return _SHUT_DOWN
+        if (findings := raft.guard.findings()) and not findings.is_ready:
+            reason = findings.differences[-1].text if findings.differences else findings.reason
+            return f"has diverged, and is not repaired yet: {escape_control(reason)}"
         if not raft.leader.address:
             if raft.last_contact is not None or any(raft.elections.values()):
                 return "no leader is known"

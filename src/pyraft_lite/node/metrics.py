@@ -11,9 +11,11 @@ from prometheus_client.registry import Collector
 from grpc_lite import system
 from grpc_lite.server.interface import GrpcServer
 from pyraft_lite.deprecated.leader_changes import LeaderChanges
+from pyraft_lite.node.services.cluster_status import findings_of
 from pyraft_lite.node.services.verdict import LONGEST_SILENCE
 from pyraft_lite.runtime import Raft, State
 from pyraft_lite.runtime.api import BUCKETS
+from pyraft_lite.runtime.guard import Outcome
 
 _INTERVAL = 0.5
 """Seconds between two measurements of the event loop and of the peers' progress."""
@@ -96,6 +98,27 @@ class NodeMetrics(Collector):
         for method, code, count in self._server.outcomes():
             calls.add_metric([method, code], count)
         yield calls
+        yield from self._state_checks()
+
+    def _state_checks(self) -> Iterator[Metric]:
+        if (findings := findings_of(self._raft)) is None:
+            return
+        is_alone = findings.outcome == Outcome.EQUAL and len(self._raft.configuration.servers) == 1
+        outcomes = GaugeMetricFamily("raft_state_check", "1 for the outcome of the last check.", labels=["outcome"])
+        for outcome in Outcome:
+            outcomes.add_metric([outcome.value], outcome == (Outcome.NOT_COMPARED if is_alone else findings.outcome))
+        yield outcomes
+        yield CounterMetricFamily("raft_state_differences", "Differences of this node's state.", findings.count)
+        text = "Time since the latest difference was found; 0 while it lasts."
+        labels = ["member", "fields", "entries", "commands", "rollout"]
+        ages = GaugeMetricFamily("raft_state_difference_age_seconds", text, labels=labels)
+        # The latest of each kind, so that a rollout does not hide a difference from the alert.
+        for each in {each.is_rollout: each for each in findings.differences}.values():
+            names = ", ".join(each.fields), f"{each.first} to {each.last}", ", ".join(each.commands)
+            lasts = findings.outcome == Outcome.DIFFERENT and each == findings.differences[-1]
+            age = 0 if lasts else max(system.unix_time() - each.time, 0)
+            ages.add_metric([self._raft.id, *names, str(each.is_rollout).lower()], age)
+        yield ages
 
     def _tolerated_failures(self) -> int | None:
         raft = self._raft

@@ -214,6 +214,7 @@ class Node:
         for name, (calls, streams, stays) in LIMITS.items():
             most = 2 * server.max_clients if streams is None else streams
             server.limit_service(name, ServiceLimits(calls, most, self._security.callers(name), stays=stays))
+        server.limit_service("RaftStatus/Verify", ServiceLimits(16, 0, self._security.callers("RaftAdmin"), stays=True))
         add_RaftAdminServicer_to_server(admin, server)
         add_RaftBackupServicer_to_server(BackupService(self.raft, self._snapshots), server)
         status = StatusService(self.raft, self._security.outgoing, self._options.http_address, self._transport, server)

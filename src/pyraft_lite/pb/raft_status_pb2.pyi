@@ -132,6 +132,7 @@ class Member(_message.Message):
     CERTIFICATE_EXPIRY_FIELD_NUMBER: _builtins.int
     NODE_FIELD_NUMBER: _builtins.int
     CERTIFICATE_START_FIELD_NUMBER: _builtins.int
+    COMPARISON_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     address: _builtins.str
     suffrage: _builtins.str
@@ -150,6 +151,10 @@ class Member(_message.Message):
     def node(self) -> Global___NodeResponse:
         """Empty if the member gave no answer."""
 
+    @_builtins.property
+    def comparison(self) -> Global___Comparison:
+        """Absent if no member reports findings."""
+
     def __init__(
         self,
         *,
@@ -162,14 +167,41 @@ class Member(_message.Message):
         certificate_expiry: _builtins.int = ...,
         node: Global___NodeResponse | None = ...,
         certificate_start: _builtins.int = ...,
+        comparison: Global___Comparison | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["node", b"node"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["comparison", b"comparison", "node", b"node"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "certificate_expiry", b"certificate_expiry", "certificate_start", b"certificate_start", "error", b"error", "id", b"id", "lag", b"lag", "node", b"node", "silence", b"silence", "suffrage", b"suffrage"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "certificate_expiry", b"certificate_expiry", "certificate_start", b"certificate_start", "comparison", b"comparison", "error", b"error", "id", b"id", "lag", b"lag", "node", b"node", "silence", b"silence", "suffrage", b"suffrage"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Member: _TypeAlias = Member  # noqa: Y015
+
+@_typing.final
+class Comparison(_message.Message):
+    """The result of a member's state checks. Unlike its own findings, this takes the other members into account."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    OUTCOME_FIELD_NUMBER: _builtins.int
+    REASON_FIELD_NUMBER: _builtins.int
+    outcome: _builtins.str
+    """"equal", "different" or "not compared"."""
+    reason: _builtins.str
+    """How the state differs, or why it was not compared."""
+    def __init__(
+        self,
+        *,
+        outcome: _builtins.str = ...,
+        reason: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["outcome", b"outcome", "reason", b"reason"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Comparison: _TypeAlias = Comparison  # noqa: Y015
 
 @_typing.final
 class WatchMembersRequest(_message.Message):
@@ -311,6 +343,7 @@ class NodeResponse(_message.Message):
     SNAPSHOT_TRANSFER_ERRORS_FIELD_NUMBER: _builtins.int
     REFUSED_CLIENTS_FIELD_NUMBER: _builtins.int
     NOTICE_FIELD_NUMBER: _builtins.int
+    FINDINGS_FIELD_NUMBER: _builtins.int
     role: _builtins.str
     """Follower, Candidate, Leader or Shutdown; Foreign if another member, or a node of another cluster, runs at the
     address; Separated if both clusters were one before a recovery with peers.json; New for a member that has lost its
@@ -357,6 +390,10 @@ class NodeResponse(_message.Message):
     def snapshot_transfer_errors(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """On the leader: why members could not receive a snapshot that they need, by id, until one succeeds."""
 
+    @_builtins.property
+    def findings(self) -> Global___Findings:
+        """Absent if the application does not compare its replicas."""
+
     def __init__(
         self,
         *,
@@ -381,11 +418,145 @@ class NodeResponse(_message.Message):
         snapshot_transfer_errors: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         refused_clients: _builtins.int = ...,
         notice: _builtins.str = ...,
+        findings: Global___Findings | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["findings", b"findings"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_index", b"applied_index", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "commit_latency", b"commit_latency", "disk_full", b"disk_full", "disk_hangs", b"disk_hangs", "disk_id", b"disk_id", "disk_latency", b"disk_latency", "http_address", b"http_address", "id", b"id", "last_index", b"last_index", "milestones", b"milestones", "notice", b"notice", "refused_clients", b"refused_clients", "role", b"role", "silences", b"silences", "snapshot_error", b"snapshot_error", "snapshot_time", b"snapshot_time", "snapshot_transfer_errors", b"snapshot_transfer_errors", "term", b"term", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_index", b"applied_index", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "commit_latency", b"commit_latency", "disk_full", b"disk_full", "disk_hangs", b"disk_hangs", "disk_id", b"disk_id", "disk_latency", b"disk_latency", "findings", b"findings", "http_address", b"http_address", "id", b"id", "last_index", b"last_index", "milestones", b"milestones", "notice", b"notice", "refused_clients", b"refused_clients", "role", b"role", "silences", b"silences", "snapshot_error", b"snapshot_error", "snapshot_time", b"snapshot_time", "snapshot_transfer_errors", b"snapshot_transfer_errors", "term", b"term", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___NodeResponse: _TypeAlias = NodeResponse  # noqa: Y015
+
+@_typing.final
+class Findings(_message.Message):
+    """What a node knows about its own state."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    OUTCOME_FIELD_NUMBER: _builtins.int
+    REASON_FIELD_NUMBER: _builtins.int
+    INDEX_FIELD_NUMBER: _builtins.int
+    PROGRESS_FIELD_NUMBER: _builtins.int
+    DIFFERENCES_FIELD_NUMBER: _builtins.int
+    COUNT_FIELD_NUMBER: _builtins.int
+    outcome: _builtins.str
+    """As in Comparison."""
+    reason: _builtins.str
+    index: _builtins.int
+    """The entry at which the last finished round of checks started; 0 if there is none."""
+    progress: _builtins.float
+    """The finished part of the current round, from 0 to 1."""
+    count: _builtins.int
+    """The number of differences since the node started."""
+    @_builtins.property
+    def differences(self) -> _containers.RepeatedCompositeFieldContainer[Global___Difference]:
+        """Those of the last day, the oldest first. If the node differs, the last one says how."""
+
+    def __init__(
+        self,
+        *,
+        outcome: _builtins.str = ...,
+        reason: _builtins.str = ...,
+        index: _builtins.int = ...,
+        progress: _builtins.float = ...,
+        differences: _abc.Iterable[Global___Difference] | None = ...,
+        count: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["count", b"count", "differences", b"differences", "index", b"index", "outcome", b"outcome", "progress", b"progress", "reason", b"reason"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Findings: _TypeAlias = Findings  # noqa: Y015
+
+@_typing.final
+class Difference(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TIME_FIELD_NUMBER: _builtins.int
+    FIELDS_FIELD_NUMBER: _builtins.int
+    FIRST_FIELD_NUMBER: _builtins.int
+    LAST_FIELD_NUMBER: _builtins.int
+    COMMANDS_FIELD_NUMBER: _builtins.int
+    TEXT_FIELD_NUMBER: _builtins.int
+    IS_ROLLOUT_FIELD_NUMBER: _builtins.int
+    RESOLUTION_FIELD_NUMBER: _builtins.int
+    OBSTACLE_FIELD_NUMBER: _builtins.int
+    time: _builtins.float
+    """Unix time at which it was found."""
+    first: _builtins.int
+    """The range of entries in which it arose."""
+    last: _builtins.int
+    text: _builtins.str
+    """Names the fields, the entries and the commands."""
+    is_rollout: _builtins.bool
+    """The nodes run different releases of the application, so it does not affect the cluster's health."""
+    resolution: _builtins.str
+    """How it was resolved; empty while the node differs."""
+    obstacle: _builtins.str
+    """Why it is not resolved yet, and the operator's next step; empty if a repair is under way."""
+    @_builtins.property
+    def fields(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The first ten fields that differ; none if a command was interrupted."""
+
+    @_builtins.property
+    def commands(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Up to ten commands in that range, the latest first."""
+
+    def __init__(
+        self,
+        *,
+        time: _builtins.float = ...,
+        fields: _abc.Iterable[_builtins.str] | None = ...,
+        first: _builtins.int = ...,
+        last: _builtins.int = ...,
+        commands: _abc.Iterable[_builtins.str] | None = ...,
+        text: _builtins.str = ...,
+        is_rollout: _builtins.bool = ...,
+        resolution: _builtins.str = ...,
+        obstacle: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["commands", b"commands", "fields", b"fields", "first", b"first", "is_rollout", b"is_rollout", "last", b"last", "obstacle", b"obstacle", "resolution", b"resolution", "text", b"text", "time", b"time"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Difference: _TypeAlias = Difference  # noqa: Y015
+
+@_typing.final
+class VerifyRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___VerifyRequest: _TypeAlias = VerifyRequest  # noqa: Y015
+
+@_typing.final
+class VerifyResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LAST_INDEX_FIELD_NUMBER: _builtins.int
+    last_index: _builtins.int
+    """The last entry before the round. A node has finished the round when the index of its findings is larger."""
+    def __init__(
+        self,
+        *,
+        last_index: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["last_index", b"last_index"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___VerifyResponse: _TypeAlias = VerifyResponse  # noqa: Y015

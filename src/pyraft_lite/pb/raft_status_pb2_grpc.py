@@ -49,6 +49,11 @@ class RaftStatusStub:
                 request_serializer=pyraft__lite_dot_pb_dot_raft__status__pb2.WatchMembersRequest.SerializeToString,
                 response_deserializer=pyraft__lite_dot_pb_dot_raft__status__pb2.Members.FromString,
                 _registered_method=True)
+        self.Verify = channel.unary_unary(
+                '/RaftStatus/Verify',
+                request_serializer=pyraft__lite_dot_pb_dot_raft__status__pb2.VerifyRequest.SerializeToString,
+                response_deserializer=pyraft__lite_dot_pb_dot_raft__status__pb2.VerifyResponse.FromString,
+                _registered_method=True)
 
 
 class RaftStatusServicer:
@@ -75,6 +80,13 @@ class RaftStatusServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Verify(self, request, context):
+        """Has the called leader start a round of state checks at full speed. With TLS, only for administrators.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_RaftStatusServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -92,6 +104,11 @@ def add_RaftStatusServicer_to_server(servicer, server):
                     servicer.WatchMembers,
                     request_deserializer=pyraft__lite_dot_pb_dot_raft__status__pb2.WatchMembersRequest.FromString,
                     response_serializer=pyraft__lite_dot_pb_dot_raft__status__pb2.Members.SerializeToString,
+            ),
+            'Verify': grpc.unary_unary_rpc_method_handler(
+                    servicer.Verify,
+                    request_deserializer=pyraft__lite_dot_pb_dot_raft__status__pb2.VerifyRequest.FromString,
+                    response_serializer=pyraft__lite_dot_pb_dot_raft__status__pb2.VerifyResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -175,6 +192,33 @@ class RaftStatus:
             '/RaftStatus/WatchMembers',
             pyraft__lite_dot_pb_dot_raft__status__pb2.WatchMembersRequest.SerializeToString,
             pyraft__lite_dot_pb_dot_raft__status__pb2.Members.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Verify(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/RaftStatus/Verify',
+            pyraft__lite_dot_pb_dot_raft__status__pb2.VerifyRequest.SerializeToString,
+            pyraft__lite_dot_pb_dot_raft__status__pb2.VerifyResponse.FromString,
             options,
             channel_credentials,
             insecure,

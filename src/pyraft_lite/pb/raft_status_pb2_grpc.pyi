@@ -22,6 +22,8 @@ class RaftStatusStub:
     """The status of the called node."""
     WatchMembers: _aio.UnaryStreamMultiCallable[_raft_status_pb2.WatchMembersRequest, _raft_status_pb2.Members]
     """The members that the called node knows, and their leader: at once, and after each change."""
+    Verify: _aio.UnaryUnaryMultiCallable[_raft_status_pb2.VerifyRequest, _raft_status_pb2.VerifyResponse]
+    """Has the called leader start a round of state checks at full speed. With TLS, only for administrators."""
 
 class RaftStatusServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -47,5 +49,13 @@ class RaftStatusServicer(metaclass=_abc_1.ABCMeta):
         context: _aio.ServicerContext[_raft_status_pb2.WatchMembersRequest, _abc.AsyncIterator[_raft_status_pb2.Members]],
     ) -> _abc.AsyncIterator[_raft_status_pb2.Members]:
         """The members that the called node knows, and their leader: at once, and after each change."""
+
+    @_abc_1.abstractmethod
+    def Verify(
+        self,
+        request: _raft_status_pb2.VerifyRequest,
+        context: _aio.ServicerContext[_raft_status_pb2.VerifyRequest, _abc.Awaitable[_raft_status_pb2.VerifyResponse]],
+    ) -> _abc.Awaitable[_raft_status_pb2.VerifyResponse]:
+        """Has the called leader start a round of state checks at full speed. With TLS, only for administrators."""
 
 def add_RaftStatusServicer_to_server(servicer: RaftStatusServicer, server: _interface.HandlerRegistry) -> None: ...

@@ -15,8 +15,10 @@ from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.server.interface import CallContext, GrpcServer
 from grpc_lite.status import CallError
 from grpc_lite.tls import Tls
+from pyraft_lite.admin.comparison import EQUAL, compare, find_leader
 from pyraft_lite.core.configuration import Configuration, Server
 from pyraft_lite.core.entry import NANOSECONDS
+from pyraft_lite.core.errors import NotLeaderError, RaftError
 from pyraft_lite.core.messages import Peer
 from pyraft_lite.core.recovery import first_id
 from pyraft_lite.node.services.verdict import LONGEST_SILENCE, TLS_FAILED, judge
@@ -26,16 +28,21 @@ from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
 from pyraft_lite.pb.raft_status_pb2 import (
     ClusterRequest,
     ClusterResponse,
+    Difference,
+    Findings,
     Member,
     Members,
     Milestone,
     NodeRequest,
     NodeResponse,
+    VerifyRequest,
+    VerifyResponse,
     WatchMembersRequest,
 )
 from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusServicer, RaftStatusStub
 from pyraft_lite.runtime import Raft, State
 from pyraft_lite.runtime.transport import TransportError
+from pyraft_lite.transport.error_codes import abort_with
 from pyraft_lite.transport.grpc_transport import GrpcTransport
 
 TIMEOUT = 0.8
@@ -45,7 +52,13 @@ LEADER_TIMEOUT = 1.0
 """Seconds that the leader has to answer for the cluster, for which it asks the members."""
 
 MAX_REASON = 300
-"""Characters of the reason for a failed snapshot."""
+"""Characters of a text of the application, such as the reason for a failed snapshot."""
+
+MAX_NAMES = 10
+"""Fields, and commands, of a difference."""
+
+ROUND_GRACE = 0.15
+"""Seconds that a follower has to finish a round of checks after the leader: it learns of commits later."""
 
 _REFUSED = os.strerror(errno.ECONNREFUSED)
 
@@ -106,12 +119,25 @@ class StatusService(RaftStatusServicer):
             snapshot_transfer_errors={id: _shorten(error) for id, error in raft.snapshot_transfer_errors.items()},
             refused_clients=self._server.refusals if self._server else 0,
             notice=_shorten(raft.notice()),
+            findings=findings_of(raft),
             last_index=raft.last_index,
             cluster_id=raft.me.cluster_id,
             disk_id=raft.me.disk_id,
             id=raft.id,
             milestones=[Milestone(time=x.time / NANOSECONDS, text=x.text, cause=x.cause) for x in raft.milestones],
         )
+
+    async def Verify(self, request: VerifyRequest, context: CallContext) -> VerifyResponse:
+        if self._raft.guard.findings() is None:
+            await context.abort(grpc.StatusCode.FAILED_PRECONDITION, "this service does not compare states")
+        response = VerifyResponse(last_index=self._raft.last_index)
+        try:
+            if self._raft.state is not State.LEADER:
+                raise NotLeaderError
+            self._raft.guard.verify()
+        except RaftError as error:
+            await abort_with(context, error, retriable=True)
+        return response
 
     async def WatchMembers(self, request: WatchMembersRequest, context: CallContext) -> AsyncIterator[Members]:
         async for members in self._watches.follow(self._members):
@@ -149,13 +175,13 @@ class StatusService(RaftStatusServicer):
                 leader = RaftStatusStub(self._transport.channel(raft.leader.address))
                 response: ClusterResponse = await leader.Cluster(ClusterRequest(), timeout=LEADER_TIMEOUT)
                 response.source = raft.id
+                compare(response.members)  # A leader of 0.11 only relays the findings.
                 return response
         return await self._ask_all()
 
     async def _ask_all(self) -> ClusterResponse:
         members = await asyncio.gather(*map(self._ask, self._raft.configuration))
-        leaders = [member for member in members if member.node.role == "Leader"]
-        leader = max(leaders, key=lambda member: member.node.term, default=None)
+        leader = find_leader(members)
         known, me = {member.id for member in members}, self._raft.id
         if leader is not None and leader.id != me and {leader.id, *leader.node.silences} != known:
             with suppress(CallError):  # This node has missed changes of the configuration.
@@ -176,6 +202,7 @@ class StatusService(RaftStatusServicer):
         milestones = _merge(milestone for member in members for milestone in member.node.milestones)
         for member in members:
             del member.node.milestones[:]
+        compare(members)
         health, verdict = judge(members, self._raft.waits_for)
         verdict = "; ".join(filter(None, dict.fromkeys([verdict, *(member.node.notice for member in members)])))
         if leader is None and (address := self._raft.leader.address):
@@ -190,6 +217,10 @@ class StatusService(RaftStatusServicer):
         connection = GrpcConnection(server.address, self._tls)
         try:
             member.node.CopyFrom(await _status_of(connection))
+            own = self._raft.guard.findings()
+            if own and member.node.findings.outcome == EQUAL and member.node.findings.index < own.index:
+                await asyncio.sleep(ROUND_GRACE)
+                member.node.CopyFrom(await _status_of(connection))
             member.certificate_start, member.certificate_expiry = connection.certificate_dates
             if self._raft.me.is_foreign_to(Peer(cluster_id=member.node.cluster_id)):
                 is_separated = first_id(member.node.cluster_id) == first_id(self._raft.me.cluster_id)
@@ -206,6 +237,34 @@ class StatusService(RaftStatusServicer):
         finally:
             connection.disconnect()
         return member
+
+
+def findings_of(raft: Raft) -> Findings | None:
+    """Returns the findings of the node's guard as a message of bounded size, or None if it compares nothing."""
+    if (found := raft.guard.findings()) is None:
+        return None
+    differences = [
+        Difference(
+            time=each.time,
+            fields=map(_shorten, each.fields[:MAX_NAMES]),
+            first=each.first,
+            last=each.last,
+            commands=map(_shorten, each.commands[:MAX_NAMES]),
+            text=_shorten(each.text),
+            is_rollout=each.is_rollout,
+            resolution=_shorten(each.resolution),
+            obstacle=_shorten(each.obstacle),
+        )
+        for each in found.differences
+    ]
+    return Findings(
+        outcome=found.outcome.value,
+        reason=_shorten(found.reason),
+        index=found.index,
+        progress=found.progress,
+        differences=differences,
+        count=found.count,
+    )
 
 
 def _shorten(reason: str) -> str:

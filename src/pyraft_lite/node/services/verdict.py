@@ -6,7 +6,8 @@ import time
 from collections.abc import Mapping, Sequence
 
 from grpc_lite import system
-from pyraft_lite.pb.raft_status_pb2 import ClusterResponse, Member
+from pyraft_lite.admin.comparison import DIFFERENT
+from pyraft_lite.pb.raft_status_pb2 import ClusterResponse, Difference, Member
 
 LARGEST_LAG = 10_000
 """Largest number of committed but unapplied entries of a healthy member."""
@@ -56,15 +57,28 @@ def judge(members: Sequence[Member], waits_for: str = "") -> "tuple[ClusterRespo
         return ClusterResponse.UNAVAILABLE, "no leader: an election is under way; if this lasts, check the network"
     lacks_voters = len(working) < len(voters)
     tolerated = f"tolerates {spare or 'no'} {'more ' if lacks_voters else ''}failure{'' if spare == 1 else 's'}"
+    diverged, repairs = _divergences(members)
     if defects:
         risk = "quorum at risk" if lacks_voters and not spare else "degraded"
-        return ClusterResponse.DEGRADED, f"{risk}, {tolerated}: {problem}; {cure}"
+        return ClusterResponse.DEGRADED, f"{risk}, {tolerated}: {', '.join([problem, *diverged])}; {cure}{repairs}"
     lacks_snapshot = {name: why for member in members for name, why in member.node.snapshot_transfer_errors.items()}
     worries = [f"{member.id} {worry}" for member in members if (worry := _worry(member, lacks_snapshot))]
-    if worries:
+    if worries or diverged:
         reasons = [*lacks_snapshot.values(), *(member.node.snapshot_error for member in members)]
-        return ClusterResponse.DEGRADED, f"degraded, {tolerated}: {', '.join(worries)}{_snapshot_cure(reasons)}"
+        problem = ", ".join([*diverged, *worries])
+        return ClusterResponse.DEGRADED, f"degraded, {tolerated}: {problem}{repairs}{_snapshot_cure(reasons)}"
     return ClusterResponse.HEALTHY, f"healthy, {tolerated}{'' if spare else ': add voters'}"
+
+
+def _divergences(members: Sequence[Member]) -> tuple[list[str], str]:
+    """Returns a phrase for each member that differs outside a rollout, and the next steps, each after a semicolon."""
+    phrases, steps = [], []
+    for member in members:
+        latest = (member.node.findings.differences or [Difference()])[-1]
+        if member.comparison.outcome == DIFFERENT and not latest.is_rollout:
+            phrases.append(f"{member.id} has diverged: {member.comparison.reason}")
+            steps.append(f"; {latest.obstacle or 'wait for the repair, which is under way'}")
+    return phrases, "".join(dict.fromkeys(steps))
 
 
 def _defect(member: Member, last_index: int) -> str:

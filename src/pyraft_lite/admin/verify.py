@@ -1,0 +1,120 @@
+"""``raftadmin TARGET verify``: compares the states of all members now."""
+
+import asyncio
+import sys
+from time import monotonic
+
+import click
+import grpc
+
+from grpc_lite.client.channel import Channel
+from grpc_lite.status import CallError
+from grpc_lite.tls import Tls
+from pyraft_lite.admin.comparison import DIFFERENT, EQUAL, compare, find_leader
+from pyraft_lite.admin.status_table import EXIT_CODES, NO_SERVICE, ask_all, output_option, print_status
+from pyraft_lite.core.errors import RaftError
+from pyraft_lite.pb.raft_status_pb2 import ClusterResponse, Member, VerifyRequest
+from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub
+from pyraft_lite.program.logs import escape_control
+from pyraft_lite.program.process import run_process
+
+INTERVAL = 0.2
+"""Seconds between two status requests."""
+
+_NO_CHECKS = "does not compare states: only nodes of a replicated class do, in releases after 0.11"
+
+
+@click.command("raftadmin TARGET verify")
+@output_option
+@click.pass_obj
+def verify(connection: tuple[str, Tls | None, float], output: str) -> None:
+    """Compares the states of all members now. Gives up on a member after --timeout without progress.
+
+    The exit code is 0 if all members are equal, 3 if one differed or was not compared, and 4 without a leader.
+    """
+    result = run_process(Verification(*connection).run())
+    print_status(result, output == "json")
+    sys.exit(EXIT_CODES[result.health])
+
+
+class Verification:
+    """Has the leader start a round of checks, and follows it in the status."""
+
+    def __init__(self, target: str, tls: Tls | None, timeout: float) -> None:
+        self._target, self._tls, self._timeout = target, tls, timeout
+        self._term = 0  # Of the leader that started the round.
+        self._since = 0  # The round starts at this entry or later.
+        self._counts: dict[str, int] = {}
+        self._differed: dict[str, str] = {}
+
+    async def run(self) -> ClusterResponse:
+        """Returns the last status, with the result as its health and verdict. Raises a RaftError if no round starts."""
+        deadline, shown = monotonic() + self._timeout, ""
+        seen: set[tuple[object, ...]] = set()
+        while True:
+            status = await ask_all(self._target, self._tls, self._timeout)
+            if status.verdict.endswith(NO_SERVICE):
+                raise RaftError(f"{self._target} {_NO_CHECKS}")
+            leader = find_leader(status.members)
+            is_running = leader is not None and (leader.node.term == self._term or await self._start(leader))
+            compare(status.members, self._since)
+            for member in status.members:
+                self._note_difference(member)
+            if leader is not None and is_running:
+                pending = [x for x in status.members if x.node.findings.index < self._since]
+                pending = [x for x in pending if x.id not in self._differed]
+                if not pending:
+                    return self._conclude(status)
+                # Later rounds and entries are no progress: a busy cluster would postpone the deadline forever.
+                steps = {(x.id, min(x.node.applied_index, self._since), _percent(x), self._term) for x in pending}
+                if steps - seen:
+                    seen, deadline = seen | steps, monotonic() + self._timeout
+                waiting = f"waiting for {', '.join(x.id for x in pending)}"
+                line = f"comparing: {_percent(leader) // 10 * 10} %" if leader in pending else waiting
+                if line != shown:
+                    click.echo(escape_control(shown := line), err=True)
+            if monotonic() > deadline:
+                if is_running and status.health != ClusterResponse.UNAVAILABLE:
+                    return self._conclude(status)
+                status.health, status.verdict = ClusterResponse.UNAVAILABLE, f"not verified: {status.verdict}"
+                return status
+            await asyncio.sleep(INTERVAL)
+
+    async def _start(self, leader: Member) -> bool:
+        """Starts a round. Returns False if the leader has stepped down or does not answer."""
+        if not leader.node.HasField("findings"):
+            raise RaftError(f"{leader.id} {_NO_CHECKS}")
+        try:
+            async with Channel(leader.address, self._tls) as channel:
+                response = await RaftStatusStub(channel).Verify(VerifyRequest(), timeout=self._timeout)
+        except CallError as error:
+            if error.code() not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED):
+                raise RaftError(f"{leader.id} cannot verify: {error.details()}") from error
+            click.echo(escape_control(f"{leader.id} cannot verify now: {error.details()}"), err=True)
+            return False
+        self._term, self._since = leader.node.term, response.last_index + 1
+        return True
+
+    def _note_difference(self, member: Member) -> None:
+        """Remembers a difference, also one that was repaired between two requests."""
+        findings = member.node.findings
+        if findings.outcome == DIFFERENT:
+            self._differed[member.id] = member.comparison.reason
+        elif findings.differences:
+            latest = findings.differences[-1]
+            if findings.count > self._counts.get(member.id, findings.count) or 0 < self._since <= latest.last:
+                self._differed[member.id] = latest.text
+        if findings.outcome:
+            self._counts[member.id] = findings.count
+
+    def _conclude(self, status: ClusterResponse) -> ClusterResponse:
+        others = [x for x in status.members if x.comparison.outcome != EQUAL and x.id not in self._differed]
+        problems = [f"{name} differed: {text}" for name, text in self._differed.items()]
+        problems += [f"{x.id} was not compared: {x.comparison.reason}" for x in others]
+        status.health = ClusterResponse.DEGRADED if problems else ClusterResponse.HEALTHY
+        status.verdict = "; ".join(problems) or f"verified: all {len(status.members)} members are equal"
+        return status
+
+
+def _percent(member: Member) -> int:
+    return int(member.node.findings.progress * 100)
