@@ -20,6 +20,7 @@ from .objects.replicated import Replicated as Replicated
 from .objects.replicated import call_timeout as call_timeout
 from .objects.replicated import command as command
 from .objects.replicated import query as query
+from .objects.server.watchdog import CallInterrupted as CallInterrupted
 from .objects.start import serve as serve
 from .program.process import run_process as run_process
 from .program.security import Tls as Tls

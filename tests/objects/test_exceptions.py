@@ -18,6 +18,7 @@ from pyraft_lite import CommandError, Replicated, command
 from pyraft_lite.objects.codec.exceptions import unpack_exception
 from pyraft_lite.objects.messages import decode_response
 from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.server.running import encode_error
 from tests.objects import http_errors
 from tests.objects.test_machine import Log
 from tests.objects.test_values import Payment
@@ -84,8 +85,7 @@ def test_an_exception_arrives_with_its_attributes(raised_by, error, names, was_c
 
 def test_a_group_and_a_frozen_exception_arrive():
     for error in (ExceptionGroup("both", [KeyError("a"), SoldOutError("b")]), FrozenError(HTTPStatus.GONE)):
-        log = Log(ObjectMachine(Stage))
-        response = log.machine._encode_error(error, is_legacy=False)
+        response = encode_error(Stage, error, is_legacy=False)
         assert repr(unpack_exception(Stage, decode_response(response))) == repr(error)
 
 

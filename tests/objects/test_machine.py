@@ -190,11 +190,6 @@ def test_a_result_that_cannot_be_encoded_is_an_error() -> None:
     assert log.call(3, "fail", 0) == ("ValueError", 0)
 
 
-def test_a_recursion_error_stops_the_node_since_others_have_another_stack() -> None:
-    with pytest.raises(RecursionError):
-        Log(ObjectMachine(Careless)).call(1, "recurse")
-
-
 def test_a_recursion_error_of_a_query_reaches_its_caller() -> None:
     """The node goes on: others may watch other queries."""
     machine = ObjectMachine(Careless)

@@ -10,6 +10,7 @@ from pyraft_lite.core.entry import NANOSECONDS, Entry, EntryType
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.messages import Command, decode_response
 from pyraft_lite.objects.methods import Method
+from pyraft_lite.objects.server.inspection import Inspector
 from pyraft_lite.objects.server.machine import ObjectMachine, limit_response, log_error
 
 
@@ -26,6 +27,8 @@ class MemoryClient:
         self._kind = kind
         self._clock = clock
         self._machine = ObjectMachine(kind)
+        self._machine.runner.inspector = Inspector(is_test=True)
+        self._machine.runner.is_proposer = lambda term: True
         self._index = 0
         self._changed = asyncio.Event()
         self._is_closed = False

@@ -56,6 +56,12 @@ def _as_text(value: object, flag: click.Option) -> str:
     return ",".join(map(str, value)) if isinstance(value, Iterable) and not isinstance(value, str) else str(value)
 
 
+def _check_positive(context: click.Context, flag: click.Parameter, seconds: float) -> float:
+    if seconds <= 0:
+        raise click.BadParameter(f"{seconds:g}s is not positive: want a duration such as 60s")
+    return seconds
+
+
 def _command(kind: type[Base], main: Callable[..., Any]) -> click.Command:
     parameters = (
         click.argument("address", type=Address(), envvar="RAFT_ADDRESS"),
@@ -71,7 +77,11 @@ def _command(kind: type[Base], main: Callable[..., Any]) -> click.Command:
             help="What to do about a node whose state differs.",
         ),
         click.option(
-            "--max_command_time", type=Duration(), default="60s", help="CPU time after which a call is interrupted."
+            "--max_command_time",
+            type=Duration(),
+            default="60s",
+            callback=_check_positive,
+            help="CPU time after which a call is interrupted.",
         ),
     )
     text = f"Runs a node of {kind.__name__} that peers and clients reach at ADDRESS."

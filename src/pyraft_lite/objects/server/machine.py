@@ -6,9 +6,7 @@ confirmed, and returns them to repeated commands (see "Client interaction" in th
 """
 
 import logging
-from asyncio import CancelledError
 from collections.abc import Callable, Sized
-from contextlib import suppress
 from copy import copy
 from typing import Any, BinaryIO, get_type_hints
 
@@ -22,9 +20,8 @@ from pyraft_lite.core.errors import RaftError, StorageError
 from pyraft_lite.objects.base import ALL_CALLS, NO_CALLS, QUERIES, Base, Log
 from pyraft_lite.objects.codec.arguments import NO_ARGUMENTS, check_nesting, is_legacy
 from pyraft_lite.objects.codec.classes import check_declaration
-from pyraft_lite.objects.codec.exceptions import format_frames, pack_exception
 from pyraft_lite.objects.codec.state import StateCodec
-from pyraft_lite.objects.errors import CommandError, UpgradeNeededError, describe
+from pyraft_lite.objects.errors import UpgradeNeededError
 from pyraft_lite.objects.messages import (
     RESPONSE_DROPPED,
     SESSION_ENDED,
@@ -33,7 +30,6 @@ from pyraft_lite.objects.messages import (
     ClusterVersion,
     Command,
     End,
-    ExactResponse,
     Member,
     Response,
     SessionCommand,
@@ -42,15 +38,13 @@ from pyraft_lite.objects.messages import (
 from pyraft_lite.objects.methods import Method, methods_of
 from pyraft_lite.objects.server.legacy import Announcement, add_tag, to_member
 from pyraft_lite.objects.server.nesting import find_nesting
+from pyraft_lite.objects.server.running import Runner
 from pyraft_lite.objects.server.sessions import Sessions
 from pyraft_lite.objects.server.snapshot import Contents, ObjectSnapshot, read_snapshot
 from pyraft_lite.program.logs import escape_control
 
 SECONDS_PER_OBJECT = 2e-6
 """About how long it takes to encode a small object."""
-
-_RAISED = Exception, CancelledError, SystemExit
-"""What the application's code may raise. The last two would end the event loop."""
 
 logger = logging.getLogger("node")
 
@@ -76,6 +70,7 @@ class ObjectMachine:
         state: The object.
         version: The cluster version in effect.
         codec: Encodes and decodes the object.
+        runner: Runs the methods of the object.
         last_runs: The index at which each command last ran in this process.
         on_check: Receives the entries that compare the replicas. They do not change the state.
         on_interrupt: Receives the index and the name of a command that was interrupted.
@@ -101,8 +96,9 @@ class ObjectMachine:
         self.state.log = _log(0, 0.0)
         self._is_interrupted = False
         self._time, self._time_from = 0.0, 0.0  # The time of the last entry, and when it ran.
-        self._index = 0  # Of the last entry that this process has applied.
+        self._index = self._term = 0  # Of the last entry that this process has applied.
         self._sessions = Sessions()
+        self.runner = Runner(lambda command: self.on_interrupt(self._index, command))
         self.last_runs: dict[str, int] = {}
         self.on_check: Callable[[Entry, CheckEntry], None] = lambda entry, check: None
         self.on_interrupt: Callable[[int, str], None] = lambda index, command: None
@@ -132,7 +128,7 @@ class ObjectMachine:
         """
         self.state.log = _log(max(self._index, applied), self._time)
         data = bytes(arguments)
-        return self._run(method, method.decode_arguments(data), is_legacy=is_legacy(data))
+        return self.runner.run(method, self.state, method.decode_arguments(data), is_legacy=is_legacy(data))
 
     def decode_entry(self, data: bytes) -> Any:
         """Returns an entry of the log, if the cluster version in effect has its kind."""
@@ -147,7 +143,7 @@ class ObjectMachine:
             self.on_check(entry, command)
             return _encode(Response())
         self._time, self._time_from = max(self._time, entry.appended_at / NANOSECONDS), system.monotonic()
-        self._index = entry.index
+        self._index, self._term = entry.index, entry.term
         self._sessions.end_idle(self._time)
         if type(command) is Response:
             return _encode(command)
@@ -190,14 +186,8 @@ class ObjectMachine:
         due = [each for each in timed if begins[each] > self._timers.get(each.name, 0)]
         if due:
             self.state.log = _log(self._index, time)
-        return [Command(0, begins[each], 0, each.name, NO_ARGUMENTS) for each in due if self._has_work(each)]
-
-    def _has_work(self, method: Method) -> bool:
-        try:
-            return bool(method.when(self.state))
-        except _RAISED as error:
-            logger.error("the condition of the timed command %s raised %s", method.name, escape_control(repr(error)))
-            return False
+        due = [each for each in due if self.runner.has_work(each, self.state)]
+        return [Command(0, begins[each], 0, each.name, NO_ARGUMENTS) for each in due]
 
     def _run_timed(self, command: Command, index: int) -> bytes:
         """Runs a timed command once per period, though several leaders may propose it."""
@@ -256,35 +246,9 @@ class ObjectMachine:
         self._index, self._time = index, time
         self.last_runs[method.name] = index
         log = self.state.log = _log(index, time, ALL_CALLS if self.version >= ClusterVersion.EXACT_CALLS else NO_CALLS)
-        response = self._run(method, arguments, is_legacy=is_legacy(data))
+        response = self.runner.run(method, self.state, arguments, self._term, is_legacy=is_legacy(data))
         log._may_call = QUERIES
         return response
-
-    def _run(self, method: Method, arguments: dict[str, Any], *, is_legacy: bool) -> bytes:
-        try:
-            result = method.function(self.state, **arguments)
-        except _RAISED as error:
-            if method.is_command and isinstance(error, MemoryError | RecursionError):
-                raise  # Other nodes may not run out of memory, so the states would differ.
-            return self._encode_error(error, is_legacy=is_legacy)
-        try:
-            return method.encode_result(result, is_legacy=is_legacy)
-        except CommandError as error:
-            return self._encode_error(error, is_legacy=True)
-
-    def _encode_error(self, error: BaseException, *, is_legacy: bool) -> bytes:
-        name = type(error).__name__
-        try:
-            name, details = describe(self._kind, error)
-            _encode(details)
-        except Exception:  # For example a number of more than 64 bits.
-            details = ()
-        if is_legacy:
-            return _encode(Response(error=name, details=tuple(details)))
-        with suppress(Exception):  # Some classes, such as pydantic's, keep their text elsewhere.
-            details = details or [*filter(None, [str(error).encode(errors="replace").decode()])]
-        raised, trace = pack_exception(self._kind, error), format_frames(error)
-        return _encode(ExactResponse(error=name, details=tuple(details), raised=raised, trace=trace))
 
 
 def _log(index: int, time: float, may_call: int = QUERIES) -> Log:

@@ -1,0 +1,131 @@
+"""Runs one call of a replicated class, and encodes its outcome."""
+
+import logging
+from asyncio import CancelledError
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
+from dis import opname
+from traceback import format_exception_only
+from typing import Any
+
+import msgspec
+
+from grpc_lite import system
+from grpc_lite.logs import LimitedLog
+from pyraft_lite.objects.base import Base
+from pyraft_lite.objects.codec.exceptions import format_frames, pack_exception
+from pyraft_lite.objects.errors import CommandError, describe
+from pyraft_lite.objects.messages import ExactResponse, Response
+from pyraft_lite.objects.methods import Method
+from pyraft_lite.objects.server.impurity import is_application
+from pyraft_lite.objects.server.inspection import Inspector
+from pyraft_lite.objects.server.watchdog import CallInterrupted, Watchdog
+from pyraft_lite.program.logs import escape_control
+
+_RAISED = Exception, CancelledError, SystemExit, CallInterrupted
+"""What the application's code may raise. The last three would end the event loop."""
+
+_TOO_DEEP = "maximum recursion depth exceeded"
+
+logger = logging.getLogger("node")
+
+_encode = msgspec.msgpack.encode
+
+
+class Runner:
+    """Runs the application's code.
+
+    Args:
+        on_interrupt: Receives the name of a command that was interrupted.
+
+    Attributes:
+        is_proposer: Says whether this node proposed the commands of a term, and so answers their callers.
+    """
+
+    def __init__(self, on_interrupt: Callable[[str], None]) -> None:
+        self._commands, self._queries = Watchdog(), Watchdog()  # They may run on different threads.
+        self.inspector = Inspector()
+        self.is_proposer: Callable[[int], bool] = lambda term: False
+        self._on_interrupt = on_interrupt
+        self._bugs = LimitedLog(logger)
+        self._suspended_until: dict[str, float] = {}
+
+    @asynccontextmanager
+    async def watching(self, limit: float) -> AsyncIterator[None]:
+        """Interrupts calls after ``limit`` seconds of CPU time, within the context."""
+        with self._commands.watching(limit), self._queries.watching(limit):
+            yield
+
+    def run(self, method: Method, state: Base, arguments: dict[str, Any], term: int = 0, *, is_legacy: bool) -> bytes:
+        """Runs a query, or a command of an entry of ``term``, and returns the encoded response."""
+        watchdog = self._commands if method.is_command else self._queries
+        finish = self.inspector.begin(method, state)
+        try:
+            result = watchdog.run(method.name, method.function, state, arguments)
+        except BaseException as error:
+            finish(error)
+            if not isinstance(error, _RAISED):
+                raise
+            return self._fail(method, type(state), error, term, is_legacy=is_legacy)
+        finish(None)
+        try:
+            return method.encode_result(result, is_legacy=is_legacy)
+        except CommandError as failure:
+            return encode_error(type(state), failure, is_legacy=True)
+
+    def has_work(self, method: Method, state: Base) -> bool:
+        """Evaluates the condition of a timed command."""
+        began = system.monotonic()
+        if began < self._suspended_until.get(method.name, 0):
+            return False
+        try:
+            return bool(self._queries.run(f"the condition of {method.name}", method.when, state, {}))
+        except _RAISED as error:
+            logger.error("the condition of the timed command %s raised %s", method.name, escape_control(repr(error)))
+            if isinstance(error, CallInterrupted):  # Otherwise it would block the leader again within a second.
+                self._suspended_until[method.name] = began + 20 * (system.monotonic() - began)
+            return False
+
+    def _fail(self, method: Method, kind: type, error: BaseException, term: int, *, is_legacy: bool) -> bytes:
+        if isinstance(error, CallInterrupted):
+            text = f"{method.name} was interrupted, since it used more CPU time than --max_command_time allows"
+            logger.error("%s", text)
+            if method.is_command:
+                self._on_interrupt(method.name)
+                text += "; a part of it may have taken effect"
+            return encode_error(kind, CommandError(text), is_legacy=True)
+        if method.is_command and isinstance(error, MemoryError):
+            raise error  # Other nodes may not run out of memory, so the states would differ.
+        if type(error) is RecursionError and str(error).startswith((_TOO_DEEP, "Stack overflow")):
+            error.args = (_TOO_DEEP,)  # The rest depends on the node's stack and Python version.
+        error.with_traceback(error.__traceback__ and error.__traceback__.tb_next)  # Hides the watchdog.
+        if method.is_command and self.is_proposer(term) and not _is_deliberate(error, method.function.__module__):
+            text = escape_control("".join(format_exception_only(error)).strip()[:500])
+            self._bugs.write(f"the command {method.name} raised {text}; its changes remain:\n{format_frames(error)}")
+        return encode_error(kind, error, is_legacy=is_legacy)
+
+
+def _is_deliberate(error: BaseException, module: str) -> bool:
+    """Returns whether a ``raise`` statement of the application raised an exception."""
+    last = error.__traceback__
+    while last is not None and last.tb_next is not None:
+        last = last.tb_next
+    if last is None or isinstance(error, AssertionError) or not is_application(last.tb_frame, module):
+        return False
+    return opname[last.tb_frame.f_code.co_code[last.tb_lasti]] == "RAISE_VARARGS"
+
+
+def encode_error(kind: type, error: BaseException, *, is_legacy: bool) -> bytes:
+    """Returns the response with an exception that a method of ``kind`` raised."""
+    name = type(error).__name__
+    try:
+        name, details = describe(kind, error)
+        _encode(details)
+    except Exception:  # For example a number of more than 64 bits.
+        details = ()
+    if is_legacy:
+        return _encode(Response(error=name, details=tuple(details)))
+    with suppress(Exception):  # Some classes, such as pydantic's, keep their text elsewhere.
+        details = details or [*filter(None, [str(error).encode(errors="replace").decode()])]
+    raised, trace = pack_exception(kind, error), format_frames(error)
+    return _encode(ExactResponse(error=name, details=tuple(details), raised=raised, trace=trace))

@@ -1,0 +1,87 @@
+"""Logs slow calls of a replicated class, and interrupts those that use too much CPU time."""
+
+import ctypes
+import logging
+import sys
+import threading
+import time
+import traceback
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from grpc_lite import system
+
+SLOW_CALL = 1.0
+"""Seconds after which a call is logged with its stack."""
+
+logger = logging.getLogger("node")
+
+
+class CallInterrupted(BaseException):
+    """Raised inside a command or query that exceeds ``--max_command_time``. Do not catch it."""
+
+
+class Watchdog:
+    """Watches calls that run one at a time. The calling thread takes no lock, which an interruption could leak."""
+
+    def __init__(self) -> None:
+        self._call: tuple[str, int] | None = None  # Its name and thread. Each call has a new tuple.
+        self._interrupted: tuple[str, int] | None = None
+        self._is_armed = False
+
+    def run(self, name: str, function: Callable[..., Any], state: object, arguments: dict[str, Any]) -> Any:
+        """Calls a method. Raises :class:`CallInterrupted` after an interruption, even if the method caught it."""
+        call = self._call = name, threading.get_ident()
+        try:
+            try:
+                return function(state, **arguments)
+            finally:
+                self._call = None
+                if self._is_armed:
+                    self._receive_pending()
+        finally:  # A pending interruption may have cut the first wait short, while one more was on its way.
+            if self._is_armed or self._interrupted is call:
+                self._receive_pending()
+            if self._interrupted is call:
+                raise CallInterrupted
+
+    def _receive_pending(self) -> None:
+        while self._is_armed:
+            time.sleep(0)
+        time.sleep(0)  # The interpreter raises a pending exception after a call.
+
+    @contextmanager
+    def watching(self, limit: float) -> Iterator[None]:
+        """Runs the watchdog's thread within the context. ``limit`` is the CPU time of a call, in seconds."""
+        stop = threading.Event()
+        thread = threading.Thread(target=self._watch, args=(limit, stop), name="watchdog", daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            stop.set()
+            thread.join()
+
+    def _watch(self, limit: float, stop: threading.Event) -> None:
+        while not stop.wait(0.1):
+            if (call := self._call) is None:
+                continue
+            name, thread = call
+            clock = getattr(time, "pthread_getcpuclockid", lambda _: time.CLOCK_PROCESS_CPUTIME_ID)(thread)
+            deadline, slow_at, is_logged = time.clock_gettime(clock) + limit, system.monotonic() + SLOW_CALL, False
+            while not stop.wait(0.02) and self._call is call:
+                is_overdue = time.clock_gettime(clock) > deadline
+                if not is_logged and (is_overdue or system.monotonic() > slow_at):
+                    is_logged = True
+                    stack = "".join(traceback.format_stack(sys._current_frames().get(thread), 10)).rstrip()
+                    logger.warning("%s is slow and blocks this node (--max_command_time=%gs):\n%s", name, limit, stack)
+                if is_overdue:
+                    self._interrupt(call)
+
+    def _interrupt(self, call: tuple[str, int]) -> None:
+        self._is_armed = True  # Before the test: a call that finishes after the test waits for the exception.
+        if self._call is call:
+            self._interrupted = call
+            ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(call[1]), ctypes.py_object(CallInterrupted))
+        self._is_armed = False
