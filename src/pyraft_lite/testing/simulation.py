@@ -16,6 +16,7 @@ from typing import Any, Generic, TypeVar, cast
 from pyraft_lite.core import Settings
 from pyraft_lite.objects.replicated import Replicated
 from pyraft_lite.objects.server import serving
+from pyraft_lite.objects.server.inspection import Inspector
 from pyraft_lite.sim import Profile, Violation
 from pyraft_lite.sim.explain import find_causes
 from pyraft_lite.sim.faults import Fault, draw_plan
@@ -82,7 +83,8 @@ def run_object(
     if earlier is not None and earlier.__name__ != kind.__name__:
         raise ValueError(f"{earlier.__name__} cannot be an earlier version of {kind.__name__}: it has another name")
     versions: list[type[Replicated]] = [earlier, kind] if earlier else [kind]
-    programs = [partial(serving.run, each) for each in versions]
+    inspector = Inspector(is_test=True)  # The nodes share it, so each place is reported once.
+    programs = [partial(serving.run, each, inspector=inspector) for each in versions]
     return Run(programs, partial(kind.connect, timeout=inf), client, seed, only)
 
 

@@ -16,10 +16,12 @@ from pyraft_lite.node.node import Node
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.messages import ClusterVersion, Member
+from pyraft_lite.objects.server.inspection import Inspector
 from pyraft_lite.objects.server.legacy import to_announcement
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.objects.server.service import ObjectService, add_to_server
 from pyraft_lite.objects.server.timers import Timers
+from pyraft_lite.runtime import State
 
 logger = logging.getLogger("node")
 
@@ -33,17 +35,23 @@ _PAUSE = 0.5
 """Seconds between two attempts to join a cluster."""
 
 
-async def run(kind: type[Base], options: NodeOptions) -> None:
+async def run(kind: type[Base], options: NodeOptions, inspector: Inspector | None = None) -> None:
     """Runs a node of the object until it stops."""
-    async with serving(kind, options) as node:
+    machine = ObjectMachine(kind, ClusterVersion.FIRST)
+    machine.runner.inspector = inspector or machine.runner.inspector
+    async with serving(kind, options, machine) as node:
         await node.run()
 
 
 @asynccontextmanager
-async def serving(kind: type[Base], options: NodeOptions, machine: ObjectMachine | None = None) -> AsyncIterator[Node]:
+async def serving(kind: type[Base], options: NodeOptions, machine: ObjectMachine) -> AsyncIterator[Node]:
     """Starts a node of the object, whose :meth:`Node.run` then serves it."""
-    machine = machine or ObjectMachine(kind, ClusterVersion.FIRST)
-    async with _with_way_out(options), Node(options, machine) as node:
+    async with (
+        _with_way_out(options),
+        machine.runner.watching(options.max_command_time),
+        Node(options, machine) as node,
+    ):
+        machine.runner.is_proposer = lambda term: node.raft.state is State.LEADER and node.raft.term == term
         me = options.raft
         listed = options.peers or options.join or ((me.local_address,) if options.bootstrap or options.restore else ())
         others = [server.address for server in node.raft.configuration if server.id != me.local_id]

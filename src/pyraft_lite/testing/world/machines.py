@@ -4,7 +4,7 @@ import asyncio
 import os
 import random
 from collections.abc import Callable, Coroutine, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 from io import BytesIO
 from pathlib import Path
 from typing import Any, TypeAlias, TypeVar
@@ -16,6 +16,7 @@ from pyraft_lite.core.entry import Entry
 from pyraft_lite.node.node import Node
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.server.watchdog import Watchdog
 from pyraft_lite.runtime import FSM, Config, Raft
 from pyraft_lite.storage import JournaledStore
 from pyraft_lite.testing.world.disks import Disks, InterruptedJournal, Writing
@@ -80,6 +81,7 @@ def simulated(seed: int) -> Iterator[NetworkedLoop]:
         "pyraft_lite.runtime.writer": {"Worker": Writing},
         "pyraft_lite.node.node": {"JournaledStore": _Store, "Raft": _Raft},
         Node: {"__init__": _new_node},
+        Watchdog: {"watching": lambda *_: nullcontext()},
         "pyraft_lite.storage.journaled_store": {
             "Journal": InterruptedJournal,
             "_rewrite_in_child": lambda *_: None,
