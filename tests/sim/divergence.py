@@ -82,11 +82,17 @@ class DepotSimulation:
         self._world, loop = world, world.loop
         world.start(self._plan, FORMATION)
         loop.call_at(self._end, world.repair, context=loop.outside)
+        for number, machine in enumerate(world.machines, 1):
+            loop.call_at(self._end * number / (self.size + 1), machine.upgrade, context=loop.outside)
         async with asyncio.timeout(self._end + PATIENCE):
             await asyncio.gather(self._damage(), self._watch(), *(self._call() for _ in range(3)))
-        await world.wait_for(lambda: world.is_settled and {x.program for x in world.machines} == {world.leader.newest})
+        await world.wait_for(lambda: world.is_settled and not world.operator.is_busy)
+        for machine in world.machines:  # A node that was removed may have missed its upgrade.
+            if machine.program is not machine.newest:
+                machine.upgrade()
+                await asyncio.sleep(5)
         await converge(world)
-        state = world.leader.fsm.state
+        state = world.machines[0].fsm.state
         if wrong := {x: state.orders.get(x) for x in {*state.orders, *self._acknowledged} if state.orders.get(x) != 1}:
             raise Violation("G13", f"orders did not run exactly once: {wrong}")
         if spread := {*state.vault} - self._excused:
@@ -124,12 +130,8 @@ class DepotSimulation:
             rafts = [each.raft for each in world.machines]
             if all(rafts) and not any({*each.fsm.state.vault} - self._excused for each in world.machines):
                 machine = self._random.choice(world.machines)
-                if machine.raft.state is State.FOLLOWER and not self._may_be_copied(machine):
+                if machine.raft.state is State.FOLLOWER and Outcome.DIFFERENT not in map(outcome, world.machines):
                     machine.fsm.state.vault.append(f"damage {next(self._numbers)}")
-
-    def _may_be_copied(self, machine: Machine) -> bool:
-        """With a second node that differs, this would be two failures at a time."""
-        return Outcome.DIFFERENT in map(outcome, self._world.machines)
 
     async def _watch(self) -> None:
         """Checks that no applied index goes back. Excuses a damaged node that leads before any check has shown that."""

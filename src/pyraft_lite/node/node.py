@@ -59,6 +59,9 @@ STOP_TIMEOUT = 8.0
 """Seconds, besides an election timeout for the transfer of leadership, after which a signal ends the process even if
 the disk or the state machine hangs. Docker would kill it after 10 seconds, and no log line would name the cause."""
 
+COMMIT_GRACE = 0.25
+"""Seconds that a stopping follower waits for the commit of its log."""
+
 OUTCOME_GRACE = 1.0
 """Seconds during which a node still answers ``Await`` after an administrator has shut it down."""
 
@@ -243,6 +246,7 @@ class Node:
             if self._options.owns_process:
                 notify("STOPPING=1")
             if self._stop.is_set():
+                await self._apply_own_log()
                 await self._transfer_leadership()
             elif self.raft.state is State.SHUTDOWN and not self.raft.failure:
                 # The client that shut the node down requests the outcome with another call.
@@ -325,6 +329,16 @@ class Node:
         while remaining:
             await asyncio.sleep(REMOVAL_PAUSE)
             remaining = remaining - 1 if self.raft.is_removed and not self.raft.leader.address else REMOVAL_CHECKS
+
+    async def _apply_own_log(self) -> None:
+        """Lets a follower learn that its last entries are committed, so that its last snapshot holds them (G16)."""
+        raft = self.raft
+        with contextlib.suppress(RaftError, TimeoutError):
+            async with asyncio.timeout(COMMIT_GRACE):
+                while raft.guard.snapshots_at_stop and raft.leader.address and raft.applied_index < raft.last_index:
+                    if raft.state is State.LEADER:
+                        return
+                    await raft.wait_applied(raft.last_index)
 
     async def _transfer_leadership(self) -> None:
         if self.raft.state is not State.LEADER or len(self.raft.configuration.voters) < 2:

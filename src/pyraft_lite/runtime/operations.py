@@ -25,7 +25,7 @@ def resolve_future(future: asyncio.Future[Any], outcome: object) -> None:
         future.set_result(outcome)
 
 
-def call_back(callback: Callable[..., None], *values: object) -> None:
+def call_back(callback: Callable[..., object], *values: object) -> None:
     """Calls a function of the application. Logs its error, which must not stop the node."""
     try:
         callback(*values)

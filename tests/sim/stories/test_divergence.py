@@ -181,6 +181,9 @@ async def test_a_start_skips_old_checks_but_not_the_last(world, depot):
     follower = world.followers[0]
     with unable_to_load(follower):
         await world.wait_for(lambda: outcome(follower) is Outcome.DIFFERENT)
+        for number in range(3):  # Each write also records the previous commit index.
+            await depot.order(100 + number)
+            await asyncio.sleep(1)
         for machine in world.machines:
             machine.kill()
     with patch.object(comparison.Round, "advance", autospec=True, side_effect=comparison.Round.advance) as advance:

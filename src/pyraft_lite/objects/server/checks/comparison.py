@@ -4,7 +4,6 @@ import logging
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import NamedTuple
 
 import msgspec
 
@@ -46,7 +45,8 @@ class Walk:
     is_waiting: bool = False
 
 
-class _Latest(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class _Latest:
     """The last check that this node has computed."""
 
     index: int
@@ -65,7 +65,7 @@ class Comparison:
     Attributes:
         walk: The round in progress, if this node takes part.
         finished: The last round, unless this node has missed one since.
-        matched: The last check at which this node had the leader's digests.
+        compared, matched: The last check that this node has compared, and the last at which it was equal.
         difference: How this node differs; None if it does not, as far as it knows.
         history: The latest differences, including the current one.
         interrupted: A command that this node or the leader has interrupted, until the node is repaired.
@@ -81,7 +81,7 @@ class Comparison:
         self.history: deque[Difference] = deque(maxlen=20)
         self.count = 0
         self.difference: Difference | None = None
-        self.on_difference: Callable[[], None] = lambda: None
+        self.on_difference: Callable[[], object] = lambda: None
         self.checked_at = system.monotonic()
         self._credit = 0.0
         self.reset("")
@@ -92,7 +92,7 @@ class Comparison:
         """Forgets what was known about the state, which counts as correct at ``index``."""
         self.walk: Walk | None = None
         self.finished: Walk | None = None
-        self.matched = 0
+        self.compared = self.matched = 0
         self.interrupted: Overrule | None = None
         self.is_outrun = self._is_overruled = False
         self._latest: _Latest | None = None
@@ -169,7 +169,7 @@ class Comparison:
         self._latest = _Latest(entry.index, entry.term, walk, {**self._machine.last_runs})
 
     def _compare(self, entry: Entry, logged: Digests) -> None:
-        if self._latest is None or self._latest[:2] != (logged.check, entry.term):
+        if self._latest is None or (self._latest.index, self._latest.term) != (logged.check, entry.term):
             return
         walk, own = self._latest.walk, self._latest.walk.slices[-1][1]
         try:
@@ -177,7 +177,7 @@ class Comparison:
         except msgspec.DecodeError:  # From a later release, or from ``raftadmin apply_log``.
             return
         different, skipped = compare(own, theirs, type(walk.state))
-        walk.is_waiting = False
+        walk.is_waiting, self.compared = False, logged.check
         walk.skipped = skipped | walk.skipped
         if different := [name for name in different if name not in walk.skipped]:
             walk.different.update(different)

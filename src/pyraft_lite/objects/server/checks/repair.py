@@ -102,7 +102,7 @@ class Repair:
                 await self._save_own_state()
                 self._saved = difference
             if self._follows and self._comparison.difference is difference:
-                await self._raft.replace_state(partial(self._fetch, difference))
+                await self._raft.replace_state(self._fetch)
         except (RaftError, CallError) as error:
             self.is_tried |= difference.is_rollout
             logger.warning("could not repair the state of this node: %s", error)
@@ -118,9 +118,9 @@ class Repair:
         else:
             logger.warning("saved the state of this node as %s", path)
 
-    async def _fetch(self, difference: Difference, index: int) -> Replacement:
+    async def _fetch(self, index: int) -> Replacement:
         raft = self._raft
-        name, address = await self._choose_source(difference, index)
+        name, address = await self._choose_source(index)
         timeout, request = STALL_TIMEOUT + 3 * raft.freeze_time, msgspec.msgpack.encode(Fetch(raft.term, index))
         parts: list[bytes] = []
         try:
@@ -146,14 +146,15 @@ class Repair:
 
         return Replacement(index, install, _Fetched(data))
 
-    async def _choose_source(self, difference: Difference, index: int) -> tuple[str, str]:
+    async def _choose_source(self, index: int) -> tuple[str, str]:
         """Returns the id and the address of a follower that has matched the leader since the difference arose, so that
         no client waits for the snapshot; otherwise those of the leader."""
-        raft = self._raft
+        raft, comparison = self._raft, self._comparison
+        since = max(comparison.compared, comparison.interrupted.index if comparison.interrupted else 1)
         followers = [x for x in raft.configuration if x.id != raft.id and x.address != raft.leader.address]
         async with self._peers.ask_all(followers, Question(index), SOURCE_TIMEOUT) as answers:
             async for server, report in answers:
-                if report is not None and not report.differs and report.matched >= difference.last:
+                if report is not None and not report.differs and report.matched >= since:
                     return server.id, server.address
         return raft.leader.id, raft.leader.address
 
