@@ -162,10 +162,10 @@ async def test_a_field_that_the_leader_lacks_is_not_compared_but_the_others_are(
 async def test_a_round_of_many_slices_survives_transfers(world, depot):
     await depot.fill(8000)
     await converge(world)
-    await world.wait_for(lambda: all(each.raft.guard._comparison.is_unchanged for each in world.machines))
+    await world.wait_for(lambda: all(each.raft.guard.comparison.is_unchanged for each in world.machines))
     await depot.order(1)
-    await world.wait_for(lambda: world.leader.raft.guard._comparison.walk)
-    started = world.leader.raft.guard._comparison.walk.index
+    await world.wait_for(lambda: world.leader.raft.guard.comparison.walk)
+    started = world.leader.raft.guard.comparison.walk.index
     assert not await operate(world.target, "LeadershipTransfer")
     await world.wait_for(lambda: all(findings(each).index >= started for each in world.machines))
     assert {(findings(each).index, outcome(each)) for each in world.machines} == {(started, Outcome.EQUAL)}

@@ -15,6 +15,7 @@ from pyraft_lite.core import Settings
 from pyraft_lite.core.entry import Entry
 from pyraft_lite.node.node import Node
 from pyraft_lite.node.options import NodeOptions
+from pyraft_lite.objects.server.checks.guard import StateGuard
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.objects.server.watchdog import Watchdog
 from pyraft_lite.runtime import FSM, Config, Raft
@@ -147,8 +148,8 @@ class Machine:
     @property
     def differences(self) -> list[Difference]:
         """What the state checks of this machine's processes have found."""
-        rafts = [process.parts["raft"] for process in self.processes if "raft" in process.parts]
-        return [each for raft in rafts if (found := raft.guard.findings()) for each in found.differences]
+        guards = [process.parts["raft"].guard for process in self.processes if "raft" in process.parts]
+        return [each for guard in guards if isinstance(guard, StateGuard) for each in guard.comparison.history]
 
     @property
     def snapshot(self) -> bytes:

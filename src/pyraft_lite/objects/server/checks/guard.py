@@ -33,7 +33,7 @@ class StateGuard(Guard):
     def __init__(self, node: Node, machine: ObjectMachine, comparison: Comparison, options: NodeOptions) -> None:
         raft = self._raft = node.raft
         self._machine = machine
-        self._comparison = comparison
+        self.comparison = comparison
         peers = Peers(type(machine.state).__name__, raft, node.channel)
         self._rounds = Rounds(raft, machine, comparison, peers)
         self._repair = Repair(raft, machine, comparison, peers, options)
@@ -59,7 +59,7 @@ class StateGuard(Guard):
     @property
     def _obstacle(self) -> str:
         """Why this node runs no checks; "" if it does."""
-        if self._comparison.mode == "off":
+        if self.comparison.mode == "off":
             return "--state_checks is off"
         return (
             "" if self._machine.version is ClusterVersion.EXACT_CALLS else "checks need pyraft-lite 0.12 on all members"
@@ -68,7 +68,7 @@ class StateGuard(Guard):
     # -- the hooks of the node ----------------------------------------------------------------------------------------
 
     def findings(self) -> Findings:
-        comparison, walk = self._comparison, self._comparison.finished
+        comparison, walk = self.comparison, self.comparison.finished
         if comparison.difference is not None:
             outcome, reason = Outcome.DIFFERENT, comparison.difference.text
             if not comparison.needs_repair:
@@ -91,7 +91,7 @@ class StateGuard(Guard):
         self._rounds.is_urgent = True
 
     def allow_snapshot(self) -> None:
-        if self._comparison.needs_repair:
+        if self.comparison.needs_repair:
             raise DivergedError(f"the state of {self._raft.id} differs from the leader's, and is not repaired yet")
 
     @property
@@ -105,7 +105,7 @@ class StateGuard(Guard):
     # -- the methods that peers call ----------------------------------------------------------------------------------
 
     async def compare(self, question: Question) -> bytes:
-        comparison = self._comparison
+        comparison = self.comparison
         self._rounds.is_wanted |= question.wants_round
         if comparison.difference is None:
             await self._raft.wait_applied(question.index)
