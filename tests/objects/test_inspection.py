@@ -9,6 +9,7 @@ import random
 import secrets
 import socket
 import sys
+import threading
 import time
 import uuid
 import warnings
@@ -222,6 +223,7 @@ def test_the_cost_of_comparisons_is_linear_in_the_calls():
 def test_a_simulation_reports_a_place_once_for_all_nodes(recwarn):
     async def client(shop, random):
         await shop.run("time.time(): use self.log.time")
+        assert "watchdog" not in [each.name for each in threading.enumerate()]
 
     warnings.simplefilter("always")
     simulate(Shop, client, seed=1)

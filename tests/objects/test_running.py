@@ -67,8 +67,7 @@ class Stuck(Replicated):
     def expire(self) -> None: ...
 
 
-def node(directory, **flags):
-    address = f"127.0.0.1:{free_ports(1)[0]}"
+def node(directory, address, **flags):
     timeouts = dict.fromkeys(("heartbeat_timeout", "election_timeout", "leader_lease_timeout"), "200ms")
     return Tree.node(address, data=directory, peers=[address], timeout=40, **timeouts, **flags)
 
@@ -149,7 +148,8 @@ def test_an_interruption_never_lands_outside_its_call():
 
 
 def test_a_node_survives_a_loop_and_logs_bugs_only_for_its_own_callers(tmp_path, caplog):
-    with node(tmp_path, max_command_time="50ms") as tree:
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    with node(tmp_path, address, max_command_time="50ms") as tree:
         with pytest.raises(ValueError, match="no name"):
             tree.find("")
         assert "the command find raised" not in caplog.text
@@ -159,6 +159,10 @@ def test_a_node_survives_a_loop_and_logs_bugs_only_for_its_own_callers(tmp_path,
         with pytest.raises(CommandError, match="--max_command_time"):
             tree.search()
     assert "watchdog" not in [each.name for each in threading.enumerate()]
+    caplog.clear()
+    with node(tmp_path, address) as tree, pytest.raises(ValueError, match="no name"):
+        tree.find("")
+    assert "the command find raised" not in caplog.text  # The replay has no caller.
 
 
 def test_a_command_of_a_different_leader_logs_no_traceback(caplog):
@@ -170,7 +174,8 @@ def test_a_command_of_a_different_leader_logs_no_traceback(caplog):
 
 @pytest.mark.parametrize("limit", ["0s", "-1s", 0])
 def test_a_limit_that_is_not_positive_is_rejected(limit, tmp_path):
-    with pytest.raises(ValueError, match=r"max_command_time.*not positive"), node(tmp_path, max_command_time=limit):
+    connection = node(tmp_path, f"127.0.0.1:{free_ports(1)[0]}", max_command_time=limit)
+    with pytest.raises(ValueError, match=r"max_command_time.*not positive"), connection:
         pass
 
 

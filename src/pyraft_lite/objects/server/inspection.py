@@ -34,6 +34,7 @@ class Inspector:
 
     def __init__(self, *, is_test: bool = False) -> None:
         self._is_test = is_test
+        self._index = 0  # Of the last command that was inspected.
         self._calls: Counter[str] = Counter()
         self._encoded_bytes: Counter[str] = Counter()
         self._reported: set[tuple[str, int]] = set()
@@ -42,6 +43,10 @@ class Inspector:
         """Starts to inspect a call, if it is due. Returns the function to call afterwards, with the exception."""
         if not self._is_test and (not method.is_command or self._calls[method.name] >= FIRST_CALLS):
             return _do_nothing
+        if method.is_command:
+            if state.log.index <= self._index:  # Simulated nodes share an inspector, and one run per entry suffices.
+                return _do_nothing
+            self._index = state.log.index
         self._calls[method.name] += 1
         allowance = FREE_BYTES + BYTES_PER_CALL * self._calls[method.name]
         before = self._encode(method, state) if self._is_test and self._encoded_bytes[method.name] < allowance else {}
