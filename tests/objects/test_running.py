@@ -1,12 +1,15 @@
 """Calls that recurse, loop or fail, and the values of ``self.log``."""
 
+import ctypes
 import logging
 import threading
 import time
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
+from functools import reduce
 from random import Random
+from types import SimpleNamespace
 from uuid import RFC_4122, UUID
 
 import pytest
@@ -31,12 +34,14 @@ def spin(_=None):
 class Tree(Replicated):
     parents: dict[str, str] = field(default_factory=dict)
 
-    def _descend(self, other):
-        return self._descend(other) if other is None else [*map(self._descend, [other])]
+    def _descend(self):
+        self._descend()
 
     @command
-    def recurse(self, through_builtin: bool = False) -> None:
-        self._descend(through_builtin or None)
+    def recurse(self, in_native_code: bool = False) -> None:
+        if in_native_code:
+            repr(reduce(lambda inner, _: [inner], range(200_000), []))
+        self._descend()
 
     @command
     def loop(self, swallows: int = 0) -> None:
@@ -74,7 +79,7 @@ def node(directory, address, **flags):
 
 def test_a_recursion_error_is_small_and_the_same_wherever_it_happens():
     log = Log(ObjectMachine(Tree))
-    outcomes = {log.call(number, "recurse", bool(number % 2)) for number in range(1, 9)}
+    outcomes = {log.call(number, "recurse", bool(number % 2)) for number in range(1, 3)}
     assert outcomes == {("RecursionError", "maximum recursion depth exceeded")}
     with Tree.in_memory() as tree, pytest.raises(RecursionError) as raised:
         tree.recurse()
@@ -118,13 +123,21 @@ def test_a_waiting_call_is_logged_with_its_stack_and_not_interrupted(caplog, mon
         assert dog.run("wait", wait_for_line, None, {}) == "done"
 
 
-def test_an_interruption_never_lands_outside_its_call():
+def test_an_interruption_never_lands_outside_its_call(monkeypatch):
     """Calls finish at random moments, while a different thread interrupts each of them as often as it can."""
     dog, random, stop = Watchdog(), Random(1), threading.Event()
+
+    def delayed(thread):  # Lets the call finish between the watchdog's decision and the exception.
+        for _ in range(random.randrange(4)):
+            time.sleep(0)
+        return ctypes.c_ulong(thread)
+
+    monkeypatch.setattr(watchdog, "ctypes", SimpleNamespace(**vars(ctypes) | {"c_ulong": delayed}))
 
     def interrupt():
         while not stop.is_set():
             if call := dog._call:
+                time.sleep(0)
                 dog._interrupt(call)
             time.sleep(0)
 
