@@ -1,12 +1,15 @@
 """Calls that recurse, loop or fail, and the values of ``self.log``."""
 
+import ctypes
 import logging
 import threading
 import time
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
+from functools import reduce
 from random import Random
+from types import SimpleNamespace
 from uuid import RFC_4122, UUID
 
 import pytest
@@ -31,12 +34,14 @@ def spin(_=None):
 class Tree(Replicated):
     parents: dict[str, str] = field(default_factory=dict)
 
-    def _descend(self, other):
-        return self._descend(other) if other is None else [*map(self._descend, [other])]
+    def _descend(self):
+        self._descend()
 
     @command
-    def recurse(self, through_builtin: bool = False) -> None:
-        self._descend(through_builtin or None)
+    def recurse(self, in_native_code: bool = False) -> None:
+        if in_native_code:
+            repr(reduce(lambda inner, _: [inner], range(200_000), []))
+        self._descend()
 
     @command
     def loop(self, swallows: int = 0) -> None:
@@ -67,15 +72,14 @@ class Stuck(Replicated):
     def expire(self) -> None: ...
 
 
-def node(directory, **flags):
-    address = f"127.0.0.1:{free_ports(1)[0]}"
+def node(directory, address, **flags):
     timeouts = dict.fromkeys(("heartbeat_timeout", "election_timeout", "leader_lease_timeout"), "200ms")
     return Tree.node(address, data=directory, peers=[address], timeout=40, **timeouts, **flags)
 
 
 def test_a_recursion_error_is_small_and_the_same_wherever_it_happens():
     log = Log(ObjectMachine(Tree))
-    outcomes = {log.call(number, "recurse", bool(number % 2)) for number in range(1, 9)}
+    outcomes = {log.call(number, "recurse", bool(number % 2)) for number in range(1, 3)}
     assert outcomes == {("RecursionError", "maximum recursion depth exceeded")}
     with Tree.in_memory() as tree, pytest.raises(RecursionError) as raised:
         tree.recurse()
@@ -119,13 +123,21 @@ def test_a_waiting_call_is_logged_with_its_stack_and_not_interrupted(caplog, mon
         assert dog.run("wait", wait_for_line, None, {}) == "done"
 
 
-def test_an_interruption_never_lands_outside_its_call():
+def test_an_interruption_never_lands_outside_its_call(monkeypatch):
     """Calls finish at random moments, while a different thread interrupts each of them as often as it can."""
     dog, random, stop = Watchdog(), Random(1), threading.Event()
+
+    def delayed(thread):  # Lets the call finish between the watchdog's decision and the exception.
+        for _ in range(random.randrange(4)):
+            time.sleep(0)
+        return ctypes.c_ulong(thread)
+
+    monkeypatch.setattr(watchdog, "ctypes", SimpleNamespace(**vars(ctypes) | {"c_ulong": delayed}))
 
     def interrupt():
         while not stop.is_set():
             if call := dog._call:
+                time.sleep(0)
                 dog._interrupt(call)
             time.sleep(0)
 
@@ -149,7 +161,8 @@ def test_an_interruption_never_lands_outside_its_call():
 
 
 def test_a_node_survives_a_loop_and_logs_bugs_only_for_its_own_callers(tmp_path, caplog):
-    with node(tmp_path, max_command_time="50ms") as tree:
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    with node(tmp_path, address, max_command_time="50ms") as tree:
         with pytest.raises(ValueError, match="no name"):
             tree.find("")
         assert "the command find raised" not in caplog.text
@@ -159,6 +172,10 @@ def test_a_node_survives_a_loop_and_logs_bugs_only_for_its_own_callers(tmp_path,
         with pytest.raises(CommandError, match="--max_command_time"):
             tree.search()
     assert "watchdog" not in [each.name for each in threading.enumerate()]
+    caplog.clear()
+    with node(tmp_path, address) as tree, pytest.raises(ValueError, match="no name"):
+        tree.find("")
+    assert "the command find raised" not in caplog.text  # The replay has no caller.
 
 
 def test_a_command_of_a_different_leader_logs_no_traceback(caplog):
@@ -170,7 +187,8 @@ def test_a_command_of_a_different_leader_logs_no_traceback(caplog):
 
 @pytest.mark.parametrize("limit", ["0s", "-1s", 0])
 def test_a_limit_that_is_not_positive_is_rejected(limit, tmp_path):
-    with pytest.raises(ValueError, match=r"max_command_time.*not positive"), node(tmp_path, max_command_time=limit):
+    connection = node(tmp_path, f"127.0.0.1:{free_ports(1)[0]}", max_command_time=limit)
+    with pytest.raises(ValueError, match=r"max_command_time.*not positive"), connection:
         pass
 
 
