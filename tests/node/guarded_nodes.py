@@ -4,9 +4,11 @@ import asyncio
 import time
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
+from unittest.mock import patch
 
 from examples.counter import Counter
 from pyraft_lite import Node
+from pyraft_lite.core import formation
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.objects.server.command_line import read_arguments
 from pyraft_lite.runtime import State
@@ -60,9 +62,10 @@ async def guarded_nodes(directory, size=3, **flags):
     addresses = [f"127.0.0.1:{port}" for port in free_ports(2 * size)]
     peers, guards, elected = addresses[:size], [], asyncio.Event()
     async with AsyncExitStack() as stack:
+        stack.enter_context(patch.object(formation, "QUIET", 0))  # No other cluster can call these nodes.
         for name, address, http in zip("abc", peers, addresses[size:], strict=False):
-            start = {"bootstrap": not guards, "id": f"node-{name}", "data": directory / name, "http_address": http}
-            options = read_arguments(Counter, address, **start, **flags)
+            start = {"id": f"node-{name}", "data": directory / name, "http_address": http}
+            options = read_arguments(Counter, address, peers=() if guards else [address], **start, **flags)
             node = await stack.enter_async_context(Node(options, WordTracker()))
             guard = node.raft.guard = ScriptedGuard(node, http)
             node.raft.observe(lambda change: change.state is State.LEADER and elected.set())
