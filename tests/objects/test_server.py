@@ -10,20 +10,18 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import msgspec
 import pytest
 
 from examples import jobs
 from examples.counter import Counter
 from examples.jobs import JobQueue
-from pyraft_lite.core.errors import NotLeaderError
 from pyraft_lite.node.options import NodeOptions
-from pyraft_lite.objects.messages import ClusterVersion, Member, SessionCommand
+from pyraft_lite.objects.messages import ClusterVersion, Member
 from pyraft_lite.objects.server import serving
 from pyraft_lite.objects.server.command_line import run_program
 from pyraft_lite.objects.server.machine import ObjectMachine
-from pyraft_lite.objects.server.service import ObjectService
 from pyraft_lite.objects.server.serving import _announce
+from pyraft_lite.objects.server.versions import Versions
 from pyraft_lite.runtime import Config
 from pyraft_lite.testing.processes import begin_cluster
 from pyraft_lite.testing.simulation import play
@@ -96,11 +94,10 @@ async def test_a_new_leader_first_applies_the_rules_of_earlier_ones():
         machine.version = ClusterVersion.EXACT_CALLS  # What the log says.
         return 0
 
-    raft.outcomes = {"read_index": read_index, "apply": NotLeaderError()}
-    command = SessionCommand(1, 1, 1, "add", opened=1)
-    with pytest.raises(NotLeaderError):
-        await ObjectService(raft, machine).command(msgspec.msgpack.encode(command), None)
-    assert [name for name, *_ in raft.calls] == ["read_index", "apply"]
+    raft.outcomes = {"read_index": read_index}
+    await Versions(raft, machine).prepare()
+    assert [name for name, *_ in raft.calls] == ["read_index"]
+    assert machine.version is ClusterVersion.EXACT_CALLS
 
 
 async def test_a_node_waits_for_names_that_are_not_known_yet(tmp_path, monkeypatch, caplog):

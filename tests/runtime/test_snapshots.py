@@ -193,8 +193,8 @@ async def test_a_compaction_that_a_stop_interrupts_continues_after_the_start(tmp
             stopped.setattr(Writer, "compact", lambda writer, to_index: writer._queue.put(0))
             last = (await node.raft.apply_all([b"x"] * 100))[-1]
             await node.raft.snapshot()
+            assert node.store.log_start().index == 0
             await node.stop()
         await node.start()
-        assert node.store.log_start().index == 0
         while node.store.log_start().index < last.index - 5:  # noqa: ASYNC110 - no event reports it
             await asyncio.sleep(0.01)

@@ -14,6 +14,7 @@ from pyraft_lite.objects.server import serving
 from pyraft_lite.testing import simulation
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
+from tests.sim.divergence import MISTAKES, run_depot
 from tests.sim.guarantees import run_shop
 from tests.sim.ledger import Ledger, run_ledger
 from tests.sim.mutants import MUTANTS
@@ -80,6 +81,13 @@ def test_no_socket_or_thread_outlives_a_simulation() -> None:
 @pytest.mark.parametrize("seed", range(2))
 def test_the_guarantees_hold_across_a_restore(seed: int) -> None:
     assert run_shop(seed).counts["restore"]
+
+
+@pytest.mark.parametrize("mistakes", [(), ("damage",), MISTAKES])
+def test_nodes_converge_under_faults(monkeypatch: pytest.MonkeyPatch, mistakes: tuple[str, ...]) -> None:
+    monkeypatch.setattr(simulation, "PROFILE", replace(simulation.PROFILE, duration=12.0))
+    world = run_depot(2, mistakes=mistakes)
+    assert any(each.differences for each in world.machines) == bool(mistakes)
 
 
 def test_each_guarantee_has_a_known_bug() -> None:

@@ -3,6 +3,7 @@
 from tests.sim.mutants import (
     clusters,
     commit,
+    divergence,
     election,
     guarantees,
     membership,
@@ -15,7 +16,10 @@ from tests.sim.mutants import (
 )
 from tests.sim.mutants.mutant import Mutant
 
-_MODULES = election, storage, replication, commit, membership, snapshots, reads, transfer, clusters, nodes, guarantees
+_MODULES = (
+    *(election, storage, replication, commit, membership, snapshots, reads, transfer, clusters),
+    *(nodes, guarantees, divergence),
+)
 
 MUTANTS: dict[str, Mutant] = {
     mutant.name: mutant

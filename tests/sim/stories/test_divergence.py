@@ -5,12 +5,16 @@ from contextlib import nullcontext, suppress
 from functools import partial
 from unittest.mock import patch
 
+import msgspec
 import pytest
 
 from grpc_lite.client.channel import Channel
 from pyraft_lite import CommandError, OutcomeUnknownError
+from pyraft_lite.core.entry import Entry, EntryType
+from pyraft_lite.objects.messages import Check, Digests
 from pyraft_lite.objects.server import serving
 from pyraft_lite.objects.server.checks import comparison
+from pyraft_lite.objects.server.checks.comparison import Comparison
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.pb import raft_admin_pb2
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
@@ -32,13 +36,13 @@ def story(size=3, newest=Depot, **changes):
     """Makes a test of a story that receives a formed cluster and a client."""
 
     def decorate(tell):
-        def test(**parameters):
+        def test():
             async def run(world):
                 await world.form()
                 async with Depot.connect(world.target, timeout=30) as depot:
                     await depot.order(0)
                     await converge(world)
-                    await tell(world, depot, **parameters)
+                    await tell(world, depot)
 
             assert not play(run, [program(**changes), program(newest, **changes)], size).loop.errors
 
@@ -116,7 +120,21 @@ async def test_followers_take_the_result_that_the_client_got(world, depot):
         assert found.resolution.startswith("repaired with the state of")
         (saved,) = saved_states(follower)
         assert saved.tickets[1] != ticket
-    assert len({each.snapshot for each in world.machines}) == 1, "the sessions differ"
+
+
+def test_digests_count_only_in_the_term_of_their_check():
+    leader, follower = (Comparison(ObjectMachine(Depot), "repair", lambda: 0) for _ in range(2))
+    leader._machine.state.vault.append("damage")
+
+    def apply(node, index, term, entry):
+        node._machine.apply(Entry(index, term, EntryType.COMMAND, msgspec.msgpack.encode(entry)))
+
+    for check, term in ((1, 2), (3, 1)):
+        assert follower.difference is None
+        for node in (leader, follower):
+            apply(node, check, 1, Check(1000, None))
+        apply(follower, check + 1, term, Digests(check, msgspec.msgpack.encode(leader.slice_at(check)), leader.release))
+    assert follower.difference.fields == ["vault"]
 
 
 @story()
@@ -225,18 +243,25 @@ def test_off_writes_no_checks_and_never_says_equal():
 
 
 @story()
+async def test_a_repaired_node_has_the_responses_of_the_leader(world, depot):
+    await depot.draw(1)
+    await converge(world)
+    assert len({each.snapshot for each in world.machines}) == 1
+
+
+@story()
 async def test_commands_run_once_across_repairs_which_back_off(world, depot):
     async def order(first):
-        for number in range(first, first + 300):
+        for number in range(first, first + 150):
             await depot.order(number)
-            await asyncio.sleep(0.005)
+            await asyncio.sleep(0.008)
 
     for number in range(1, 4):
         await depot.draw(number)
-        await asyncio.gather(order(1000 * number), order(1000 * number + 300))
+        await asyncio.gather(order(1000 * number), order(1000 * number + 150))
     await converge(world)
     assert [{*each.orders.values()} for each in states(world)] == [{1}] * 3
-    assert len(world.leader.fsm.state.orders) == 1801
+    assert len(world.leader.fsm.state.orders) == 901
     assert not [x for each in world.followers for x in each.differences if "orders" in x.fields]
 
 

@@ -1,0 +1,195 @@
+"""Bugs in the checks and repairs of replicas. Each breaks one of the guarantees G12 to G16 of docs/rules.md."""
+
+from collections.abc import Callable
+from contextlib import nullcontext
+from dataclasses import replace
+from functools import partial
+
+import msgspec
+import pytest
+
+from pyraft_lite.node.node import Node
+from pyraft_lite.objects.messages import Overrule
+from pyraft_lite.objects.server.checks import comparison, guard, leadership, repair, rounds
+from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.runtime import Raft
+from pyraft_lite.runtime.fsm_runner import FsmRunner
+from tests.sim.divergence import run_depot
+from tests.sim.mutants.mutant import Mutant, NodeMutant, mutant
+from tests.sim.stories import test_divergence as stories
+
+Comparison, Leadership, StateGuard = comparison.Comparison, leadership.Leadership, guard.StateGuard
+
+
+def found_by(run: Callable[[int], object], *rules: str, budget: int) -> Callable[..., Mutant]:
+    kind = type("DivergenceMutant", (NodeMutant,), {"__slots__": (), "run": staticmethod(run)})
+    return mutant(*rules, budget=budget, kind=kind)
+
+
+def simulated(rule: str, *mistakes: str) -> Callable[..., Mutant]:
+    """Random faults must show the bug, with a class that makes these mistakes."""
+    return found_by(partial(run_depot, mistakes=mistakes), rule, budget=20)
+
+
+def told(rule: str, story: Callable[[], None]) -> Callable[..., Mutant]:
+    """A story must show the bug, since random faults rarely play its sequence."""
+
+    def run(_: int) -> None:
+        try:
+            story()
+        except pytest.fail.Exception as failure:
+            raise AssertionError(failure) from None
+
+    return found_by(run, rule, budget=1)
+
+
+async def nothing(*_: object) -> None: ...
+
+
+@simulated("G12", "random")
+def digests_are_ignored(patch: pytest.MonkeyPatch) -> None:
+    """A follower finds no field different."""
+    patch.setattr(comparison, "compare", lambda *_: ([], {}))
+
+
+@simulated("G12")
+def stale_digests_are_compared(patch: pytest.MonkeyPatch) -> None:
+    """A node compares the digests of one check with those that it computed at an earlier one."""
+    original = Comparison._compute
+
+    def compute(node: Comparison, entry, check) -> None:
+        before = node._latest
+        original(node, entry, check)
+        if before and node._latest and node._last_index() > entry.index:
+            node._latest = replace(node._latest, walk=before.walk)
+
+    patch.setattr(Comparison, "_compute", compute)
+
+
+@told("G12", stories.test_digests_count_only_in_the_term_of_their_check)
+def digests_of_a_later_term_count(patch: pytest.MonkeyPatch) -> None:
+    """A leader that is elected again publishes digests of its previous term, before its state is confirmed."""
+    original = Comparison._compare
+
+    def compare(node: Comparison, entry, logged) -> None:
+        original(node, entry._replace(term=node._latest.term) if node._latest else entry, logged)
+
+    patch.setattr(Comparison, "_compare", compare)
+
+
+@told("G12", stories.test_an_idle_follower_notices_its_damage_and_spares_the_leader)
+def an_idle_node_never_looks(patch: pytest.MonkeyPatch) -> None:
+    """A change without a command goes unnoticed until the next command."""
+    patch.setattr(rounds.Rounds, "_look", lambda _: [])
+
+
+@told("G13", stories.test_a_repaired_node_has_the_responses_of_the_leader)
+def a_repair_keeps_its_sessions(patch: pytest.MonkeyPatch) -> None:
+    """A repaired node answers retries with its own, wrong responses."""
+    original = ObjectMachine.install
+
+    def install(machine: ObjectMachine, found, codec) -> None:
+        original(machine, found._replace(sessions=machine._sessions.by_token or found.sessions), codec)
+
+    patch.setattr(ObjectMachine, "install", install)
+
+
+@told("G13", stories.test_commands_run_once_across_repairs_which_back_off)
+def a_node_applies_entries_during_its_repair(patch: pytest.MonkeyPatch) -> None:
+    """The fetched state lacks commands that the node has applied meanwhile."""
+
+    async def skip_to(runner: FsmRunner, index: int, install) -> None:
+        install()
+        runner._skipped_to(index)
+
+    patch.setattr(FsmRunner, "paused", lambda _: nullcontext())
+    patch.setattr(FsmRunner, "skip_to", skip_to)
+
+
+@told("G13", stories.test_a_repair_is_abandoned_when_the_leader_changes)
+def a_repair_outlasts_its_term(patch: pytest.MonkeyPatch) -> None:
+    """A node takes the state of a previous leader, and applies nothing meanwhile, even if it leads."""
+    original = Raft.replace_state
+
+    async def replace_state(raft: Raft, fetch) -> None:
+        raft.observe = lambda _: lambda: None
+        await original(raft, fetch)
+
+    patch.setattr(Raft, "replace_state", replace_state)
+
+
+@told("G13", stories.test_a_node_whose_repair_fails_keeps_its_state_and_stores_no_snapshot)
+def a_node_that_differs_takes_snapshots(patch: pytest.MonkeyPatch) -> None:
+    """After a restart, it no longer knows that it differs."""
+    patch.setattr(StateGuard, "allow_snapshot", lambda _: None)
+
+
+@told("G13", stories.test_a_node_that_keeps_diverging_keeps_three_backups)
+def repairs_never_back_off(patch: pytest.MonkeyPatch) -> None:
+    """A command that is never deterministic keeps the cluster busy with snapshots."""
+    patch.setattr(repair, "MAX_BACKOFF", 0.0)
+
+
+@told("G14", stories.test_a_new_leader_yields_to_a_majority)
+def a_new_leader_ignores_the_majority(patch: pytest.MonkeyPatch) -> None:
+    """One corrupt follower that is elected overwrites two intact nodes."""
+    patch.setattr(Leadership, "_find_outvoted", lambda *_: [])
+
+
+@simulated("G14", "damage")
+def a_leader_that_differs_wins(patch: pytest.MonkeyPatch) -> None:
+    """A node that knows that it differs overwrites the others when it is elected."""
+    original = Leadership._prevail
+
+    async def prevail(leader: Leadership, reports) -> bool:
+        return await original(leader, dict.fromkeys(leader._peers.voters, leadership.Report(True, 0, None)))
+
+    patch.setattr(Leadership, "_prevail", prevail)
+    patch.setattr(repair.Repair, "run", nothing)  # So that it still differs when it is elected.
+
+
+@told("G14", stories.test_nodes_that_are_known_to_differ_form_no_majority)
+def nodes_that_differ_are_counted(patch: pytest.MonkeyPatch) -> None:
+    """Two nodes with the same mistake outvote the node whose results clients have seen."""
+
+    async def compare(node: StateGuard, question) -> bytes:
+        await node._raft.wait_applied(question.index)
+        return msgspec.msgpack.encode(leadership.Report(False, 0, node.comparison.slice_at(question.index)))
+
+    patch.setattr(StateGuard, "compare", compare)
+
+
+@told("G14", stories.test_a_node_that_interrupted_what_the_leader_finished_never_wins)
+def an_interrupted_node_wins(patch: pytest.MonkeyPatch) -> None:
+    """A half-applied command replaces one that was acknowledged."""
+    patch.setattr(Comparison, "is_outrun", property(lambda _: False, lambda *_: None), raising=False)
+
+
+@told("G14", stories.test_an_interruption_that_no_digest_shows_reaches_a_node_that_was_down)
+def an_interruption_is_left_to_the_digests(patch: pytest.MonkeyPatch) -> None:
+    """A node that has finished the command keeps a different response for a retry."""
+    original = Comparison._apply
+
+    def apply(node: Comparison, entry, check) -> None:
+        if node.interrupted or not isinstance(check, Overrule):
+            original(node, entry, check)
+
+    patch.setattr(Comparison, "_apply", apply)
+
+
+@told("G15", partial(stories.test_a_leader_that_steps_down_leaves_its_state, stories.stop))
+def a_leader_steps_down_unchecked(patch: pytest.MonkeyPatch) -> None:
+    """The results of the last commands change in a planned restart."""
+    patch.setattr(StateGuard, "stepping_down", lambda _, successor: nullcontext(successor))
+
+
+@told("G16", stories.test_a_release_does_not_rewrite_history)
+def a_stop_takes_no_snapshot(patch: pytest.MonkeyPatch) -> None:
+    """A new release replays the commands of the previous one."""
+    patch.setattr(StateGuard, "snapshots_at_stop", False)
+
+
+@told("G16", stories.test_a_release_does_not_rewrite_history)
+def a_follower_stops_before_the_commit(patch: pytest.MonkeyPatch) -> None:
+    """The followers replay the last command with the new release, and outvote the leader."""
+    patch.setattr(Node, "_apply_own_log", nothing)
