@@ -29,10 +29,10 @@ BUDGET = 50_000
 _STEP = BUDGET // 5  # The most that a batch of values may cost.
 _BATCH = 256
 _CALL = 40  # The cost of a batch without its values.
-_BYTES = 64  # Bytes or characters per unit of cost.
+_BYTES = 32  # Bytes or characters per unit of cost.
 _LEVELS = 6  # The deepest nesting within a batch.
 _LARGE_SET = 1000
-_ELEMENT = 30  # The cost of any element of a large set.
+_ELEMENT = 20  # The cost of any element of a large set.
 _REPEATS = 16  # The most that a walk may cost, as a multiple of the cost of its distinct objects.
 
 _SCALAR = Rule("", 0, False, None)
@@ -104,9 +104,9 @@ class Round:
 
 
 def choose_share(round: Round, known: Mapping[str, int]) -> int:
-    """Returns the share with which the next slice costs about ``BUDGET``. ``known`` has the costs of an earlier round."""
+    """Returns the share with which the next slice costs about ``BUDGET``. ``known`` has the costs of the last round."""
     if not known and not any(round.costs.values()):
-        trial, share = Round(round.state), 1
+        trial, share = Round(round.state), 1  # Only a walk shows which fields are small.
         while not trial.is_done and (left := BUDGET - sum(trial.costs.values())) >= 0:
             share += (more := left // len(trial.unfinished) + 1)
             trial.advance(more)
@@ -199,7 +199,7 @@ class _Walk:
         self._add(len(value) if isinstance(value, (*SEQUENCES, *MAPPINGS, str, bytes, bytearray)) else None)
         stack, paused_at = [self._values([value], 0, True)], 0
         while stack:
-            if (step := next(stack[-1], stack)) is stack:
+            if (step := next(stack[-1], UNSET)) is UNSET:
                 stack.pop()
                 self.cost += 5
             elif step is not None:
@@ -284,8 +284,9 @@ class _Walk:
 
     def _rule(self, kind: type) -> Rule:
         if kind not in self._rules:
-            base = canonical(kind)
-            self._rules[kind] = rule_for(kind, self._met) if base is kind else self._rule(base)
+            if (base := canonical(kind)) is not kind:
+                return self._rule(base)
+            self._rules[kind] = rule_for(kind, self._met)._replace(origin=_name_of(kind, type(self._root)))
         return self._rules[kind]
 
     def _spend(self, cost: int) -> None:
@@ -297,7 +298,7 @@ class _Walk:
         """Returns a form of each value that MessagePack can encode. Raises ``_LimitError`` if they exceed a batch."""
         self._spend(_CALL + 2 * len(values))
         kinds = [*map(type, values)]
-        rules = {kind: self._rule(kind) for kind in {*kinds}}
+        rules = {kind: self._rule(kind) for kind in dict.fromkeys(kinds)}
         distinct = {*rules.values()}
         if len(distinct) <= 1:
             return self._rows_of(distinct.pop(), values, levels) if values else values
@@ -308,7 +309,8 @@ class _Walk:
             by_kind[kind].append(value)
         # In a fixed order, so that an abandoned batch has the same cost on all nodes.
         rows = {
-            rule: iter(self._rows_of(rule, groups[rule], levels)) for rule in sorted(groups, key=attrgetter("name"))
+            rule: iter(self._rows_of(rule, groups[rule], levels))
+            for rule in sorted(groups, key=attrgetter("name", "origin"))
         }
         sources = {kind: rows[rule] for kind, rule in rules.items()}
         return [*map(next, map(sources.__getitem__, kinds))]
@@ -325,7 +327,7 @@ class _Walk:
             raise _LimitError
         size = sum(map(len, values)) if rule.container or rule.name == "bytearray" else 0
         self._spend(_CALL + rule.cost * len(values) + (size if rule.container else size // _BYTES))
-        parts = [*map(rule.parts, values)] if rule.parts else [()] * len(values)
+        parts: list[Any] = [*map(rule.parts, values)] if rule.parts else [()] * len(values)
         if rule.container:
             contents = (chain(*each.items()) for each in values) if rule.container in MAPPINGS else values
             parts = [(*head, *items) for head, items in zip(parts, contents, strict=True)]

@@ -6,7 +6,7 @@ import sys
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Sequence
 from datetime import timezone
-from enum import Enum, Flag
+from enum import Enum, EnumType, Flag
 from functools import cached_property, lru_cache, partial
 from ipaddress import IPv6Address, IPv6Interface, IPv6Network
 from operator import attrgetter
@@ -45,6 +45,7 @@ class Rule(NamedTuple):
         is_mutable: Commands can change an instance.
         parts: Returns the parts of an instance, except the items of a container.
         container: The standard container that the class is or extends.
+        origin: Distinguishes classes with the same name.
     """
 
     name: str
@@ -52,6 +53,7 @@ class Rule(NamedTuple):
     is_mutable: bool
     parts: Callable[[Any], Sequence[Any]] | None
     container: type | None = None
+    origin: str = ""
 
 
 def canonical(kind: type) -> type:
@@ -78,7 +80,8 @@ def rule_for(kind: Any, met: Met) -> Rule:
     is_mutable = not (issubclass(kind, _IMMUTABLE) or _is_frozen(kind))
     if is_model(kind):
         return Rule(name, 8, is_mutable, _getter([*compared_fields(kind), "__pydantic_extra__"]))
-    if fields_of(kind) and getattr(kind.__getstate__, "__module__", None) in _LIBRARIES:
+    methods = kind.__getstate__, kind.__reduce__
+    if fields_of(kind) and all(getattr(each, "__module__", None) in _LIBRARIES for each in methods):
         return Rule(name, 8, is_mutable, _getter(compared_fields(kind)), container)
     if container is None:
         return Rule(name, 60, is_mutable, partial(_reduced_parts, attributes))
@@ -102,14 +105,15 @@ def is_cache(kind: type, name: str) -> bool:
 
 @lru_cache(1024)
 def version_of(definition: Any) -> int:
-    """Returns a checksum of the aliases of a class or function, and of its fields or members."""
+    """Returns a checksum of the aliases of a class or function, and of its bases, fields or members."""
     module = getattr(sys.modules.get(definition.__module__), "__dict__", {})
     names: list[Any] = sorted(name for name, each in [*module.items()] if each is definition)
-    if isinstance(definition, type) and issubclass(definition, Enum):
-        members = definition.__members__.items()
+    if isinstance(definition, type):
+        names += [compared_fields(definition), getattr(definition, "_fields", ()), _is_frozen(definition)]
+        names += [each.__name__ for each in definition.__mro__]
+    if isinstance(definition, EnumType):
+        members: Any = definition.__members__.items()
         names += [(name, each.name, isinstance(each.value, int) and each.value) for name, each in members]
-    elif isinstance(definition, type):
-        names += [compared_fields(definition), getattr(definition, "_fields", ())]
     return crc64.xz(ascii(names).encode())
 
 
@@ -140,7 +144,7 @@ def _definition_parts(met: Met, value: Any) -> list[str]:
 
 def _reduced_parts(attributes: set[str], value: Any) -> list[Any]:
     """Returns the parts that a snapshot stores of an object without declared fields."""
-    build, args, state, *_ = *value.__reduce_ex__(4), None
+    build, args, state = [*value.__reduce_ex__(4), None][:3]
     if build is copyreg.__newobj__:  # type: ignore[attr-defined]
         build, args = args[0], args[1:]
     if build is not type(value):
@@ -152,10 +156,11 @@ def _reduced_parts(attributes: set[str], value: Any) -> list[Any]:
 
 def _state_of(value: Any, state: Any, attributes: set[str]) -> Any:
     """Returns the result of ``__getstate__`` without caches, and with the attributes sorted by name."""
-    kind = type(value)
-    if type(state) is tuple and kind.__getstate__ is object.__getstate__ and kind.__reduce__ in _STORE_ATTRIBUTES:
+    kind: Any = type(value)
+    is_default = kind.__getstate__ is object.__getstate__ and kind.__reduce__ in _STORE_ATTRIBUTES
+    if is_default and type(state) is tuple:
         state = {**(state[0] or {}), **state[1]}  # The second part has the slots.
-    if type(state) is not dict or len(state) > _MAX_ATTRIBUTES or not {str}.issuperset(map(type, state)):
+    if type(state) is not dict or not (is_default or (len(state) <= _MAX_ATTRIBUTES and {*map(type, state)} <= {str})):
         return state
     names = compared_fields(kind) if fields_of(kind) else sorted(state)
     state = {name: state[name] for name in names if name in state and not is_cache(kind, name)}
