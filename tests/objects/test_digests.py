@@ -303,7 +303,7 @@ def test_a_small_state_needs_one_slice_and_a_large_one_few():
     walk = Round(small)
     walk.advance(BUDGET)
     assert len(slices(small)) == len(slices(small, walk.costs)) == 1
-    large = Box({str(number): Item(number, "x") for number in range(10_000)}, [Item(1)] * 10_000)
+    large = Box({str(number): Animal(str(number)) for number in range(10_000)}, [Item(1)] * 10_000)
     walk = Round(large)
     walk.advance(choose_share(walk, {}))
     assert BUDGET / 2 < sum(walk.costs.values()) < 2 * BUDGET
