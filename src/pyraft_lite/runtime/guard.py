@@ -4,7 +4,6 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import NamedTuple
 
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.runtime.fsm import FSMSnapshot
@@ -70,7 +69,8 @@ class Findings:
     is_ready: bool = True
 
 
-class Replacement(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class Replacement:
     """The state of a different node, which this node has already decoded.
 
     Attributes:

@@ -3,6 +3,7 @@
 Neither pydantic nor attrs is imported here. A program that has their classes has imported them.
 """
 
+import builtins
 import dataclasses
 import logging
 import sys
@@ -141,7 +142,7 @@ def _is_deterministic(factory: Any, callers: tuple[object, ...] = ()) -> bool:
     elif isinstance(factory, type):
         used = [field.factory for field in fields_of(factory).values() if field.factory]
     elif isinstance(factory, FunctionType) and not factory.__closure__:
-        names, scope = factory.__code__.co_names, factory.__builtins__ | factory.__globals__
+        names, scope = factory.__code__.co_names, vars(builtins) | factory.__globals__
         for each in map(scope.get, names):  # The later names may be its attributes.
             scope |= vars(each) if isinstance(each, ModuleType) else getattr(each, "__members__", {})
         used = [scope.get(name, MISSING) for name in names if not isinstance(scope.get(name), ModuleType)]
