@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 import secrets
 import shutil
 import tempfile
@@ -14,7 +15,7 @@ from random import Random
 import click
 
 from pyraft_lite.core import Settings
-from pyraft_lite.sim import Profile
+from pyraft_lite.sim import Profile, Violation
 from pyraft_lite.sim.faults import Fault, Kind, draw_plan
 from pyraft_lite.testing import check_linearizability
 from scripts.chaos_bank import Bank
@@ -83,7 +84,7 @@ async def play(cluster: Cluster, plan: Sequence[Fault], random: Random, load: Lo
 def main(seconds: float, seed: int | None, go: int, keep: bool) -> None:
     """Runs five nodes in network namespaces, and clients that write all the time. Kills, stops, cuts off, removes and
     wipes nodes, fills their disks, and shifts their clocks. Fails if a write is lost or counted twice, if a call has a
-    wrong result, or if the cluster does not recover.
+    wrong result, if a node reports a different state, or if the cluster does not recover.
 
     Without --go, clients also take backups and hold a lock. Each backup must have all writes that were acknowledged
     before it started, and fencing tokens must only rise."""
@@ -101,6 +102,9 @@ def main(seconds: float, seed: int | None, go: int, keep: bool) -> None:
     with check_linearizability(Bank):
         counts = asyncio.run(play(cluster, plan, random, load, seconds))
     asyncio.run(load.check_nodes([each.address for each in cluster.machines]))
+    for log in directory.glob("*.log"):
+        if alarm := re.search(".*has diverged.*", log.read_text(errors="replace")):
+            raise Violation("G12", f"false alarm in {log}: {alarm[0]}")
     summary = {
         "seed": seed,
         "seconds": round(time.monotonic() - began),

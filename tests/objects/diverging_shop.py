@@ -1,0 +1,32 @@
+"""A replicated class with common mistakes, for real nodes."""
+
+import uuid
+from dataclasses import dataclass, field
+
+from pyraft_lite import Replicated, command, query
+
+
+@dataclass
+class Order:
+    item: str
+    id: str = field(default_factory=lambda: uuid.uuid4().hex)
+
+
+@dataclass
+class Shop(Replicated):
+    orders: list[Order] = field(default_factory=list)
+    turns: int = 0
+
+    @command
+    def order(self, item: str) -> str:
+        self.orders.append(Order(item))
+        return self.orders[-1].id
+
+    @command
+    def spin(self) -> None:
+        while True:
+            self.turns += 1
+
+    @query(local=True)
+    def read(self) -> tuple[list[str], int]:
+        return [each.id for each in self.orders], self.turns

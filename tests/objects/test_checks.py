@@ -1,0 +1,84 @@
+"""Real nodes repair a difference, and say what the runbooks show. The stories of the simulator have the details."""
+
+import importlib
+import json
+import sys
+
+import msgspec
+import pytest
+
+from pyraft_lite import CommandError
+from pyraft_lite.objects.messages import Command, decode_response
+from pyraft_lite.objects.server.checks.release import release_of
+from pyraft_lite.testing import LocalCluster
+from tests.docs.test_runbooks import blocks, is_alert
+from tests.e2e.harness import STEADY
+from tests.objects.diverging_shop import Shop
+from tests.programs import run_program
+
+
+def local_cluster(directory, *flags):
+    cluster = LocalCluster(Shop, directory)
+    cluster.flags += (*STEADY, *flags)
+    return cluster
+
+
+def missing_symptoms(cluster, heading):
+    logs = "".join(node.log.read_text() for node in cluster.nodes.values())
+    lines = [line for line in blocks(heading, "text") if not is_alert(line)]
+    return [part for line in lines for part in line.split("…") if part not in logs]
+
+
+def verified_states(cluster):
+    """Waits until ``raftadmin verify`` succeeds, and returns what each node has."""
+    cluster.wait_for(lambda: not run_program("raftadmin", cluster.addresses, "verify").returncode, "all are equal")
+    found = []
+    for name in cluster.nodes:
+        with cluster.channel(name) as channel:
+            response = channel.unary_unary("/Shop/Query")(msgspec.msgpack.encode(Command(0, 0, 0, "read")), timeout=30)
+        found.append(tuple(msgspec.msgpack.decode(decode_response(response).result)))
+    return found
+
+
+def test_a_random_id_reaches_all_nodes_and_the_operator_is_told(tmp_path):
+    with local_cluster(tmp_path) as cluster:
+        assert verified_states(cluster) == [([], 0)] * 3
+        with Shop.connect(cluster.addresses) as shop:
+            acknowledged = shop.order("tea")
+        assert verified_states(cluster) == [([acknowledged], 0)] * 3
+        assert missing_symptoms(cluster, "Diverged node") == []
+        status = json.loads(run_program("raftadmin", cluster.addresses, "status", "--output", "json").stdout)
+        found = [each for member in status["members"] for each in member["node"]["findings"]["differences"]]
+        assert [(each["fields"], each["commands"]) for each in found] == [(["orders"], ["order"])] * 2
+        for backup in (backups := [*tmp_path.glob("?/diverged/*.backup")]):
+            assert not run_program("raftadmin", str(backup), "check").returncode
+        assert len(backups) == 2
+
+
+def test_an_endless_command_is_interrupted_and_all_nodes_agree(tmp_path):
+    with local_cluster(tmp_path, "--max_command_time", "300ms") as cluster:
+        with Shop.connect(cluster.addresses, timeout=30) as shop, pytest.raises(CommandError, match="interrupted"):
+            shop.spin()
+        first, *others = verified_states(cluster)
+        assert first[1] > 0
+        assert others == [first] * 2
+        assert missing_symptoms(cluster, "Poison command") == []
+
+
+def test_a_release_is_the_source_of_the_modules_that_the_class_uses(tmp_path, monkeypatch):
+    def release(directory, prices="FEE = 1", unused=""):
+        package = tmp_path / directory / "released_shop"
+        (package / "model").mkdir(parents=True)
+        (package / "prices.py").write_text(f"{prices}\ndef fee(): return FEE")
+        (package / "unused.py").write_text(unused)
+        (package / "model/shop.py").write_text("import json\nfrom released_shop.prices import fee\nclass Shop: ...")
+        with monkeypatch.context() as patch:
+            patch.syspath_prepend(package.parent)
+            try:
+                importlib.import_module("released_shop.unused")
+                return release_of(importlib.import_module("released_shop.model.shop").Shop)
+            finally:
+                for name in [name for name in sys.modules if name.startswith("released_shop")]:
+                    del sys.modules[name]
+
+    assert release("a") == release("b", unused="x = 1") != release("c", prices="FEE = 2")
