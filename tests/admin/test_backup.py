@@ -263,8 +263,8 @@ def test_check_says_what_there_is_and_changes_nothing(cluster, saved, addresses,
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "nothing"))
     assert "cannot copy the log to check it: No such file or directory; set TMPDIR" in run(tmp_path / "a", "check")
     monkeypatch.undo()
-    (state,) = (tmp_path / "a").glob("snapshots/*/state.bin")
-    state.write_bytes(b"")
+    for state in (tmp_path / "a").glob("snapshots/*/state.bin"):
+        state.write_bytes(b"")
     assert "its state has 0 bytes, should have" in run(tmp_path / "a", "check")
     assert "cannot read" in run(tmp_path / "nothing", "check")
 

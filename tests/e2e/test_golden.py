@@ -73,8 +73,8 @@ KEEPS_QUORUM = "a dead voter is not added"
 DIFFERENCES = {
     "ra-readme-3-leadership_transfer": Differs("Forget is best effort", 0, r"Response:$"),
     "ra-help": Differs("click's help, of more flags", 0, r"--health_check_service"),
-    "ra-noargs": Differs("lists status, a command of our own", 1, r"stats, status, verify_leader$"),
-    "ra-onearg": Differs("lists status, a command of our own", 1, r"stats, status, verify_leader$"),
+    "ra-noargs": Differs("lists commands of our own", 1, r"stats, status, verify, verify_leader$"),
+    "ra-onearg": Differs("lists commands of our own", 1, r"stats, status, verify, verify_leader$"),
     "ra-unknown-flag": Differs("click's words", 2, r"No such option"),
     "ra-bad-uint": Differs(SAYS_WHAT_IS_RIGHT, 1, r'parsing "abc": invalid syntax: previous_index must be'),
     "ra-neg-uint": Differs(SAYS_WHAT_IS_RIGHT, 1, r'parsing "-1": invalid syntax: previous_index must be'),

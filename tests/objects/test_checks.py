@@ -12,14 +12,13 @@ from pyraft_lite.objects.messages import Command, decode_response
 from pyraft_lite.objects.server.checks.release import release_of
 from pyraft_lite.testing import LocalCluster
 from tests.docs.test_runbooks import blocks, is_alert
-from tests.e2e.harness import STEADY
 from tests.objects.diverging_shop import Shop
 from tests.programs import run_program
 
 
 def local_cluster(directory, *flags):
     cluster = LocalCluster(Shop, directory)
-    cluster.flags += (*STEADY, *flags)
+    cluster.flags += (*(f"--{name}_timeout=2s" for name in ("heartbeat", "election", "leader_lease")), *flags)
     return cluster
 
 

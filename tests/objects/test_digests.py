@@ -333,3 +333,9 @@ def test_a_process_with_a_different_hash_seed_agrees():
     program = "from tests.objects.test_digests import *; sys.stdout.buffer.write(all_slices())"
     root, environment = Path(__file__).parents[2], os.environ | {"PYTHONHASHSEED": "48"}
     assert subprocess.check_output([sys.executable, "-c", program], cwd=root, env=environment) == all_slices()
+
+
+@pytest.mark.parametrize("make", [list, set, deque, dict.fromkeys, OrderedDict.fromkeys, Counter])
+def test_a_spot_check_equals_the_first_slice_of_a_round(make):
+    state = Box(make(range(BUDGET + 1000)))
+    assert Round(state, is_spot=True).advance(BUDGET) == Round(state).advance(BUDGET)

@@ -67,14 +67,17 @@ class Slice(msgspec.Struct, array_like=True):
 class Round:
     """One walk over a state, in slices. Commands may change the state between two slices.
 
+    Args:
+        is_spot: Only the first slice is needed, which saves copying all keys of large containers.
+
     Attributes:
         costs: The cost so far, by field.
         unfinished: The fields that the next slice covers.
     """
 
-    def __init__(self, state: object) -> None:
+    def __init__(self, state: object, *, is_spot: bool = False) -> None:
         self.state = state
-        self._walks = {name: _Walk(state) for name in _fields_of_root(state)}
+        self._walks = {name: _Walk(state, is_spot) for name in _fields_of_root(state)}
         self._allowed = 0
         self.costs = dict.fromkeys(self._walks, 0)
         self.unfinished = {name: walk.run(name) for name, walk in self._walks.items()}
@@ -106,7 +109,7 @@ class Round:
 def choose_share(round: Round, known: Mapping[str, int]) -> int:
     """Returns the share with which the next slice costs about ``BUDGET``. ``known`` has the costs of the last round."""
     if not known and not any(round.costs.values()):
-        trial, share = Round(round.state), 1  # Only a walk shows which fields are small.
+        trial, share = Round(round.state, is_spot=True), 1  # Only a walk shows which fields are small.
         while not trial.is_done and (left := BUDGET - sum(trial.costs.values())) >= 0:
             share += (more := left // len(trial.unfinished) + 1)
             trial.advance(more)
@@ -173,7 +176,8 @@ class _Walk:
     A shared object is digested wherever it occurs. A reference to an enclosing object is digested as its depth.
     """
 
-    def __init__(self, root: object) -> None:
+    def __init__(self, root: object, is_spot: bool) -> None:
+        self._is_spot = is_spot
         self.cost = 0
         self.held: Part | None = None  # Reported within a large set, where each node is at different elements.
         self._root = root
@@ -241,8 +245,8 @@ class _Walk:
         if rule.is_mutable:  # A snapshot does not preserve the identity of tuples, and a cycle has a mutable object.
             self._ancestors[id(value)] = depth
         parts = rule.parts(value) if rule.parts else ()
-        items: list[Any] = [*_keys_or_items(rule, value)]
-        self._add([rule.name, len(parts), len(items)])
+        items: list[Any] = [*_keys_or_items(rule, value, self._is_spot)]
+        self._add([rule.name, len(parts), len(value) if rule.container else 0])
         yield from self._values(parts, depth, is_new)
         if rule is _SCALAR:
             for start in range(0, len(value), size := _STEP * _BYTES // 2):
@@ -340,7 +344,9 @@ class _Walk:
         return [*zip(repeat(rule.name), parts)]
 
 
-def _keys_or_items(rule: Rule, value: Any) -> Iterable[Any]:
+def _keys_or_items(rule: Rule, value: Any, is_spot: bool) -> Iterable[Any]:
+    if is_spot and type(value) is rule.container and len(value) > BUDGET:  # A walk starts with the last ones.
+        return islice(value, BUDGET) if rule.container in _SETS else reversed([*islice(reversed(value), BUDGET)])
     if rule.container in MAPPINGS and type(value) is not rule.container:
         return map(itemgetter(0), value.items())  # A snapshot has this order.
     return value if rule.container else ()

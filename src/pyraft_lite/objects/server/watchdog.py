@@ -1,6 +1,5 @@
 """Logs slow calls of a replicated class, and interrupts those that use too much CPU time."""
 
-import ctypes
 import logging
 import sys
 import threading
@@ -8,12 +7,15 @@ import time
 import traceback
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from importlib.util import find_spec
 from typing import Any
 
 from grpc_lite import system
 
 SLOW_CALL = 1.0
 """Seconds after which a call is logged with its stack."""
+
+_CAN_INTERRUPT = find_spec("_ctypes") is not None
 
 logger = logging.getLogger("node")
 
@@ -76,10 +78,12 @@ class Watchdog:
                     is_logged = True
                     stack = "".join(traceback.format_stack(sys._current_frames().get(thread), 10)).rstrip()
                     logger.warning("%s is slow and blocks this node (--max_command_time=%gs):\n%s", name, limit, stack)
-                if is_overdue:
+                if is_overdue and _CAN_INTERRUPT:
                     self._interrupt(call)
 
     def _interrupt(self, call: tuple[str, int]) -> None:
+        import ctypes  # Python can be built without it.
+
         self._is_armed = True  # Before the test: a call that finishes after the test waits for the exception.
         if self._call is call:
             self._interrupted = call

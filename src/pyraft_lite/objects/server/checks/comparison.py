@@ -124,12 +124,12 @@ class Comparison:
         """Returns the fields in which two slices are known to differ."""
         return compare(first, second, type(self._machine.state))[0] if first and second else []
 
-    def look_again(self) -> Iterator[list[str]]:
+    def look_again(self, *, is_spot: bool = False) -> Iterator[list[str]]:
         """Repeats the last round while no command runs, and yields the fields that have changed in each slice."""
         if (walk := self.finished) is None:
             return
-        again = Round(walk.state)
-        for share, before in walk.slices:
+        again = Round(walk.state, is_spot=is_spot)
+        for share, before in walk.slices[: 1 if is_spot else None]:
             if self.finished is not walk or not self.is_unchanged or self.difference:
                 return
             yield self.differing(again.advance(share), before)
@@ -154,7 +154,7 @@ class Comparison:
     def _compute(self, entry: Entry, check: Check) -> None:
         now, state = system.monotonic(), self._machine.state
         self._credit, self.checked_at = min(self._credit + (now - self.checked_at) * LAGGING_RATE, 10 * BUDGET), now
-        walk = self.walk if check.round else Walk(entry.index, state, Round(state))
+        walk = self.walk if check.round else Walk(entry.index, state, Round(state, is_spot=check.round is None))
         may_skip = not check.is_urgent and self._last_index() - entry.index > CURRENT
         if walk is None or check.round not in (None, 0, walk.index) or (may_skip and self._credit < 0):
             if check.round is not None:

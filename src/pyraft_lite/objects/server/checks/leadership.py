@@ -107,7 +107,7 @@ class Leadership:
             await raft.read_index()  # Previous leaders may have raised the version, or interrupted a command.
         if self._machine.version is ClusterVersion.EXACT_CALLS and (comparison.mode == "repair" or self._differs):
             index = await self._rounds.spot_check()
-            if fields := next(comparison.look_again(), None):
+            if fields := next(comparison.look_again(is_spot=True), None):
                 comparison.diverge(fields, index, WITHOUT_COMMAND)
             reports = await self._collect_reports(index)
             if raft.term != term:
