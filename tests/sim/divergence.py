@@ -17,6 +17,7 @@ from pyraft_lite.testing.world.cluster import PATIENCE, World
 from pyraft_lite.testing.world.machines import Machine
 from tests.sim.depot import Corrected, Depot, Extended
 from tests.sim.ledger import check_no_alarm, no_traceback
+from tests.sim.stories.harness import changed
 
 MISTAKES = ("random", "set order", "release", "query", "interruption")
 
@@ -37,8 +38,9 @@ def run_depot(seed: int, only: Collection[int] | None = None, mistakes: Collecti
     """
     simulation = DepotSimulation(seed, only, mistakes)
     newest = Corrected.Depot if "release" in simulation.mistakes else Extended.Depot
+    programs = [changed(partial(serving.run, each), apply_on_loop=True) for each in (Depot, newest)]
     with no_traceback():
-        world = play(simulation.run, [partial(serving.run, x) for x in (Depot, newest)], simulation.size, seed)
+        world = play(simulation.run, programs, simulation.size, seed)
     for error in world.loop.errors:
         raise Violation("NoException", str(error)) from error.get("exception")
     if not simulation.mistakes:

@@ -187,7 +187,7 @@ class Node:
                 find it. Streams of requests are always forwarded.
             unrepeatable: Methods whose commands must not be applied twice. If the outcome of such a call is unknown,
                 its status is not one that clients retry.
-            peers_only: Methods that, with TLS, only nodes may call.
+            peers_only: Methods that, with TLS, only nodes may call. Their callers do not count as clients.
         """
         if isinstance(servicer, ReplicatedService):
             servicer.security = self._security
@@ -197,7 +197,7 @@ class Node:
         self._services.append(name)
         self._server.limit_service(name, ServiceLimits(calls, streams))
         for method in peers_only:
-            limits = ServiceLimits(calls, streams, self._security.callers("RaftTransport"))
+            limits = ServiceLimits(calls, streams, self._security.callers("RaftTransport"), stays=True)
             self._server.limit_service(f"{name}/{method}", limits)
         add_to_server(servicer, interceptor)
         self._server.add_generic_rpc_handlers([interceptor])

@@ -142,7 +142,10 @@ def a_leader_that_differs_wins(patch: pytest.MonkeyPatch) -> None:
     original = Leadership._prevail
 
     async def prevail(leader: Leadership, reports) -> bool:
-        return await original(leader, dict.fromkeys(leader._peers.voters, leadership.Report(True, 0, None)))
+        return await original(
+            leader,
+            dict.fromkeys(leader._peers.voters, leadership.Report(frozenset(leader._comparison.wrong), 0, 0, 0, None)),
+        )
 
     patch.setattr(Leadership, "_prevail", prevail)
     patch.setattr(repair.Repair, "run", nothing)  # So that it still differs when it is elected.
@@ -154,7 +157,9 @@ def nodes_that_differ_are_counted(patch: pytest.MonkeyPatch) -> None:
 
     async def compare(node: StateGuard, question) -> bytes:
         await node._raft.wait_applied(question.index)
-        return msgspec.msgpack.encode(leadership.Report(False, 0, node.comparison.slice_at(question.index)))
+        return msgspec.msgpack.encode(
+            leadership.Report(frozenset(), None, 0, 0, node.comparison.slice_at(question.index))
+        )
 
     patch.setattr(StateGuard, "compare", compare)
 

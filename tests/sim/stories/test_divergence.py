@@ -9,9 +9,11 @@ import msgspec
 import pytest
 
 from grpc_lite.client.channel import Channel
+from grpc_lite.status import CallError
 from pyraft_lite import CommandError, OutcomeUnknownError
 from pyraft_lite.core.entry import Entry, EntryType
-from pyraft_lite.objects.messages import Check, Digests
+from pyraft_lite.objects.codec.arguments import NO_ARGUMENTS
+from pyraft_lite.objects.messages import Check, ClusterVersion, Digests, Member, Watch
 from pyraft_lite.objects.server import serving
 from pyraft_lite.objects.server.checks import comparison
 from pyraft_lite.objects.server.checks.comparison import Comparison
@@ -21,6 +23,7 @@ from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
 from pyraft_lite.pb.raft_status_pb2 import ClusterRequest, ClusterResponse
 from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.runtime.guard import Outcome
+from pyraft_lite.storage import JournaledStore
 from pyraft_lite.storage.backups import open_backup
 from pyraft_lite.testing.simulation import play
 from tests.sim.depot import Corrected, Depot, Extended
@@ -29,7 +32,7 @@ from tests.sim.stories.harness import changed, elected, operate, remove
 
 
 def program(kind=Depot, **changes):
-    return changed(partial(serving.run, kind), **{"snapshot_interval": 10_000.0} | changes)
+    return changed(partial(serving.run, kind), **{"snapshot_interval": 10_000.0, "apply_on_loop": True} | changes)
 
 
 def story(size=3, newest=Depot, **changes):
@@ -143,6 +146,18 @@ async def test_an_idle_cluster_writes_nothing(world, depot):
     before = world.leader.raft.last_index
     await asyncio.sleep(20)
     assert world.leader.raft.last_index == before
+
+
+@story()
+async def test_a_follower_that_cannot_store_checks_asks_for_none(world, depot):
+    follower, has_room = world.followers[0], JournaledStore.has_room
+    await stop(world, follower)
+    with patch.object(JournaledStore, "has_room", lambda x: x is not follower.process.parts["store"] and has_room(x)):
+        follower.start()
+        await asyncio.sleep(5)
+        before = world.leader.raft.last_index
+        await asyncio.sleep(20)
+        assert world.leader.raft.last_index == before
 
 
 @story()
@@ -292,7 +307,7 @@ async def test_a_node_whose_repair_fails_keeps_its_state_and_stores_no_snapshot(
         assert found.health == ClusterResponse.DEGRADED
         assert all(each in found.verdict for each in (follower.address, "vault", "unknown field"))
         error = await operate(world.target, "LeadershipTransferToServer", id=follower.address)
-        assert f"the state of {follower.address} differs" in error
+        assert f"{follower.address} differs" in error
         assert not [*(follower.directory / "snapshots").iterdir()]
     await converge(world)
     assert findings(follower).is_ready
@@ -324,6 +339,39 @@ async def test_a_repair_is_abandoned_when_the_leader_changes(world, depot):
             await asyncio.sleep(0.5)
             assert damaged.fsm.state.vault == ["damage"]
     await converge(world)
+
+
+@story(newest=Extended.Depot)
+async def test_a_node_that_lacks_a_field_is_no_source(world, depot):
+    old, (first, second) = world.leader, world.followers
+    first.upgrade()
+    await asyncio.sleep(5)
+    assert not await operate(world.target, "LeadershipTransferToServer", id=first.address)
+    await depot.order(1)
+    first.fsm.state.notes.append("as if by a changed command")
+    second.upgrade()
+    await asyncio.sleep(30)
+    assert second.fsm.state.notes == first.fsm.state.notes != []
+    assert (len(second.differences), old.differences) == (1, [])
+
+
+def test_a_node_is_repaired_while_clients_fill_the_leader():
+    async def watch(address):
+        with suppress(CallError):
+            async with Channel(address) as channel:
+                request = msgspec.msgpack.encode(Watch(0, "labels", NO_ARGUMENTS))
+                async for _ in channel.unary_stream("/Depot/Watch")(request):
+                    pass
+
+    @story()
+    async def tell(world, depot):
+        await depot.draw(1)
+        watchers = [asyncio.create_task(watch(world.leader.address)) for _ in range(16)]
+        await converge(world)
+        assert any(each.done() for each in watchers), "the leader had room"
+
+    with patch("grpc_lite.server.server.connection_limit", lambda: 16):
+        tell()
 
 
 # -- G14: a node that differs does not win ----------------------------------------------------------------------------
@@ -367,6 +415,57 @@ async def test_nodes_that_are_known_to_differ_form_no_majority(world, depot):
     assert world.leader is leader
     await converge(world)
     assert [each.vault for each in states(world)] == [[]] * 3
+
+
+@story()
+async def test_a_new_leader_yields_to_a_node_with_fewer_wrong_fields(world, depot):
+    leader, (corrupt, other) = world.leader, world.followers
+    with unable_to_load(corrupt), unable_to_load(other):
+        await depot.draw(1)
+        await known_damage(world, corrupt)
+        await depot.order(1)
+        await asyncio.sleep(3)
+        await elect(world, corrupt)
+        leader.kill()
+        await depot.order(2)
+    await converge(world)
+    assert [each.vault for each in states(world)] == [[]] * 2
+
+
+@story(newest=Corrected.Depot)
+async def test_an_old_release_that_is_outvoted_does_not_stall_the_rollout(world, depot):
+    old, followers = world.leader, world.followers
+    for follower in followers:
+        follower.upgrade()
+        await asyncio.sleep(5)
+    assert not await operate(world.target, "LeadershipTransferToServer", id=followers[0].address)
+    await asyncio.sleep(5)
+    with unable_to_load(old), patch.object(world.leader.raft.guard._rounds, "lead"):
+        await depot.charge()
+        await elect(world, old)
+        await depot.order(1)
+        assert [each.is_rollout for each in old.differences] == [True]
+        assert (await status(world)).health == ClusterResponse.HEALTHY
+
+
+def test_an_interruption_is_reported_while_a_member_is_too_old_for_repairs():
+    def member(node, version, *others):
+        return Member(node, ClusterVersion.TIMERS if node.startswith("10.0.0.3") else version, *others)
+
+    async def tell(world):
+        await world.form()
+        async with Depot.connect(world.target) as depot:
+            await asyncio.sleep(3)
+            with pytest.raises(CommandError):
+                await depot.wait([each.host for each in world.machines])
+            await asyncio.sleep(10)
+            await depot.order(1)
+        assert "0.12 on all members" in (await status(world)).verdict
+        assert all(findings(each).is_ready for each in world.machines)
+        assert not await snapshot_error(world.leader)
+
+    with patch.object(serving, "Member", member):
+        assert not play(tell, [program()]).loop.errors
 
 
 @story(size=1)
@@ -445,6 +544,51 @@ def test_a_leader_that_steps_down_leaves_its_state(step_down):
     tell()
 
 
+@story()
+async def test_a_stop_during_a_transfer_leaves_the_state(world, depot):
+    leader = world.leader
+    ticket = await depot.draw(1)
+    transferring = asyncio.create_task(operate(world.target, "LeadershipTransfer"))
+    while leader.raft.guard.leadership.is_open:  # noqa: ASYNC110 - no event reports it
+        await asyncio.sleep(0.0005)
+    await stop(world, leader)
+    await asyncio.gather(transferring, return_exceptions=True)
+    await depot.order(1)
+    await converge(world)
+    assert [each.tickets[1] for each in states(world)] == [ticket] * 2
+
+
+@story()
+async def test_followers_that_apply_nothing_get_no_leadership(world, depot):
+    with world.followers[0].raft._fsm.paused(), world.followers[1].raft._fsm.paused():
+        await depot.draw(1)
+        assert "has not answered" in await operate(world.target, "LeadershipTransfer")
+    await depot.order(1)
+
+
+@story()
+async def test_a_follower_that_is_repaired_during_the_check_is_checked_again(world, depot):
+    leader, (damaged, other) = world.leader, world.followers
+    await asyncio.sleep(2)
+    rounds, repair, may_fetch = leader.raft.guard._rounds, damaged.raft.guard._repair, asyncio.Event()
+    publish = rounds.publish
+
+    async def publish_after_the_repair(index):
+        if not may_fetch.is_set():
+            await asyncio.sleep(0.1)
+            may_fetch.set()
+            await world.wait_for(lambda: damaged.differences[0].resolution)
+        return await publish(index)
+
+    with patch.object(repair, "_save_own_state", may_fetch.wait):
+        await known_damage(world, damaged)
+        with patch.object(rounds, "lead"), patch.object(rounds, "publish", publish_after_the_repair):
+            ticket = await depot.draw(1)
+            assert not await operate(world.target, "LeadershipTransferToServer", id=damaged.address)
+    assert damaged.differences[0].resolution.endswith(other.address)
+    assert damaged.fsm.state.tickets == {1: ticket}
+
+
 @story(newest=Corrected.Depot)
 async def test_a_release_does_not_rewrite_history(world, depot):
     for _ in range(3):
@@ -467,5 +611,5 @@ async def test_a_difference_between_releases_is_shown_but_healthy(world, depot):
         await world.wait_for(lambda: upgraded.differences and upgraded.differences[0].obstacle)
         found = await status(world)
         assert found.health == ClusterResponse.HEALTHY
-        assert "different release" in str(found)
+        assert "different releases" in str(found)
         assert findings(upgraded).is_ready

@@ -345,9 +345,10 @@ class _Walk:
 
 
 def _keys_or_items(rule: Rule, value: Any, is_spot: bool) -> Iterable[Any]:
-    if is_spot and type(value) is rule.container and len(value) > BUDGET:  # A walk starts with the last ones.
+    is_standard = type(value) is rule.container
+    if is_spot and is_standard and len(value) > BUDGET:  # A walk starts with the last ones.
         return islice(value, BUDGET) if rule.container in _SETS else reversed([*islice(reversed(value), BUDGET)])
-    if rule.container in MAPPINGS and type(value) is not rule.container:
+    if rule.container in MAPPINGS and not is_standard:
         return map(itemgetter(0), value.items())  # A snapshot has this order.
     return value if rule.container else ()
 

@@ -10,7 +10,7 @@ import msgspec
 from grpc_lite import system
 from pyraft_lite.core.entry import Entry
 from pyraft_lite.objects.codec.digests import BUDGET, Round, Slice, compare
-from pyraft_lite.objects.messages import Check, CheckEntry, Digests, Overrule
+from pyraft_lite.objects.messages import Check, CheckEntry, ClusterVersion, Digests, Overrule
 from pyraft_lite.objects.server.checks.release import release_of
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.runtime.guard import Difference
@@ -20,6 +20,9 @@ CURRENT = 64
 
 LAGGING_RATE = 20 * BUDGET
 """The cost per second that a node spends on older checks: a tenth of its time. It skips the others."""
+
+INTERRUPTION = "(interruption)"
+"""Stands among the wrong fields of a node for whatever an interrupted command has left."""
 
 logger = logging.getLogger("node")
 
@@ -65,7 +68,8 @@ class Comparison:
     Attributes:
         walk: The round in progress, if this node takes part.
         finished: The last round, unless this node has missed one since.
-        compared, matched: The last check that this node has compared, and the last at which it was equal.
+        compared, matched: The last check that this node has compared, and the last at which all fields were equal.
+        wrong: The fields that have differed since the node was last known to be right.
         difference: How this node differs; None if it does not, as far as it knows.
         history: The latest differences, including the current one.
         interrupted: A command that this node or the leader has interrupted, until the node is repaired.
@@ -81,6 +85,7 @@ class Comparison:
         self.history: deque[Difference] = deque(maxlen=20)
         self.count = 0
         self.difference: Difference | None = None
+        self.wrong: set[str] = set()
         self.on_difference: Callable[[], object] = lambda: None
         self.checked_at = system.monotonic()
         self._credit = 0.0
@@ -102,6 +107,7 @@ class Comparison:
 
     def resolve(self, resolution: str) -> None:
         """Closes the current difference, if there is one."""
+        self.wrong = set()
         if difference := self.difference:
             difference.resolution, difference.obstacle, self.difference = resolution, "", None
             logger.warning("the state of this node no longer differs: %s", resolution)
@@ -109,7 +115,8 @@ class Comparison:
     @property
     def needs_repair(self) -> bool:
         """An interruption is repaired in every mode, since the nodes themselves have caused the difference."""
-        return self.difference is not None and (self.mode == "repair" or self.interrupted is not None)
+        is_possible = self.difference is not None and self._machine.version is ClusterVersion.EXACT_CALLS
+        return is_possible and (self.mode == "repair" or self.interrupted is not None)
 
     @property
     def is_unchanged(self) -> bool:
@@ -134,16 +141,16 @@ class Comparison:
                 return
             yield self.differing(again.advance(share), before)
 
-    def diverge(self, fields: Sequence[str], index: int, cause: str = "") -> None:
+    def diverge(self, fields: Sequence[str], index: int, cause: str, *, is_rollout: bool = False) -> None:
         """Records that these fields differ at the entry ``index``, though no digests in the log show it."""
-        self._diverge(fields, index, self._machine.last_runs, cause)
+        self._diverge(fields, index, self._machine.last_runs, cause, is_rollout=is_rollout)
 
     # -- entries ------------------------------------------------------------------------------------------------------
 
     def _apply(self, entry: Entry, check: CheckEntry) -> None:
         if isinstance(check, Overrule):
             self._interrupt(check.index, check.command, "the leader")
-            self.is_outrun, self._is_overruled = False, True
+            self._is_overruled = True
         elif isinstance(check, Digests):
             # A leader that has interrupted the command logs no digests until it has overruled the other nodes.
             self.is_outrun |= bool(self.interrupted and self.interrupted.index < check.check and not self._is_overruled)
@@ -182,19 +189,20 @@ class Comparison:
         if different := [name for name in different if name not in walk.skipped]:
             walk.different.update(different)
             self._diverge(different, logged.check, self._latest.last_runs, is_rollout=logged.release != self.release)
-        elif not walk.different:
+        elif not (walk.different or walk.skipped):
             self.matched = logged.check
         done = {name for name, part in theirs.parts.items() if part.is_last}
         self._equal_at |= dict.fromkeys(done - walk.skipped.keys() - walk.different, walk.index)
         if walk is self.walk and len(done) == len(theirs.parts):
             self.walk, self.finished = None, walk
             found = None if self.interrupted else self.difference
-            if found and all(self._equal_at.get(name, 0) > found.last for name in found.fields) and not walk.different:
+            if found and all(self._equal_at.get(name, 0) > found.last for name in self.wrong) and not walk.different:
                 self.resolve("equal again")
 
     def _interrupt(self, index: int, command: str, node: str = "this node") -> None:
         self.interrupted, self._is_overruled = Overrule(index, command), False
         text = f"{node} has interrupted the command {command} at entry {index}"
+        self.wrong.add(INTERRUPTION)
         self._record(Difference(system.unix_time(), (), index, index, (command,), text))
 
     def _diverge(
@@ -203,7 +211,10 @@ class Comparison:
         first = min(self._equal_at.get(name, self._origin) for name in fields) + 1
         commands = sorted((name for name in runs if runs[name] >= first), key=runs.__getitem__, reverse=True)
         ran = f"commands: {', '.join(commands)}" if commands else "no commands: a query or a thread may have changed it"
-        cause = "the leader ran a different release" if is_rollout else cause
+        if first == 1 and not commands:
+            ran = "no commands since this node's snapshot"
+        cause = "the nodes ran different releases" if is_rollout else cause
+        self.wrong.update(fields)
         subject = f"the field {fields[0]} differs" if len(fields) == 1 else f"the fields {', '.join(fields)} differ"
         text = f"{subject} after entries {min(first, last)} to {last} ({ran}){cause and '; '}{cause}"
         self._record(Difference(system.unix_time(), fields, min(first, last), last, commands, text, is_rollout))

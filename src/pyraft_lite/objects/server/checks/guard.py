@@ -59,11 +59,9 @@ class StateGuard(Guard):
     @property
     def _obstacle(self) -> str:
         """Why this node runs no checks; "" if it does."""
-        if self.comparison.mode == "off":
-            return "--state_checks is off"
-        return (
-            "" if self._machine.version is ClusterVersion.EXACT_CALLS else "checks need pyraft-lite 0.12 on all members"
-        )
+        if self._machine.version is not ClusterVersion.EXACT_CALLS:
+            return "checks and repairs need pyraft-lite 0.12 on all members"
+        return "--state_checks is off" if self.comparison.mode == "off" else ""
 
     # -- the hooks of the node ----------------------------------------------------------------------------------------
 
@@ -72,7 +70,7 @@ class StateGuard(Guard):
         if comparison.difference is not None:
             outcome, reason = Outcome.DIFFERENT, comparison.difference.text
             if not comparison.needs_repair:
-                comparison.difference.obstacle = "--state_checks=report repairs nothing: restart it without that flag"
+                comparison.difference.obstacle = self._obstacle or "restart it without --state_checks=report"
         elif walk is None:
             outcome, reason = Outcome.NOT_COMPARED, self._obstacle or "it has not finished a round of checks yet"
         else:
@@ -106,13 +104,15 @@ class StateGuard(Guard):
 
     async def compare(self, question: Question) -> bytes:
         comparison = self.comparison
-        self._rounds.is_wanted |= question.wants_round
+        if question.wants_round and not (comparison.finished and question.index < comparison.finished.index):
+            self._rounds.is_wanted = True
         if comparison.difference is None:
             await self._raft.wait_applied(question.index)
         if question.is_urgent:
             self._repair.hurry()
-        differs = comparison.difference is not None
-        return msgspec.msgpack.encode(Report(differs, comparison.matched, comparison.slice_at(question.index)))
+        compared, own = None if comparison.mode == "off" else comparison.compared, comparison.slice_at(question.index)
+        report = Report(frozenset(comparison.wrong), compared, comparison.matched, comparison.release, own)
+        return msgspec.msgpack.encode(report)
 
     async def state(self, request: Fetch) -> AsyncIterator[bytes]:
         """Sends a fresh snapshot, since a stored one may lack a change that no command has made."""
@@ -121,7 +121,7 @@ class StateGuard(Guard):
         await self.leadership.admit_query()
         frozen = await self._raft.freeze()
         self.allow_snapshot()
-        if self._raft.term != request.term:
-            raise RaftError("the leader has changed")
+        if self._raft.term != request.term or (self._raft.state is State.LEADER and not self.leadership.is_confirmed):
+            raise RaftError("the leader has changed, or has not checked its own state yet")
         async for part in send_state(*frozen):
             yield part

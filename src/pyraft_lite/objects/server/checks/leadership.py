@@ -8,9 +8,9 @@ from contextlib import asynccontextmanager, suppress
 import msgspec
 
 from pyraft_lite.core.configuration import Server
-from pyraft_lite.core.errors import NotLeaderError, RaftError, TransferError
+from pyraft_lite.core.errors import DiskFullError, NotLeaderError, RaftError, TransferError
 from pyraft_lite.objects.messages import ClusterVersion
-from pyraft_lite.objects.server.checks.comparison import Comparison
+from pyraft_lite.objects.server.checks.comparison import INTERRUPTION, Comparison
 from pyraft_lite.objects.server.checks.peers import Peers, Question, Report
 from pyraft_lite.objects.server.checks.rounds import WITHOUT_COMMAND, Rounds
 from pyraft_lite.objects.server.machine import ObjectMachine
@@ -47,7 +47,8 @@ class Leadership:
     @property
     def is_confirmed(self) -> bool:
         """This node leads, and its state is the one that counts."""
-        return self._confirmed_term == self._raft.term and self._raft.state is State.LEADER and not self._differs
+        is_leader = self._raft.state is State.LEADER
+        return is_leader and self._confirmed_term == self._raft.term and not self._comparison.needs_repair
 
     @property
     def is_open(self) -> bool:
@@ -55,8 +56,8 @@ class Leadership:
         return self.is_confirmed and not self._stepping_down.locked()
 
     @property
-    def _differs(self) -> bool:
-        return self._comparison.needs_repair and self._machine.version is ClusterVersion.EXACT_CALLS
+    def _is_checked(self) -> bool:
+        return self._comparison.mode == "repair" and self._machine.version is ClusterVersion.EXACT_CALLS
 
     def confirm(self) -> asyncio.Task[None]:
         """Returns the task that confirms this leader, or replaces it. Starts it if necessary."""
@@ -71,11 +72,14 @@ class Leadership:
             RaftError: This node does not lead, or its log accepts no entries. The command has no effect.
         """
         while not self.is_open:
+            await self._wait_confirmed()
+            async with self._stepping_down:
+                pass
+
+    async def _wait_confirmed(self) -> None:
+        while not self.is_confirmed:
             if self._raft.state is not State.LEADER:
                 raise NotLeaderError
-            if self._stepping_down.locked():
-                async with self._stepping_down:
-                    continue
             await asyncio.wait([self.confirm()])
             if self._error is not None and self._error.had_no_effect:
                 raise self._error.with_traceback(None)
@@ -84,7 +88,7 @@ class Leadership:
         """Waits until this leader is confirmed. Queries must work on full disks, which accept no check."""
         while self._raft.state is State.LEADER and not self.is_confirmed:
             await asyncio.wait([self.confirm()], timeout=2 * ANSWER_TIMEOUT)
-            if not self._differs:
+            if not self._comparison.needs_repair:
                 return
             await asyncio.sleep(RETRY_INTERVAL)
 
@@ -103,9 +107,9 @@ class Leadership:
 
     async def _decide(self, term: int) -> None:
         raft, comparison = self._raft, self._comparison
-        if self._machine.version is not ClusterVersion.EXACT_CALLS or comparison.mode != "repair":
+        if not self._is_checked:
             await raft.read_index()  # Previous leaders may have raised the version, or interrupted a command.
-        if self._machine.version is ClusterVersion.EXACT_CALLS and (comparison.mode == "repair" or self._differs):
+        if self._is_checked or comparison.needs_repair:
             index = await self._rounds.spot_check()
             if fields := next(comparison.look_again(is_spot=True), None):
                 comparison.diverge(fields, index, WITHOUT_COMMAND)
@@ -113,23 +117,27 @@ class Leadership:
             if raft.term != term:
                 return
             if comparison.difference is None and (fields := self._find_outvoted(index, reports)):
-                comparison.diverge(fields, index, "a majority agrees against this new leader")
-            if self._differs and not await self._prevail(reports):
+                is_rollout = any(each.release != comparison.release for each in reports.values())
+                comparison.diverge(fields, index, "a majority agrees against this new leader", is_rollout=is_rollout)
+            if comparison.needs_repair and not await self._prevail(reports):
                 return
         self._confirmed_term = term
 
     async def _collect_reports(self, index: int) -> dict[Server, Report]:
         """Asks the other voters, until their reports decide whether this leader's state wins."""
-        reports, voters, own = {}, self._peers.voters, self._comparison.slice_at(index)
-        possible = len(voters)  # The nodes that may still agree against this one.
-        if not self._differs and possible < self._majority:
+        comparison, reports = self._comparison, {}
+        differs, own = comparison.needs_repair, comparison.slice_at(index)
+        timeout = STEP_DOWN_TIMEOUT if differs else ANSWER_TIMEOUT
+        opponents = len(self._peers.voters)  # The nodes that may still agree against this one.
+        if not differs and opponents < self._majority:
             return {}
-        async with self._peers.ask_all(voters, Question(index), ANSWER_TIMEOUT * (1 + self._differs)) as answers:
+        async with self._peers.ask_all(self._peers.voters, Question(index), timeout) as answers:
             async for server, report in answers:
                 if report is not None:
                     reports[server] = report
-                possible -= report is None or report.differs or not self._comparison.differing(own, report.slice)
-                if report is not None and not report.differs if self._differs else possible < self._majority:
+                counts = report is not None and not report.differs
+                opponents -= not (report and counts and comparison.differing(own, report.slice))
+                if counts if differs else opponents < self._majority:
                     break
         return reports
 
@@ -150,11 +158,16 @@ class Leadership:
         return []
 
     async def _prevail(self, reports: dict[Server, Report]) -> bool:
-        """Transfers leadership to a node that does not differ. If there is none, keeps this state, and returns True."""
+        """Transfers leadership to a node with a better state. If there is none, keeps this state, and returns True."""
         comparison = self._comparison
         assert comparison.difference is not None
-        if better := [server for server, report in reports.items() if not report.differs]:
-            logger.warning("this leader steps down in favor of %s, whose state does not differ", better[0].id)
+        better = [
+            server
+            for server, report in sorted(reports.items(), key=lambda each: len(each[1].wrong))
+            if report.wrong < comparison.wrong or (comparison.is_outrun and INTERRUPTION not in report.wrong)
+        ]
+        if better:
+            logger.warning("this leader transfers leadership to %s, which has a better state", better[0].id)
             with suppress(TransferError):  # The core has logged it.
                 await self._raft.leadership_transfer(better[0].id)
             return False
@@ -183,33 +196,51 @@ class Leadership:
         """See :meth:`Guard.stepping_down`.
 
         Raises:
-            TransferError: The successor differs, or all voters do.
+            TransferError: No successor is known to have this node's state.
         """
-        is_checked = self._comparison.mode == "repair" and self._machine.version is ClusterVersion.EXACT_CALLS
-        if not is_checked or not self.is_open or not self._peers.voters:  # The next leader's own check remains.
+        candidates = [each for each in self._peers.voters if successor in ("", each.id)]
+        if not self._is_checked or not candidates or asyncio.current_task() is self._confirming:
             yield successor
             return
+        deadline = asyncio.get_running_loop().time() + STEP_DOWN_TIMEOUT
         async with self._stepping_down:
-            yield await self._choose(successor)
+            problems = dict.fromkeys(candidates, "has not answered")
+            try:
+                async with asyncio.timeout_at(deadline):
+                    successor = await self._choose(problems)
+            except TimeoutError:
+                raise _no_successor(problems) from None
+            except DiskFullError:
+                pass  # The next leader's own check remains.
+            yield successor
 
-    async def _choose(self, successor: str) -> str:
-        silences = self._raft.silences
-        candidates = [x for x in self._peers.voters if successor in ("", x.id) and silences[x.id] < ANSWER_TIMEOUT]
-        differing: dict[Server, None] = {}
-        with suppress(RaftError, TimeoutError):
-            async with asyncio.timeout(STEP_DOWN_TIMEOUT), self._rounds.lock:
-                index = await self._rounds.publish(await self._rounds.spot_check()) if candidates else 0
-                while True:
-                    async with self._peers.ask_all(candidates, Question(index, True), STEP_DOWN_TIMEOUT) as answers:
-                        async for server, report in answers:
-                            if report is not None and not report.differs:
-                                return server.id
-                            if report is not None:
-                                differing[server] = None
-                    if not differing:
-                        break
-                    await asyncio.sleep(RETRY_INTERVAL)
-        if differing:
-            names = ", ".join(each.id for each in differing)
-            raise TransferError(f"cannot transfer leadership: the state of {names} differs, and is not repaired yet")
-        return successor
+    async def _choose(self, problems: dict[Server, str]) -> str:
+        """Returns the id of a node in ``problems`` that has this node's state, and notes there why others do not."""
+        await self._wait_confirmed()
+        check = digests = 0
+        async with self._rounds.lock:
+            while True:
+                if not check:
+                    check = await self._rounds.spot_check()
+                    digests = await self._rounds.publish(check)
+                reports = {}
+                async with self._peers.ask_all([*problems], Question(digests, True), STEP_DOWN_TIMEOUT) as answers:
+                    async for server, report in answers:
+                        if report is not None and not report.differs and report.matched >= check:
+                            return server.id
+                        if report is not None:
+                            reports[server] = report
+                            problems[server] = "differs" if report.differs else "was not compared"
+                for server, report in reports.items():  # No node has all fields in common with this one.
+                    if not report.differs and (report.compared is None or report.compared >= check):
+                        return server.id
+                if not reports:
+                    raise _no_successor(problems)
+                if not all(each.differs for each in reports.values()):
+                    check = 0  # A node has taken a snapshot that may predate the check.
+                await asyncio.sleep(RETRY_INTERVAL)
+
+
+def _no_successor(problems: dict[Server, str]) -> TransferError:
+    reasons = ", ".join(f"{server.id} {problem}" for server, problem in problems.items())
+    return TransferError(f"cannot transfer leadership, since no voter is known to have this state: {reasons}")

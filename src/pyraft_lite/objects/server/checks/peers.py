@@ -20,7 +20,8 @@ class Question(msgspec.Struct, array_like=True, frozen=True):
     Attributes:
         index: The node answers when it has applied this entry, or knows that it differs.
         is_urgent: The leader is about to step down, so a node that differs skips its backoff.
-        wants_round: The caller has not been compared, so the leader starts a round, even if it is idle.
+        wants_round: The caller has not been compared, so an idle leader starts a round, unless ``index`` shows that
+            the caller lags.
     """
 
     index: int = 0
@@ -32,13 +33,19 @@ class Report(msgspec.Struct, array_like=True, frozen=True):
     """The response of ``Compare``.
 
     Attributes:
-        matched: The last check at which the node had the leader's digests.
+        wrong, compared, matched, release: See ``Comparison``. A node that runs no checks has ``compared`` None.
         slice: The node's digests, if the entry is a check that it has computed.
     """
 
-    differs: bool
+    wrong: frozenset[str]
+    compared: int | None
     matched: int
+    release: int
     slice: Slice | None
+
+    @property
+    def differs(self) -> bool:
+        return bool(self.wrong)
 
 
 class Fetch(msgspec.Struct, array_like=True, frozen=True):

@@ -97,11 +97,12 @@ class Repair:
         return self._raft.state is State.FOLLOWER and bool(self._raft.leader.address)
 
     async def _repair(self, difference: Difference) -> None:
+        term = self._raft.term
         try:
-            if self._saved is not difference:
-                await self._save_own_state()
+            if self._saved is not difference and await self._save_own_state():
                 self._saved = difference
-            if self._follows and self._comparison.difference is difference:
+            # An election interrupts the backup.
+            if self._follows and self._raft.term == term and self._comparison.difference is difference:
                 await self._raft.replace_state(self._fetch)
         except (RaftError, CallError) as error:
             self.is_tried |= difference.is_rollout
@@ -109,14 +110,15 @@ class Repair:
             if not difference.resolution:
                 difference.obstacle = f"its repair failed, and will be retried: {error}"
 
-    async def _save_own_state(self) -> None:
-        """A node that cannot save its state is still repaired: the state may be corrupt, or the disk full."""
+    async def _save_own_state(self) -> bool:
+        """Returns whether it succeeded. The repair goes on anyway: the state may be corrupt, or the disk full."""
         try:
             path = await asyncio.to_thread(_save, self._options.directory / "diverged", *await self._raft.freeze())
         except (RaftError, OSError) as error:
             logger.warning("could not save the state of this node before its repair: %s", error)
-        else:
-            logger.warning("saved the state of this node as %s", path)
+            return False
+        logger.warning("saved the state of this node as %s", path)
+        return True
 
     async def _fetch(self, index: int) -> Replacement:
         raft = self._raft
@@ -152,6 +154,8 @@ class Repair:
         raft, comparison = self._raft, self._comparison
         since = max(comparison.compared, comparison.interrupted.index if comparison.interrupted else 1)
         followers = [x for x in raft.configuration if x.id != raft.id and x.address != raft.leader.address]
+        if comparison.difference and comparison.difference.obstacle:  # The last source may be the cause.
+            followers = []
         async with self._peers.ask_all(followers, Question(index), SOURCE_TIMEOUT) as answers:
             async for server, report in answers:
                 if report is not None and not report.differs and report.matched >= since:

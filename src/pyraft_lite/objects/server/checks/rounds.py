@@ -97,7 +97,7 @@ class Rounds:
         if fields := self._look():
             comparison.diverge(fields, self._raft.applied_index, WITHOUT_COMMAND)
         elif leader and is_idle and not (comparison.finished or comparison.needs_repair) and self._may_start():
-            await self._peers.ask(leader, Question(wants_round=True), ROUND_INTERVAL)
+            await self._peers.ask(leader, Question(self._raft.applied_index, wants_round=True), ROUND_INTERVAL)
 
     def _look(self) -> list[str]:
         """Repeats the next slice of the last round, and returns the fields that have changed since."""
