@@ -21,6 +21,7 @@ from pathlib import Path
 from zoneinfo import ZoneInfo
 
 import attrs
+import prometheus_client
 import pydantic
 import pytest
 
@@ -81,7 +82,7 @@ IMPURE = {
     "random.random(): use self.log.random()": lambda log: random.random(),
     "random.choice(): use self.log.random()": lambda log: random.choice("ab"),
     "random.seed(): use self.log.random()": lambda log: random.Random(),
-    "secrets.token_hex(): use self.log.random()": lambda log: secrets.token_hex(),
+    "secrets.token_hex(): make the secret in the client": lambda log: secrets.token_hex(),
     "uuid.uuid4(): use self.log.uuid()": lambda log: uuid.uuid4(),
     "dataclass | uuid.uuid4(): use self.log.uuid()": lambda log: Order(),
     "pydantic | uuid.uuid4(): use self.log.uuid()": lambda log: Ticket(),
@@ -96,6 +97,7 @@ PURE = {
     "log": lambda log: (log.random(), log.uuid(), log.now),
     "seeded": lambda log: random.Random(log.index).choice("ab"),
     "uuid5": lambda log: uuid.uuid5(uuid.NAMESPACE_DNS, "a"),
+    "metrics": lambda log: prometheus_client.Counter("sold", "", ["item"], registry=None).labels("tea").inc(),
     "logging": lambda log: logging.getLogger("shop").error("sold", stack_info=True),
     "print": lambda log: (print("sold"), sys.stderr.write("sold")),
     "warning": lambda log: warnings.warn("old", UserWarning, stacklevel=1),

@@ -112,6 +112,20 @@ async def test_looping_queries_and_conditions_are_interrupted_but_not_reported(c
     assert caplog.text.count("the condition of the timed command expire raised CallInterrupted") == 1
 
 
+async def test_a_timed_command_that_loops_is_suspended():
+    @dataclass
+    class Sweeper(Replicated):
+        @command(every=1)
+        def sweep(self) -> None:
+            raise CallInterrupted
+
+    machine = ObjectMachine(Sweeper)
+    async with machine.runner.watching(60):
+        (due,) = machine.due(10)
+        machine.run_command(due, 1, 10)
+        assert machine.due(20) == []
+
+
 def test_a_waiting_call_is_logged_with_its_stack_and_not_interrupted(caplog, monkeypatch):
     def wait_for_line(_):
         while "in wait_for_line" not in caplog.text:

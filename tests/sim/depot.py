@@ -53,6 +53,11 @@ def awkward_value(number: int, previous: Any) -> Any:
 
 
 @dataclass
+class Parcel:
+    price: int
+
+
+@dataclass
 class Depot(Replicated):
     orders: dict[int, int] = field(default_factory=dict)
     """How often each order was placed."""
@@ -62,6 +67,7 @@ class Depot(Replicated):
     stock: defaultdict[int, int] = field(default_factory=lambda: defaultdict(int))
     steps: dict[int, str] = field(default_factory=dict)
     shelves: dict[int, Any] = field(default_factory=dict)
+    parcels: list[Parcel] = field(default_factory=list)
     vault: list[str] = field(default_factory=list)
     """No command touches it."""
 
@@ -99,6 +105,11 @@ class Depot(Replicated):
     def charge(self) -> int:
         self.fees += 100
         return self.fees
+
+    @command
+    def pack(self) -> int:
+        self.parcels.append(Parcel(100))
+        return 100
 
     @query
     def count(self, item: int) -> int:

@@ -130,7 +130,7 @@ class DepotSimulation:
         while "damage" in self.mistakes and world.loop.now < self._end:
             await asyncio.sleep(self._random.expovariate(1 / 2))
             rafts = [each.raft for each in world.machines]
-            if all(rafts) and not any({*each.fsm.state.vault} - self._excused for each in world.machines):
+            if all(rafts) and len({repr(each.fsm.state.vault) for each in world.machines}) == 1:
                 machine = self._random.choice(world.machines)
                 if machine.raft.state is State.FOLLOWER and Outcome.DIFFERENT not in map(outcome, world.machines):
                     machine.fsm.state.vault.append(f"damage {next(self._numbers)}")

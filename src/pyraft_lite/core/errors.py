@@ -92,6 +92,10 @@ class StorageError(RaftError):
     """The disk failed, or its contents contradict themselves. The node stops."""
 
 
+class IncompatibleError(StorageError):
+    """A snapshot needs a different version of the application. Replaying its entries instead could lose data."""
+
+
 class OtherNodeError(StorageError):
     """The directory holds the data of another node."""
 

@@ -26,6 +26,7 @@ from pyraft_lite.runtime.guard import Outcome
 from pyraft_lite.storage import JournaledStore
 from pyraft_lite.storage.backups import open_backup
 from pyraft_lite.testing.simulation import play
+from tests.sim import repacked_depot
 from tests.sim.depot import Corrected, Depot, Extended
 from tests.sim.divergence import contents, converge, outcome
 from tests.sim.stories.harness import changed, elected, operate, remove
@@ -381,12 +382,26 @@ def test_a_node_is_repaired_while_clients_fill_the_leader():
 async def test_a_new_leader_yields_to_a_majority(world, depot):
     damaged = world.followers[0]
     await depot.order(1)
-    damaged.fsm.state.vault.append("damage")
+    damaged.fsm.state.orders[0] = 2
     await elect(world, damaged)
     await depot.order(2)
     await converge(world)
-    assert [each.vault for each in states(world)] == [[]] * 3
-    assert "a majority" in damaged.differences[0].text
+    assert [each.orders[0] for each in states(world)] == [1] * 3
+    assert "outvoted" in damaged.differences[0].text
+
+
+@story()
+async def test_a_new_leader_without_an_ally_yields_to_a_node_with_the_logged_digests(world, depot):
+    leader, damaged = world.leader, world.followers[0]
+    with patch.object(leader.raft.guard._rounds, "lead"):
+        await depot.order(1)
+        damaged.fsm.state.vault.append("damage")
+        leader.raft.guard.compare = lambda _: asyncio.Event().wait()  # As if it had crashed.
+        await elect(world, damaged)
+    leader.kill()
+    await depot.order(2)
+    await converge(world)
+    assert [each.vault for each in states(world)] == [[]] * 2
 
 
 @story()
@@ -598,6 +613,32 @@ async def test_a_release_does_not_rewrite_history(world, depot):
     for machine in world.machines:
         machine.upgrade()
     assert await depot.charge() == fees + 1
+
+
+@story(newest=repacked_depot.Depot)
+async def test_a_successor_that_cannot_be_compared_takes_the_state(world, depot):
+    acknowledged = []
+    for machine in (*world.followers, world.leader):
+        acknowledged.append(await depot.pack())
+        await stop(world, machine)
+        machine.upgrade()
+        await asyncio.sleep(5)
+    await converge(world)
+    assert [[each.price for each in state.parcels] for state in states(world)] == [acknowledged] * 3 == [[100] * 3] * 3
+
+
+def test_a_rollback_that_would_lose_data_stops_the_node():
+    async def tell(world):
+        (node,) = world.machines
+        await world.form()
+        await asyncio.sleep(3)
+        node.fsm.state.notes.append("as if by a changed command")
+        await stop(world, node)
+        node.upgrade()
+        await world.wait_for(lambda: not node.process.is_alive)
+
+    (error,) = play(tell, [program(Extended.Depot), program()], 1).loop.errors
+    assert "Depot.notes, which this version of the program lacks" in str(error["exception"])
 
 
 @story(newest=Corrected.Depot)

@@ -20,13 +20,17 @@ _ADVICE = {
     r"time\.(time|monotonic|perf_counter|process_time|clock_gettime)(_ns)?": "use self.log.time",
     r"datetime\.(now|utcnow|today)|date\.today": "use self.log.now",
     r"_?uuid\.(uuid[14678]|generate_time_safe)": "use self.log.uuid()",
+    r"secrets\.\w+": "make the secret in the client, and pass it",
     r"posix\.(urandom|getrandom)|random\.(random|getrandbits|seed)": "use self.log.random()",
     r"_?io\.open|(TextIOWrapper|Buffered\w+)\.(read|write)\w*|time\.sleep|_sqlite3\.connect|_posixsubprocess\.\w+"
     r"|posix\.(open|read|write|l?stat|listdir|scandir|mkdir|remove|unlink|rename|replace|system|posix_spawn)"
     r"|_socket\.get(addr|host)\w+|socket\.(connect|send|recv)\w*": "do I/O in the client, and pass the result",
 }
 
-_HARMLESS = re.compile(r"logging|loguru|structlog|(_py_)?warnings|traceback|importlib|zoneinfo|weakref|[bp]db")
+_HARMLESS = re.compile(
+    r"logging|loguru|structlog|prometheus_client|opentelemetry|statsd|datadog|sentry_sdk"
+    r"|(_py_)?warnings|traceback|importlib|zoneinfo|weakref|[bp]db"
+)
 """Packages whose clocks and files do not reach the state."""
 
 

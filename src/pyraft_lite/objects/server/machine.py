@@ -16,7 +16,7 @@ from msgspec.msgpack import Decoder
 from grpc_lite import system
 from grpc_lite.messages import MAX_MESSAGE_BYTES
 from pyraft_lite.core.entry import NANOSECONDS, Entry
-from pyraft_lite.core.errors import RaftError, StorageError
+from pyraft_lite.core.errors import IncompatibleError, RaftError, StorageError
 from pyraft_lite.objects.base import ALL_CALLS, NO_CALLS, QUERIES, Base, Log
 from pyraft_lite.objects.codec.arguments import NO_ARGUMENTS, check_nesting, is_legacy
 from pyraft_lite.objects.codec.classes import check_declaration
@@ -219,7 +219,10 @@ class ObjectMachine:
     def load(self, snapshot: bytes) -> tuple[Contents, StateCodec]:
         """Decodes a snapshot for :meth:`install`, and changes nothing."""
         codec = copy(self.codec)  # It remembers the attributes of the state that it has decoded.
-        return read_snapshot(snapshot, self._kind, codec), codec
+        try:
+            return read_snapshot(snapshot, self._kind, codec), codec
+        except StorageError as error:
+            raise IncompatibleError(str(error)) from error
 
     def install(self, found: Contents, codec: StateCodec) -> None:
         """Replaces the state."""

@@ -25,6 +25,9 @@ from pyraft_lite.program.logs import escape_control
 _RAISED = Exception, CancelledError, SystemExit, CallInterrupted
 """What the application's code may raise. The last three would end the event loop."""
 
+SUSPENSION = 60
+"""After an interruption, a timed command does not run for so many times ``--max_command_time``."""
+
 _TOO_DEEP = "maximum recursion depth exceeded"
 
 logger = logging.getLogger("node")
@@ -49,10 +52,12 @@ class Runner:
         self._on_interrupt = on_interrupt
         self._bugs = LimitedLog(logger)
         self._suspended_until: dict[str, float] = {}
+        self._limit = 0.0
 
     @asynccontextmanager
     async def watching(self, limit: float) -> AsyncIterator[None]:
         """Interrupts calls after ``limit`` seconds of CPU time, within the context."""
+        self._limit = limit
         with self._commands.watching(limit), self._queries.watching(limit):
             yield
 
@@ -75,21 +80,27 @@ class Runner:
 
     def has_work(self, method: Method, state: Base) -> bool:
         """Evaluates the condition of a timed command."""
-        began = system.monotonic()
-        if began < self._suspended_until.get(method.name, 0):
+        if system.monotonic() < self._suspended_until.get(method.name, 0):
             return False
         try:
             return bool(self._queries.run(f"the condition of {method.name}", method.when, state, {}))
         except _RAISED as error:
             logger.error("the condition of the timed command %s raised %s", method.name, escape_control(repr(error)))
-            if isinstance(error, CallInterrupted):  # Otherwise it would block the leader again within a second.
-                self._suspended_until[method.name] = began + 20 * (system.monotonic() - began)
+            if isinstance(error, CallInterrupted):
+                self._suspend(method)
             return False
+
+    def _suspend(self, method: Method) -> None:
+        """Keeps this node from running a timed command, which would block the cluster again within its period."""
+        self._suspended_until[method.name] = system.monotonic() + SUSPENSION * self._limit
+        logger.error("the timed command %s is suspended for %g s", method.name, SUSPENSION * self._limit)
 
     def _fail(self, method: Method, kind: type, error: BaseException, term: int, *, is_legacy: bool) -> bytes:
         if isinstance(error, CallInterrupted):
             text = f"{method.name} was interrupted, since it used more CPU time than --max_command_time allows"
             logger.error("%s", text)
+            if method.every:
+                self._suspend(method)
             if method.is_command:
                 self._on_interrupt(method.name)
                 text += "; a part of it may have taken effect"

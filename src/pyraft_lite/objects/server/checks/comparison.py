@@ -71,6 +71,7 @@ class Comparison:
         compared, matched: The last check that this node has compared, and the last at which all fields were equal.
         wrong: The fields that have differed since the node was last known to be right.
         difference: How this node differs; None if it does not, as far as it knows.
+        logged_term: The term of the last digests that this node has compared.
         history: The latest differences, including the current one.
         interrupted: A command that this node or the leader has interrupted, until the node is repaired.
         is_outrun: This node has interrupted a command that the leader finished.
@@ -83,7 +84,7 @@ class Comparison:
         self.mode = mode
         self.release = release_of(type(machine.state))
         self.history: deque[Difference] = deque(maxlen=20)
-        self.count = 0
+        self.count = self.logged_term = 0
         self.difference: Difference | None = None
         self.wrong: set[str] = set()
         self.on_difference: Callable[[], object] = lambda: None
@@ -103,6 +104,7 @@ class Comparison:
         self._latest: _Latest | None = None
         self._equal_at: dict[str, int] = {}  # By field.
         self._origin = index
+        self._logged: dict[str, int] = {}  # The latest digest of each whole field.
         self.resolve(resolution)
 
     def resolve(self, resolution: str) -> None:
@@ -130,6 +132,10 @@ class Comparison:
     def differing(self, first: Slice | None, second: Slice | None) -> list[str]:
         """Returns the fields in which two slices are known to differ."""
         return compare(first, second, type(self._machine.state))[0] if first and second else []
+
+    def is_logged(self, found: Slice | None, fields: Sequence[str]) -> bool:
+        """Returns whether these fields are still as the last digests in the log say."""
+        return found is not None and all(found.parts[name].digest == self._logged.get(name) for name in fields)
 
     def look_again(self, *, is_spot: bool = False) -> Iterator[list[str]]:
         """Repeats the last round while no command runs, and yields the fields that have changed in each slice."""
@@ -192,6 +198,8 @@ class Comparison:
         elif not (walk.different or walk.skipped):
             self.matched = logged.check
         done = {name for name, part in theirs.parts.items() if part.is_last}
+        self._logged |= {name: theirs.parts[name].digest for name in done}
+        self.logged_term = entry.term
         self._equal_at |= dict.fromkeys(done - walk.skipped.keys() - walk.different, walk.index)
         if walk is self.walk and len(done) == len(theirs.parts):
             self.walk, self.finished = None, walk

@@ -108,6 +108,8 @@ class StateGuard(Guard):
             self._rounds.is_wanted = True
         if comparison.difference is None:
             await self._raft.wait_applied(question.index)
+        if question.takes_state:
+            await self._repair.refresh()
         if question.is_urgent:
             self._repair.hurry()
         compared, own = None if comparison.mode == "off" else comparison.compared, comparison.slice_at(question.index)

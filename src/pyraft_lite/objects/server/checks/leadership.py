@@ -38,7 +38,7 @@ class Leadership:
         self._comparison = comparison
         self._peers = peers
         self._rounds = rounds
-        self._confirmed_term = 0
+        self._confirmed = 0, machine.version  # The first check is due again when the cluster version permits one.
         self._confirming: asyncio.Task[None] | None = None
         self._error: RaftError | None = None
         self._stepping_down = asyncio.Lock()
@@ -47,8 +47,8 @@ class Leadership:
     @property
     def is_confirmed(self) -> bool:
         """This node leads, and its state is the one that counts."""
-        is_leader = self._raft.state is State.LEADER
-        return is_leader and self._confirmed_term == self._raft.term and not self._comparison.needs_repair
+        is_current = self._confirmed == (self._raft.term, self._machine.version)
+        return is_current and self._raft.state is State.LEADER and not self._comparison.needs_repair
 
     @property
     def is_open(self) -> bool:
@@ -109,6 +109,7 @@ class Leadership:
         raft, comparison = self._raft, self._comparison
         if not self._is_checked:
             await raft.read_index()  # Previous leaders may have raised the version, or interrupted a command.
+        version = self._machine.version
         if self._is_checked or comparison.needs_repair:
             index = await self._rounds.spot_check()
             if fields := next(comparison.look_again(is_spot=True), None):
@@ -118,10 +119,10 @@ class Leadership:
                 return
             if comparison.difference is None and (fields := self._find_outvoted(index, reports)):
                 is_rollout = any(each.release != comparison.release for each in reports.values())
-                comparison.diverge(fields, index, "a majority agrees against this new leader", is_rollout=is_rollout)
+                comparison.diverge(fields, index, "it was outvoted as the new leader", is_rollout=is_rollout)
             if comparison.needs_repair and not await self._prevail(reports):
                 return
-        self._confirmed_term = term
+        self._confirmed = term, version
 
     async def _collect_reports(self, index: int) -> dict[Server, Report]:
         """Asks the other voters, until their reports decide whether this leader's state wins."""
@@ -129,15 +130,16 @@ class Leadership:
         differs, own = comparison.needs_repair, comparison.slice_at(index)
         timeout = STEP_DOWN_TIMEOUT if differs else ANSWER_TIMEOUT
         opponents = len(self._peers.voters)  # The nodes that may still agree against this one.
-        if not differs and opponents < self._majority:
-            return {}
+        has_ally = False
         async with self._peers.ask_all(self._peers.voters, Question(index), timeout) as answers:
             async for server, report in answers:
                 if report is not None:
                     reports[server] = report
                 counts = report is not None and not report.differs
-                opponents -= not (report and counts and comparison.differing(own, report.slice))
-                if counts if differs else opponents < self._majority:
+                opposes = bool(report and counts and comparison.differing(own, report.slice))
+                opponents -= not opposes
+                has_ally |= counts and not opposes
+                if counts if differs else has_ally and opponents < self._majority:
                     break
         return reports
 
@@ -146,15 +148,23 @@ class Leadership:
         return len(self._raft.configuration.voters) // 2 + 1
 
     def _find_outvoted(self, index: int, reports: dict[Server, Report]) -> list[str]:
-        """Returns the fields in which a majority agrees against this node. Leaves only that majority in ``reports``."""
-        differing, own = self._comparison.differing, self._comparison.slice_at(index)
-        against = {server: x.slice for server, x in reports.items() if not x.differs and differing(own, x.slice)}
+        """Returns the fields in which other nodes outvote this one. Leaves only those nodes in ``reports``.
+
+        That takes a majority. Against a node without an ally, one that still has the logged digests is enough, unless
+        clients have seen this node's state since.
+        """
+        comparison, own = self._comparison, self._comparison.slice_at(index)
+        counted = {server: report for server, report in reports.items() if not report.differs}
+        against = {server: x for server, x in counted.items() if comparison.differing(own, x.slice)}
+        is_alone = len(against) == len(counted) and comparison.logged_term > self._confirmed[0]
         for theirs in against.values():
-            agreeing = [server for server, other in against.items() if not differing(theirs, other)]
-            if len(agreeing) >= self._majority:
+            fields = comparison.differing(own, theirs.slice)
+            agreeing = [server for server, x in against.items() if not comparison.differing(theirs.slice, x.slice)]
+            is_logged = theirs.release == comparison.release and comparison.is_logged(theirs.slice, fields)
+            if len(agreeing) >= self._majority or (is_alone and is_logged):
                 for server in reports.keys() - agreeing:
                     del reports[server]
-                return differing(own, theirs)
+                return fields
         return []
 
     async def _prevail(self, reports: dict[Server, Report]) -> bool:
@@ -233,12 +243,18 @@ class Leadership:
                             problems[server] = "differs" if report.differs else "was not compared"
                 for server, report in reports.items():  # No node has all fields in common with this one.
                     if not report.differs and (report.compared is None or report.compared >= check):
+                        await self._share_state(server, report, digests)
                         return server.id
                 if not reports:
                     raise _no_successor(problems)
                 if not all(each.differs for each in reports.values()):
                     check = 0  # A node has taken a snapshot that may predate the check.
                 await asyncio.sleep(RETRY_INTERVAL)
+
+    async def _share_state(self, server: Server, report: Report, index: int) -> None:
+        """Lets a successor of a different release take this state, since it cannot tell whether it has it already."""
+        if report.release != self._comparison.release and self._raft.freeze_time < STEP_DOWN_TIMEOUT / 8:
+            await self._peers.ask(server.address, Question(index, takes_state=True), STEP_DOWN_TIMEOUT / 2)
 
 
 def _no_successor(problems: dict[Server, str]) -> TransferError:

@@ -22,11 +22,13 @@ class Question(msgspec.Struct, array_like=True, frozen=True):
         is_urgent: The leader is about to step down, so a node that differs skips its backoff.
         wants_round: The caller has not been compared, so an idle leader starts a round, unless ``index`` shows that
             the caller lags.
+        takes_state: The node first takes the leader's state, if it can.
     """
 
     index: int = 0
     is_urgent: bool = False
     wants_round: bool = False
+    takes_state: bool = False
 
 
 class Report(msgspec.Struct, array_like=True, frozen=True):

@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from io import BytesIO
+from math import inf
 from pathlib import Path
 
 import msgspec
@@ -14,6 +15,7 @@ import msgspec
 from grpc_lite import system
 from grpc_lite.client.channel import Channel
 from grpc_lite.status import CallError
+from pyraft_lite.core.configuration import Server
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.core.messages import SnapshotMeta
 from pyraft_lite.node.options import NodeOptions
@@ -64,6 +66,7 @@ class Repair:
         self._peers = peers
         self._options = options
         self.is_tried = False
+        self._failed_at = -inf
         self._saved: Difference | None = None
         self._is_due = asyncio.Event()
         self._skips_backoff = asyncio.Event()
@@ -72,8 +75,18 @@ class Repair:
         raft.observe(lambda _: self._is_due.set())
 
     def hurry(self) -> None:
-        """Ends the backoff."""
-        self._skips_backoff.set()
+        """Ends the backoff, unless the last attempt has just failed."""
+        if system.monotonic() > self._failed_at + MIN_BACKOFF / 2:
+            self._skips_backoff.set()
+
+    async def refresh(self) -> None:
+        """Takes the leader's state, though this node is not known to differ."""
+        try:
+            if self._follows and self._comparison.difference is None:
+                await self._raft.replace_state(partial(self._fetch, from_leader=True))
+                logger.info("took the state of the leader, whose release cannot be compared with this one")
+        except (RaftError, CallError) as error:
+            logger.warning("could not take the state of the leader, whose release is different: %s", error)
 
     async def run(self) -> None:
         raft, backoff, resumed_at = self._raft, 0.0, 0.0
@@ -103,9 +116,11 @@ class Repair:
                 self._saved = difference
             # An election interrupts the backup.
             if self._follows and self._raft.term == term and self._comparison.difference is difference:
-                await self._raft.replace_state(self._fetch)
+                # After a failure, the source may be the cause.
+                await self._raft.replace_state(partial(self._fetch, from_leader=bool(difference.obstacle)))
         except (RaftError, CallError) as error:
             self.is_tried |= difference.is_rollout
+            self._failed_at = system.monotonic()
             logger.warning("could not repair the state of this node: %s", error)
             if not difference.resolution:
                 difference.obstacle = f"its repair failed, and will be retried: {error}"
@@ -120,9 +135,10 @@ class Repair:
         logger.warning("saved the state of this node as %s", path)
         return True
 
-    async def _fetch(self, index: int) -> Replacement:
+    async def _fetch(self, index: int, *, from_leader: bool) -> Replacement:
         raft = self._raft
-        name, address = await self._choose_source(index)
+        peer = (None if from_leader else await self._find_matching(index)) or raft.leader
+        name, address = peer.id, peer.address
         timeout, request = STALL_TIMEOUT + 3 * raft.freeze_time, msgspec.msgpack.encode(Fetch(raft.term, index))
         parts: list[bytes] = []
         try:
@@ -148,19 +164,16 @@ class Repair:
 
         return Replacement(index, install, _Fetched(data))
 
-    async def _choose_source(self, index: int) -> tuple[str, str]:
-        """Returns the id and the address of a follower that has matched the leader since the difference arose, so that
-        no client waits for the snapshot; otherwise those of the leader."""
+    async def _find_matching(self, index: int) -> Server | None:
+        """Returns a follower that has matched the leader since the difference arose. Its snapshot delays no client."""
         raft, comparison = self._raft, self._comparison
         since = max(comparison.compared, comparison.interrupted.index if comparison.interrupted else 1)
         followers = [x for x in raft.configuration if x.id != raft.id and x.address != raft.leader.address]
-        if comparison.difference and comparison.difference.obstacle:  # The last source may be the cause.
-            followers = []
         async with self._peers.ask_all(followers, Question(index), SOURCE_TIMEOUT) as answers:
             async for server, report in answers:
                 if report is not None and not report.differs and report.matched >= since:
-                    return server.id, server.address
-        return raft.leader.id, raft.leader.address
+                    return server
+        return None
 
 
 async def send_state(meta: SnapshotMeta, frozen: FSMSnapshot) -> AsyncIterator[bytes]:
