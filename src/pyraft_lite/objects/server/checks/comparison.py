@@ -125,6 +125,14 @@ class Comparison:
         """No command has run since the last round started."""
         return self.finished is not None and max(self._machine.last_runs.values(), default=0) < self.finished.index
 
+    def has_just_matched(self, term: int) -> bool:
+        """Returns whether this node has matched a spot check of this term, within a second and after all commands."""
+        latest = self._latest
+        if latest is None or latest.walk is self.walk or latest.walk is self.finished:
+            return False
+        is_current = latest.last_runs == self._machine.last_runs and system.monotonic() < self.checked_at + 1
+        return is_current and (latest.term, latest.index) == (term, self.matched)
+
     def slice_at(self, index: int) -> Slice | None:
         """Returns this node's digests at the latest check, if that has this index."""
         return self._latest.walk.slices[-1][1] if self._latest and self._latest.index == index else None

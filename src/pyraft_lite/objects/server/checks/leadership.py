@@ -107,10 +107,11 @@ class Leadership:
 
     async def _decide(self, term: int) -> None:
         raft, comparison = self._raft, self._comparison
-        if not self._is_checked:
-            await raft.read_index()  # Previous leaders may have raised the version, or interrupted a command.
+        if not self._is_checked or comparison.has_just_matched(term - 1):
+            await raft.read_index()  # Applies the entries of previous leaders, which may change both conditions.
         version = self._machine.version
-        if self._is_checked or comparison.needs_repair:
+        # After a transfer, the previous leader has just checked this node.
+        if (self._is_checked and not comparison.has_just_matched(term - 1)) or comparison.needs_repair:
             index = await self._rounds.spot_check()
             if fields := next(comparison.look_again(is_spot=True), None):
                 comparison.diverge(fields, index, WITHOUT_COMMAND)

@@ -129,7 +129,8 @@ class Rounds:
         return await self._append(Digests(index, msgspec.msgpack.encode(own), self._comparison.release))
 
     def _first_share(self) -> int:
-        return choose_share(Round(self._machine.state), self._costs)
+        walk = self._comparison.walk  # Even an unfinished round shows which fields are large.
+        return choose_share(Round(self._machine.state), self._costs or (walk.round.costs if walk else {}))
 
     async def _append(self, entry: Check | Digests) -> int:
         return (await self._raft.apply(msgspec.msgpack.encode(entry))).index
