@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from grpc_health.v1.health_pb2_grpc import add_HealthServicer_to_server
 
+from grpc_lite import system
 from grpc_lite.addresses import ListenError
 from grpc_lite.client.channel import Channel
 from grpc_lite.server.admission import ServiceLimits
@@ -246,6 +247,7 @@ class Node:
             if self._options.owns_process:
                 notify("STOPPING=1")
             if self._stop.is_set():
+                self.raft.stop_requested_at = system.monotonic()
                 await self._apply_own_log()
                 await self._transfer_leadership()
             elif self.raft.state is State.SHUTDOWN and not self.raft.failure:

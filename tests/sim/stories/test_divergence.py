@@ -12,6 +12,7 @@ from grpc_lite.client.channel import Channel
 from grpc_lite.status import CallError
 from pyraft_lite import CommandError, OutcomeUnknownError
 from pyraft_lite.core.entry import Entry, EntryType
+from pyraft_lite.node.node import STOP_TIMEOUT
 from pyraft_lite.objects.codec.arguments import NO_ARGUMENTS
 from pyraft_lite.objects.messages import Check, ClusterVersion, Digests, Member, Watch
 from pyraft_lite.objects.server import serving
@@ -23,6 +24,7 @@ from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
 from pyraft_lite.pb.raft_status_pb2 import ClusterRequest, ClusterResponse
 from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.runtime.guard import Outcome
+from pyraft_lite.runtime.snapshots import Snapshots
 from pyraft_lite.storage import JournaledStore
 from pyraft_lite.storage.backups import open_backup
 from pyraft_lite.testing.simulation import play
@@ -613,6 +615,15 @@ async def test_a_release_does_not_rewrite_history(world, depot):
     for machine in world.machines:
         machine.upgrade()
     assert await depot.charge() == fees + 1
+
+
+@story()
+async def test_a_slow_last_snapshot_is_given_up_in_time(world, depot):
+    follower = world.followers[0]
+    began = world.loop.now
+    with patch.object(follower.raft._fsm, "freeze", asyncio.Event().wait), patch.object(Snapshots, "wait_idle"):
+        await stop(world, follower)
+    assert 5 < world.loop.now - began < STOP_TIMEOUT
 
 
 @story(newest=repacked_depot.Depot)

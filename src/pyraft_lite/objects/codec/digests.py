@@ -146,7 +146,7 @@ def _has_changed(name: str, own: Part, theirs: Part, kind: type) -> bool:
     try:
         found = names.find(*name.split(":", 1))
         return names.has_lost or _name_of(found, kind) != name or version_of(found) != theirs.versions[name][0]
-    except (AttributeError, NameError, TypeError):  # The name means something else here, or an annotation is invalid.
+    except Exception:  # The name means something else here, or an annotation is invalid.
         return True
 
 

@@ -15,7 +15,7 @@ from pyraft_lite.objects.server.checks.release import release_of
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.runtime.guard import Difference
 
-CURRENT = 64
+CURRENT = 32
 """A node always computes the checks among so many last entries of its log."""
 
 LAGGING_RATE = 20 * BUDGET
@@ -91,6 +91,7 @@ class Comparison:
         self.checked_at = system.monotonic()
         self._credit = 0.0
         self.reset("")
+        Round(machine.state)  # The first one may run the constructor, whose failure must not stop a running node.
         machine.on_check, machine.on_interrupt = self._apply, self._interrupt
         machine.on_restore = lambda: self.reset("replaced by a snapshot from the leader")
 

@@ -70,7 +70,6 @@ class Repair:
         self._saved: Difference | None = None
         self._is_due = asyncio.Event()
         self._skips_backoff = asyncio.Event()
-        self._is_due.set()
         comparison.on_difference = partial(asyncio.get_running_loop().call_soon_threadsafe, self._is_due.set)
         raft.observe(lambda _: self._is_due.set())
 
@@ -93,16 +92,14 @@ class Repair:
         while True:
             difference = self._comparison.difference
             if not (difference and self._comparison.needs_repair and self._follows):
-                await self._is_due.wait()
-                self._is_due.clear()
+                await _wait(self._is_due, MIN_BACKOFF)  # No event tells that the cluster version now permits repairs.
                 continue
             is_repeated = system.monotonic() < resumed_at + MAX_BACKOFF
             backoff = min(max(2 * backoff * is_repeated, MIN_BACKOFF), MAX_BACKOFF)
             await self._repair(difference)
             self._skips_backoff.clear()
-            with suppress(TimeoutError):
-                share = BACKOFF_FACTOR * raft.freeze_time * (len(raft.configuration.servers) - 1)
-                await asyncio.wait_for(self._skips_backoff.wait(), max(backoff, share))
+            share = BACKOFF_FACTOR * raft.freeze_time * (len(raft.configuration.servers) - 1)
+            await _wait(self._skips_backoff, max(backoff, share))
             resumed_at = system.monotonic()
 
     @property
@@ -174,6 +171,13 @@ class Repair:
                 if report is not None and not report.differs and report.matched >= since:
                     return server
         return None
+
+
+async def _wait(event: asyncio.Event, seconds: float) -> None:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            await event.wait()
+    event.clear()
 
 
 async def send_state(meta: SnapshotMeta, frozen: FSMSnapshot) -> AsyncIterator[bytes]:
