@@ -274,6 +274,14 @@ async def test_commands_run_once_across_repairs_which_back_off(world, depot):
             await depot.order(number)
             await asyncio.sleep(0.008)
 
+    async def fetch_slowly(fetch, *arguments, **keywords):
+        found = await fetch(*arguments, **keywords)
+        await asyncio.sleep(0.1)
+        return found
+
+    for follower in world.followers:
+        repair = follower.raft.guard._repair
+        repair._fetch = partial(fetch_slowly, repair._fetch)
     for number in range(1, 4):
         await depot.draw(number)
         await asyncio.gather(order(1000 * number), order(1000 * number + 150))
@@ -427,7 +435,7 @@ async def test_nodes_that_are_known_to_differ_form_no_majority(world, depot):
         for follower in followers:
             await known_damage(world, follower)
         await elect(world, followers[0])
-        async with asyncio.timeout(20):
+        async with asyncio.timeout(2):
             await depot.order(1)
     assert world.leader is leader
     await converge(world)
