@@ -16,7 +16,9 @@ from pyraft_lite.runtime import Raft
 from pyraft_lite.runtime.fsm_runner import FsmRunner
 from tests.sim.divergence import run_depot
 from tests.sim.mutants.mutant import Mutant, NodeMutant, mutant
+from tests.sim.stories import depot_harness
 from tests.sim.stories import test_divergence as stories
+from tests.sim.stories import test_succession as succession
 
 Comparison, Leadership, StateGuard = comparison.Comparison, leadership.Leadership, guard.StateGuard
 
@@ -130,7 +132,7 @@ def repairs_never_back_off(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(repair, "MAX_BACKOFF", 0.0)
 
 
-@told("G14", stories.test_a_new_leader_yields_to_a_majority)
+@told("G14", succession.test_a_new_leader_yields_to_a_majority)
 def a_new_leader_ignores_the_majority(patch: pytest.MonkeyPatch) -> None:
     """One corrupt follower that is elected overwrites two intact nodes."""
     patch.setattr(Leadership, "_find_outvoted", lambda *_: [])
@@ -151,7 +153,7 @@ def a_leader_that_differs_wins(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(repair.Repair, "run", nothing)  # So that it still differs when it is elected.
 
 
-@told("G14", stories.test_nodes_that_are_known_to_differ_form_no_majority)
+@told("G14", succession.test_nodes_that_are_known_to_differ_form_no_majority)
 def nodes_that_differ_are_counted(patch: pytest.MonkeyPatch) -> None:
     """Two nodes with the same mistake outvote the node whose results clients have seen."""
 
@@ -164,13 +166,13 @@ def nodes_that_differ_are_counted(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(StateGuard, "compare", compare)
 
 
-@told("G14", stories.test_a_node_that_interrupted_what_the_leader_finished_never_wins)
+@told("G14", succession.test_a_node_that_interrupted_what_the_leader_finished_never_wins)
 def an_interrupted_node_wins(patch: pytest.MonkeyPatch) -> None:
     """A half-applied command replaces one that was acknowledged."""
     patch.setattr(Comparison, "is_outrun", property(lambda _: False, lambda *_: None), raising=False)
 
 
-@told("G14", stories.test_an_interruption_that_no_digest_shows_reaches_a_node_that_was_down)
+@told("G14", succession.test_an_interruption_that_no_digest_shows_reaches_a_node_that_was_down)
 def an_interruption_is_left_to_the_digests(patch: pytest.MonkeyPatch) -> None:
     """A node that has finished the command keeps a different response for a retry."""
     original = Comparison._apply
@@ -182,19 +184,19 @@ def an_interruption_is_left_to_the_digests(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Comparison, "_apply", apply)
 
 
-@told("G15", partial(stories.test_a_leader_that_steps_down_leaves_its_state, stories.stop))
+@told("G15", partial(succession.test_a_leader_that_steps_down_leaves_its_state, depot_harness.stop))
 def a_leader_steps_down_unchecked(patch: pytest.MonkeyPatch) -> None:
     """The results of the last commands change in a planned restart."""
     patch.setattr(StateGuard, "stepping_down", lambda _, successor: nullcontext(successor))
 
 
-@told("G16", stories.test_a_release_does_not_rewrite_history)
+@told("G16", succession.test_a_release_does_not_rewrite_history)
 def a_stop_takes_no_snapshot(patch: pytest.MonkeyPatch) -> None:
     """A new release replays the commands of the previous one."""
     patch.setattr(StateGuard, "snapshots_at_stop", False)
 
 
-@told("G16", stories.test_a_release_does_not_rewrite_history)
+@told("G16", succession.test_a_release_does_not_rewrite_history)
 def a_follower_stops_before_the_commit(patch: pytest.MonkeyPatch) -> None:
     """The followers replay the last command with the new release, and outvote the leader."""
     patch.setattr(Node, "_apply_own_log", nothing)

@@ -123,7 +123,7 @@ class Repair:
                 difference.obstacle = f"its repair failed, and will be retried: {error}"
 
     async def _save_own_state(self) -> bool:
-        """Returns whether it succeeded. The repair goes on anyway: the state may be corrupt, or the disk full."""
+        """Returns whether it succeeded. The repair continues anyway: the state may be corrupt, or the disk full."""
         try:
             path = await asyncio.to_thread(_save, self._options.directory / "diverged", *await self._raft.freeze())
         except (RaftError, OSError) as error:

@@ -1,0 +1,92 @@
+"""Helpers of stories with nodes of the depot, which diverge."""
+
+from contextlib import nullcontext
+from functools import partial
+from unittest.mock import patch
+
+from grpc_lite.client.channel import Channel
+from pyraft_lite.objects.server import serving
+from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.pb import raft_admin_pb2
+from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
+from pyraft_lite.pb.raft_status_pb2 import ClusterRequest
+from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub
+from pyraft_lite.runtime.guard import Outcome
+from pyraft_lite.storage.backups import open_backup
+from pyraft_lite.testing.simulation import play
+from tests.sim.depot import Depot
+from tests.sim.divergence import converge, outcome
+from tests.sim.stories.harness import changed, operate
+
+
+def program(kind=Depot, **changes):
+    return changed(partial(serving.run, kind), **{"snapshot_interval": 10_000.0, "apply_on_loop": True} | changes)
+
+
+def story(size=3, newest=Depot, **changes):
+    """Makes a test of a story that receives a formed cluster and a client."""
+
+    def decorate(tell):
+        def test():
+            async def run(world):
+                await world.form()
+                async with Depot.connect(world.target, timeout=30) as depot:
+                    await depot.order(0)
+                    await converge(world)
+                    await tell(world, depot)
+
+            assert not play(run, [program(**changes), program(newest, **changes)], size).loop.errors
+
+        return test
+
+    return decorate
+
+
+def states(world):
+    return [each.fsm.state for each in world.machines if each.process.is_alive]
+
+
+def findings(machine):
+    return machine.raft.guard.findings()
+
+
+def saved_states(machine):
+    found = []
+    for file in sorted((machine.directory / "diverged").iterdir()):
+        restored = ObjectMachine(Depot)
+        with open_backup(file) as (_, state):
+            restored.restore(state)
+        found.append(restored.state)
+    return found
+
+
+async def status(world):
+    async with Channel(world.leader.address) as channel:
+        return await RaftStatusStub(channel).Cluster(ClusterRequest(), timeout=5)
+
+
+async def snapshot_error(machine):
+    async with Channel(machine.address) as channel:
+        admin = RaftAdminStub(channel)
+        return (await admin.Await(await admin.Snapshot(raft_admin_pb2.SnapshotRequest()))).error
+
+
+async def stop(world, *machines):
+    for machine in machines:
+        machine.process.parts["node"].stop()
+    await world.wait_for(lambda: not any(each.process.is_alive for each in machines))
+
+
+async def elect(world, machine):
+    """Lets a node win an election, without the checks of a leader that steps down."""
+    with patch.object(world.leader.raft.guard, "stepping_down", nullcontext):
+        assert not await operate(world.target, "LeadershipTransferToServer", id=machine.address)
+
+
+def unable_to_load(machine):
+    return patch.object(machine.fsm, "load", side_effect=ValueError("unknown field"))
+
+
+async def known_damage(world, machine):
+    machine.fsm.state.vault.append("damage")
+    await world.wait_for(lambda: outcome(machine) is Outcome.DIFFERENT)
