@@ -16,6 +16,7 @@ from pyraft_lite.core.entry import Position
 from pyraft_lite.core.events import Receive
 from pyraft_lite.core.formation import Formation
 from pyraft_lite.core.own_membership import OwnMembership
+from pyraft_lite.objects.server.checks.leadership import Leadership
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.objects.server.sessions import Session, Sessions
 from pyraft_lite.objects.server.versions import Versions
@@ -145,7 +146,10 @@ def a_new_leader_checks_commands_by_old_rules(patch: pytest.MonkeyPatch) -> None
         versions._ready_term = versions._raft.term
         await original(versions)
 
+    async def admit_command(_: Leadership) -> None: ...
+
     patch.setattr(Versions, "prepare", prepare)
+    patch.setattr(Leadership, "admit_command", admit_command)  # The first check of a term waits for them, too.
     patch.setattr(CommitFile, "read", lambda _: Position())  # Else a restarted node has applied most of them.
 
 
