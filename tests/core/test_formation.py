@@ -135,6 +135,8 @@ def start(
 
 def finish_round(node: Node, *answers: IntroduceResponse) -> None:
     for send, _ in node.sent(IntroduceRequest):
+        if send.rpc_id in node.core.locator.asked:
+            continue
         node.answer(send, next(each for each in answers if send.to.address in (each.sender.address, *each.nodes[:1])))
 
 

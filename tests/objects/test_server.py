@@ -131,9 +131,9 @@ def test_a_wrong_command_line_is_explained(arguments, error, monkeypatch, capsys
     assert error in " ".join(capsys.readouterr().err.replace("│", " ").split())
 
 
-def run_node(directory: Path) -> str:
+def run_node(directory: Path, *flags: str) -> str:
     """Runs a node that must end at once; returns its log."""
-    command = [sys.executable, jobs.__file__, "localhost:1", "--data", "x"]
+    command = [sys.executable, jobs.__file__, "localhost:1", "--data", "x", *flags]
     return subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=30, check=False).stderr
 
 
@@ -143,5 +143,5 @@ def test_a_node_without_a_cluster_names_the_flags(tmp_path):
 
 def test_a_node_with_the_data_of_another_one_names_the_flag(tmp_path):
     begin_cluster(tmp_path / "x", "localhost:2", "localhost:2")
-    text = "holds the data of node localhost:2, not of localhost:1; if the node has moved, keep its id with --id; "
-    assert text in run_node(tmp_path)
+    text = "holds the data of node localhost:2, not of other; to continue as that node, correct --id; "
+    assert text in run_node(tmp_path, "--id", "other")

@@ -61,6 +61,7 @@ class Candidate(Role):
         if self.node.now < self._timeout_at:
             return
         self._report_obstacle()
+        self.node.locator.search()
         self.node.become_candidate()
 
     def _report_obstacle(self) -> None:
@@ -121,7 +122,8 @@ class Candidate(Role):
             self._asked[node.send(server, request)] = server
 
     def _other_voters(self) -> list[Server]:
-        return [server for server in self.node.configurations.latest.voters if server.id != self.node.me.id]
+        node = self.node
+        return [node.locator.locate(server) for server in node.configurations.latest.voters if server.id != node.me.id]
 
     def _count_vote(self, server_id: str) -> None:
         """Counts a vote or pre-vote. With a majority, moves on to the election or becomes leader."""

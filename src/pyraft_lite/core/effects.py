@@ -201,7 +201,7 @@ class MembersChanged(Action):
 
 
 class Join(Action):
-    """Ask a cluster to add this node as a voter. Answered by JoinEnded (R24).
+    """Ask a cluster to add this node. Answered by JoinEnded (R24).
 
     Attributes:
         address: A member, which knows the leader.
@@ -211,6 +211,7 @@ class Join(Action):
 
     address: str
     previous_index: int
+    is_nonvoter: bool = False
 
 
 class Removed(Action):

@@ -177,17 +177,20 @@ MISSING = "missing"
 
 
 class Form(Event):
-    """Peers can reach this node from now on. If it is new, it becomes a member (R24).
+    """Peers can reach this node from now on. If it is new, it becomes a member (R24). Otherwise it looks for
+    moved members at the listed addresses (R27).
 
     Attributes:
         nodes: The addresses of the listed nodes. A list of this node alone begins a cluster with one voter.
         may_begin: The listed nodes may begin a cluster. Otherwise this node only joins theirs.
         backup: This node is empty, and joins no cluster but one that is restored from this backup (R26).
+        is_nonvoter: This node asks to join without a vote.
     """
 
     nodes: tuple[str, ...] = ()
     may_begin: bool = False
     backup: StagedBackup | None = None
+    is_nonvoter: bool = False
 
 
 class BackupRestored(Event):

@@ -69,6 +69,9 @@ class Follower(Role):
         node = self.node
         if node.now < self._timeout_at:
             return
+        if node.locator.is_checking:
+            self.reset_election_timeout()
+            return
         last, node.leader, self.gone_term = node.leader, None, 0
         if self._may_campaign():
             if node.election_cause != Cause.LEADER_GONE:  # That has been logged.
@@ -91,7 +94,9 @@ class Follower(Role):
         question = RequestPreVoteRequest(node.term + 1, node.me, node.log.last_index, node.log.last_term)
         for voter in node.configurations.latest.voters:
             if voter.id != node.me.id:
-                node.send(voter, question)
+                node.send(node.locator.locate(voter), question)
+        if node.configurations.latest:
+            node.locator.search()
 
     def rpc_response(self, event: RpcResponse) -> None:
         if isinstance(event.response, RequestPreVoteResponse):

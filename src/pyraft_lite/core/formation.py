@@ -41,6 +41,7 @@ class Formation:
     def __init__(self, node: RawNode, start: Form) -> None:
         self._node = node
         self._may_begin = start.may_begin
+        self._is_nonvoter = start.is_nonvoter
         self.nodes = tuple(dict.fromkeys(start.nodes))
         self._others = [address for address in self.nodes if address != node.me.address]
         self._is_alone = start.may_begin and not self._others
@@ -176,8 +177,8 @@ class Formation:
         me, configuration = self._node.me, member.configuration
         known, neighbour = configuration.get(me.id), configuration.at_address(me.address)
         if known is not None and known.address != me.address and known.disk_id == me.disk_id:
-            return  # The operator has been asked to tell the cluster our new address.
-        if known is not None and known.address != me.address:
+            self._node.locator.search()  # The leader follows this node, unless it is a copy (R27).
+        elif known is not None and known.address != me.address:
             text = f"{me.id} is a member at {known.address}: choose another id, or move it with add_voter"
             self._report(Level.ERROR, "cannot join the cluster", text)
         elif neighbour is not None and neighbour.id != me.id:
@@ -197,7 +198,7 @@ class Formation:
         if not self._is_joining:
             self._is_joining = True
             self._node.log_state(Level.INFO, "asking to join the cluster", member=address)
-            self._node.emit(Join(address, previous_index))
+            self._node.emit(Join(address, previous_index, self._is_nonvoter))
 
     def _find_lost_voters(self, configuration: Configuration) -> list[str]:
         """Returns the ids of the voters that lost their disks, if the others are no majority.

@@ -72,7 +72,7 @@ class Transfer:
         node = self._leader.node
         peer = self._leader.replication.members.get(self.target.id)
         if peer is not None and peer.match == node.log.last_index:
-            self._rpc_id = node.send(self.target, TimeoutNowRequest(node.me, node.term))
+            self._rpc_id = node.send(node.locator.locate(self.target), TimeoutNowRequest(node.me, node.term))
             self._has_sent_timeout_now = True
 
     def time_out(self) -> None:

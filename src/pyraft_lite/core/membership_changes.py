@@ -3,13 +3,14 @@ dissertation 4).
 
 Changes are made one at a time. A new voter is first caught up as a learner, which does not vote.
 
-The leader also makes changes by itself (R23): it replaces lost disks, and completes the configurations of earlier
-versions.
+The leader also makes changes by itself: it replaces lost disks (R23), records new addresses (R27), and completes the
+configurations of previous releases.
 """
 
 from __future__ import annotations
 
-from collections import deque
+import shlex
+from collections import Counter, deque
 from dataclasses import dataclass, replace
 from math import inf
 from typing import TYPE_CHECKING
@@ -151,20 +152,42 @@ class MembershipChanges:
         replication = self._leader.replication
         peer = replication.peers.get(server.id)
         is_staging = server.suffrage is Suffrage.STAGING and server.disk_id != ""
-        return peer is not None and peer.confirmed > 0 and (replication.members[server.id] is LOST or is_staging)
+        is_there = peer is not None and peer.confirmed > 0 and peer.server.address == server.address
+        return is_there and (replication.members[server.id] is LOST or is_staging)
 
     def _complete(self, latest: Configuration) -> Configuration:
         """Returns ``latest`` with the disks of all members that have every committed entry, and with a cluster id once
-        all disks are known. A single member gets the address that it was started with."""
-        node, replication = self._node, self._leader.replication
+        all disks are known, and with the new addresses of members."""
+        node, replication, moves = self._node, self._leader.replication, self._moves(latest)
         servers = []
         for server in latest:
             is_me = server.id == node.me.id
             if not server.disk_id and (is_me or replication.members[server.id].match >= node.commit_index):
                 server = replace(server, disk_id=replication.disks[server.id])
-            servers.append(replace(server, address=node.me.address) if is_me and len(latest.servers) == 1 else server)
+            servers.append(replace(server, address=moves.get(server.id, server.address)))
         cluster_id = latest.cluster_id or (node.new_cluster_id() if all(server.disk_id for server in servers) else "")
         return Configuration(tuple(servers), cluster_id)
+
+    def _moves(self, latest: Configuration) -> dict[str, str]:
+        """Returns the new addresses to record, by id. All go into one entry, so that members can swap addresses."""
+        node, members = self._node, self._leader.replication.members
+        answering = [members[server.id] for server in latest if server.id != node.me.id]
+        moves = {peer.server.id: peer.server.address for peer in answering if peer.confirmed > 0}
+        if node.locator.has_moved or len(latest.servers) == 1:
+            moves[node.me.id] = node.me.address
+        while True:
+            owners = Counter(moves.get(server.id, server.address) for server in latest)
+            blocked = [server.id for server in latest if server.id in moves and owners[moves[server.id]] > 1]
+            if not blocked:
+                return moves
+            for server_id in blocked:
+                address = moves.pop(server_id)
+                if (owner := latest.at_address(address)) and owner.id != server_id and owner.id not in moves:
+                    command = f"raftadmin --leader {node.me.address} remove_server {shlex.quote(owner.id)} 0"
+                    text = (
+                        f"{server_id} runs at {address}, which belongs to {owner.id}: start that one, or run {command}"
+                    )
+                    node.log_state(Level.WARNING, "cannot record a new address", error=text)
 
     # -- catching up ----------------------------------------------------------------------------------------------
 

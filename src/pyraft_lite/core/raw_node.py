@@ -22,6 +22,7 @@ from pyraft_lite.core.follower import (
 )
 from pyraft_lite.core.leader import Leader
 from pyraft_lite.core.leadership_transfer import handle_timeout_now
+from pyraft_lite.core.locator import Locator
 from pyraft_lite.core.log import LogReader, RaftLog
 from pyraft_lite.core.messages import Peer, Request, Response, SnapshotMeta
 from pyraft_lite.core.own_membership import OwnMembership
@@ -56,6 +57,7 @@ class RawNode:
         disk_full: The disk has no room for new commands (R18).
         leader_commit: The highest commit index that a leader has told this node.
         own_membership: Whether this node is new, a member, or removed.
+        locator: Where members run that have moved (R27).
         reads: How many linearizable reads the lease has permitted, and how many a quorum (R16).
         now: The time of the current step, in seconds.
     """
@@ -131,8 +133,9 @@ class RawNode:
         self._announced: tuple[State, int, Peer | None] = (self.role.state, self.term, None)
         self._announced_members = self.configurations.latest
         self.own_membership = OwnMembership(self, has_joined=has_joined)
+        self.locator = Locator(self)
         if start is not None:
-            self.own_membership.form(start)
+            self._dispatch(start)
         self.compact()  # The last run may have ended before it had deleted all.
 
     # -- the interface to the runtime ------------------------------------------------------------------------------
@@ -144,7 +147,7 @@ class RawNode:
     def deadline(self) -> float | None:
         """Returns when to step the node with Tick, on the clock of ``now``; None if no timer is running."""
         formation = self.own_membership.formation
-        time = min(self.role.deadline(), formation.deadline() if formation else inf)
+        time = min(self.role.deadline(), formation.deadline() if formation else inf, self.locator.due)
         return time if time < inf else None
 
     def step(self, event: events.Event, now: float, epoch: float = 0.0) -> list[Effect]:
@@ -363,6 +366,7 @@ class RawNode:
         if isinstance(self.role, StoppedRole):
             return
         self.leader = self.own_membership.formation = None
+        self.locator.stop()
         self._change_role(StoppedRole(self))
         for _, effect in self._deferred:
             self.refuse(effect.rpc, ShutdownError())
@@ -382,6 +386,8 @@ class RawNode:
         match event:
             case events.RpcResponse() | events.RpcFailed() if formation and formation.rpc_ended(event):
                 pass
+            case events.RpcResponse() | events.RpcFailed() if event.rpc_id in self.locator.asked:
+                self.locator.rpc_ended(event)
             case events.RpcResponse():
                 term = _term_of(event.response)
                 if term > self.term and not isinstance(role, StoppedRole):
@@ -402,10 +408,12 @@ class RawNode:
                 self._receive(event)
             case events.Tick():
                 role.tick()
+                self.locator.tick()
                 if formation:
                     formation.tick()
-            case events.Form():
+            case events.Form() if not isinstance(role, StoppedRole):
                 self.own_membership.form(event)
+                self.locator.start(event.nodes)
             case events.BackupRestored():
                 self.own_membership.start_from_backup(event.meta)
             case events.JoinEnded():
@@ -450,7 +458,11 @@ class RawNode:
             self.refuse(event.rpc, ShutdownError())
             return
         if isinstance(event.request, messages.IntroduceRequest):
+            self.locator.note(event.request)
             self.respond(event.rpc, self.own_membership.introduce(sender), after_log=False)
+            return
+        if self.locator.is_checking:
+            self.refuse(event.rpc, RaftError("it runs at a new address, and is checking whether it is a copy"))
             return
         if sender.is_foreign_to(self.me):
             error = f"{self.me} refuses the requests of {sender}"

@@ -132,7 +132,7 @@ class Replication:
 
     def update_peers(self) -> None:
         me = self._node.me
-        for server in self._node.configurations.latest:
+        for server in map(self._node.locator.locate, self._node.configurations.latest):
             self.disks[server.id] = server.disk_id or self.disks.get(server.id, "")
             if server.id == me.id:
                 self.disks[me.id] = me.disk_id

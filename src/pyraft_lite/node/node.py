@@ -14,6 +14,7 @@ import logging
 import math
 import signal
 from collections.abc import Callable, Collection
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from grpc_health.v1.health_pb2_grpc import add_HealthServicer_to_server
@@ -35,7 +36,7 @@ from pyraft_lite.node.services.health import LeaderHealth
 from pyraft_lite.node.services.interceptor import Interceptor
 from pyraft_lite.node.services.reflection import add_reflection
 from pyraft_lite.node.services.replicated_service import ReplicatedService
-from pyraft_lite.node.start import can_be_spared, choose_start, introduce, recover
+from pyraft_lite.node.start import can_be_spared, choose_start, introduce, recover, report_membership
 from pyraft_lite.pb.raft_admin_pb2_grpc import add_RaftAdminServicer_to_server
 from pyraft_lite.pb.raft_backup_pb2_grpc import add_RaftBackupServicer_to_server
 from pyraft_lite.pb.raft_status_pb2_grpc import add_RaftStatusServicer_to_server
@@ -149,11 +150,7 @@ class Node:
                 set_aside(self._options.directory)
                 await self._start_raft()
             self._exit = self._exit.pop_all()
-        stored = self.raft.configuration.get(config.local_id)
-        is_only_member = len(self.raft.configuration.servers) == 1  # It changes its address by itself.
-        if stored is not None and stored.address != config.local_address and not is_only_member:
-            command = f"raftadmin --leader TARGET add_voter {config.local_id} {config.local_address} 0"
-            logger.warning("the cluster knows this node at %s: tell it the new address: %s", stored.address, command)
+        report_membership(self._options, self.raft)
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -268,8 +265,12 @@ class Node:
     async def _start_raft(self) -> None:
         config = self._options.raft
         async with contextlib.AsyncExitStack() as started:
-            store = JournaledStore(self._options.directory, config.local_id)
+            # An id that is an address remains the node's id when it moves (R27).
+            named_by_address = config.local_id == config.local_address
+            store = JournaledStore(self._options.directory, config.local_id, keeps_id=named_by_address)
             started.callback(store.close)
+            config = replace(config, local_id=store.node_id)
+            self._options = replace(self._options, raft=config)
             self._snapshots = snapshots = FileSnapshotStore(self._options.directory)
             recover(self._options, store, snapshots)
             self._transport = GrpcTransport(tls=self._security.outgoing)

@@ -20,8 +20,9 @@ class NodeOptions:
         listen: Where to listen, ``host:port``.
         bootstrap: Begin a new cluster with this node as its only voter, unless the directory has data.
         peers: The addresses of all nodes, for a node that may be new: it joins their cluster, or begins one with them
-            (R24). A node that is or was a member ignores them.
+            (R24). A member looks there for members that have moved (R27).
         join: The same, but never begins a cluster.
+        nonvoter: With ``join``: join without a vote.
         restore: If all ``peers`` are empty, start their cluster from this backup (R26). Ignored if the node has data.
         exit_on_shutdown: Return from :meth:`Node.run` when an administrator shuts Raft down, or the node is removed.
         grpc_engine: The server, one of ``ENGINES``.
@@ -39,6 +40,7 @@ class NodeOptions:
     bootstrap: bool = False
     peers: tuple[str, ...] = ()
     join: tuple[str, ...] = ()
+    nonvoter: bool = False
     restore: Path | None = None
     exit_on_shutdown: bool = False
     grpc_engine: str = ENGINES[0]

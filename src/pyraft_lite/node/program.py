@@ -64,6 +64,7 @@ _FLAGS = (
         help="All nodes: begin a cluster with them, or join theirs.",
     ),
     click.option("--join", type=Addresses(), default=(), help="Join the cluster of these nodes, and never begin one."),
+    click.option("--nonvoter", is_flag=True, help="With --join: join without a vote."),
     click.option("--restore", type=UserPath(), help="If all --peers are empty, start a new cluster from this backup."),
     click.option("--listen", type=Address(split_address), default=None, help="Where to listen, if not on the address."),
     click.option("--exit_on_shutdown", is_flag=True, help="End the process when Raft is shut down or removed."),
@@ -117,6 +118,8 @@ def options_flags(*, apply_on_loop: bool) -> Callable[[Callable[..., Any]], Call
                 raise click.UsageError("use only one of --peers, --join and bootstrapping")
             if others["restore"] and (others["join"] or others["bootstrap"]):
                 raise click.UsageError("--restore begins a cluster by itself: use only --peers with it")
+            if others["nonvoter"] and not others["join"]:
+                raise click.UsageError("--nonvoter needs --join with the address of a member")
             settings = {each.name: others.pop(each.name) for each in fields(Settings) if each.name in others}
             try:
                 config = Config(

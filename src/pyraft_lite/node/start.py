@@ -4,6 +4,7 @@ import asyncio
 import json
 import logging
 import os
+import shlex
 from collections.abc import Collection
 from contextlib import ExitStack
 from pathlib import Path
@@ -76,7 +77,30 @@ async def choose_start(
         logger.warning("bootstrap has no effect: %s already has data", options.directory)
     elif options.bootstrap:
         return Form((options.raft.local_address,), may_begin=True)
-    return Form(options.peers or options.join, bool(options.peers)) if options.peers or options.join else None
+    listed = options.peers or options.join
+    return Form(listed, bool(options.peers), is_nonvoter=options.nonvoter) if listed else None
+
+
+def report_membership(options: NodeOptions, raft: Raft) -> None:
+    """Logs how the cluster's record of this node differs from its options, and what corrects that."""
+    me, stored = raft.me, raft.configuration.get(raft.id)
+    if stored is None:
+        return
+    others = ",".join(server.address for server in raft.configuration if server is not stored)
+    admin = f"raftadmin --leader {shlex.quote(f'{me.address},{others}'.rstrip(','))}"
+    if options.nonvoter and stored.is_voter:
+        command = f"{admin} demote_voter {shlex.quote(me.id)} 0"
+        logger.warning("--nonvoter has no effect: this node is a voter; to take its vote, run %s", command)
+    if stored.address == me.address:
+        return
+    known = f"the cluster knows this node as {me.id} at {stored.address}"
+    if not others or (stored.disk_id and (options.peers or options.join)):
+        logger.warning("%s: unless it still runs there, the cluster will record %s", known, me.address)
+        return
+    command = f"{admin} add_voter {shlex.quote(me.id)} {shlex.quote(me.address)} 0"
+    command = command if stored.is_voter else command.replace(" add_voter ", " add_nonvoter ", 1)
+    step = "restart the nodes with --peers" if stored.disk_id else "recover with peers.json"
+    logger.warning("%s; if there is no leader, %s; otherwise tell it the new address: %s", known, step, command)
 
 
 async def _stage(backup: Path, raft: Raft, *, is_alone: bool) -> StagedBackup:

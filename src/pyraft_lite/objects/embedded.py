@@ -46,7 +46,7 @@ class NodeClient:
                 self._running.result()
             starting.push_async_callback(self._stop)
             tls = self._options.security.outgoing
-            client = ObjectClient(self._kind, parse_target(self.nodes), self._timeout, tls, self._options.raft.local_id)
+            client = ObjectClient(self._kind, parse_target(self.nodes), self._timeout, tls, self._node.raft.id)
             self._client = await starting.enter_async_context(client)
             self._exit = starting.pop_all()
         return self

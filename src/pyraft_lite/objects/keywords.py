@@ -14,6 +14,7 @@ class NodeKeywords(TypedDict, total=False):
     id: str | None
     bootstrap: bool | None
     join: str | Iterable[str] | None
+    nonvoter: bool | None
     restore: str | PathLike[str] | None
     listen: str | None
     http_address: str | None

@@ -95,8 +95,8 @@ class Transport(Protocol):
     ) -> InstallSnapshotResponse:
         """Sends a snapshot. Fails if the peer makes no progress, however long the whole transfer takes."""
 
-    async def join(self, member: str, me: Peer, previous_index: int, /) -> None:
-        """Asks the leader that ``member`` knows to add ``me`` as a voter. Returns when it has (R24)."""
+    async def join(self, member: str, me: Peer, previous_index: int, /, *, is_nonvoter: bool = False) -> None:
+        """Asks the leader that ``member`` knows to add ``me``. Returns when it has (R24)."""
 
     async def wait_disconnected(self, address: str, /) -> None:
         """Connects to ``address``, repeatedly if necessary, and returns when this connection breaks (R19)."""

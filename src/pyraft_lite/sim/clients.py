@@ -51,9 +51,11 @@ class Clients:
         node.step(events.Propose((events.Proposal(request, EntryType.BARRIER, b"", request.extensions),)))
 
     def remove_replaced_servers(self, leader: SimulatedNode) -> bool:
-        """Removes a member if another server runs at its address. Returns False if there is none."""
+        """Removes a member if another server has replaced it, or if it has moved without a disk that the configuration
+        names. Returns False if there is none."""
         for member in leader.core.configurations.latest:
-            if self._simulation.network.nodes[member.address].name != member.id:
+            node = self._simulation.node_of(member)
+            if node.name != member.id or (node.address != member.address and node.disk.disk_id != member.disk_id):
                 change = Change(ChangeCommand.REMOVE_SERVER, member.id)
                 leader.step(events.ChangeMembership(self._simulation.oracle.begin(leader), change))
                 return True
@@ -106,7 +108,7 @@ class Clients:
     def _loses_quorum(self, leader: SimulatedNode, removed: SimulatedNode) -> bool:
         """Returns whether too few of the other voters have kept their disks. The leader notices that a moment later."""
         others = [voter for voter in leader.core.configurations.latest.voters if voter.id != removed.name]
-        kept = [x for x in others if x.disk_id in ("", self._simulation.network.nodes[x.address].disk.disk_id)]
+        kept = [x for x in others if x.disk_id in ("", self._simulation.node_of(x).disk.disk_id)]
         return 2 * len(kept) <= len(others)
 
     def _take_snapshot(self, node: SimulatedNode) -> None:

@@ -86,6 +86,10 @@ class Disk(LogReader):
                 setattr(self, name, value)
             self.unmounted = ""
 
+    def copy_from(self, other: Disk) -> None:
+        for name in _CONTENTS:
+            setattr(self, name, getattr(other, name))
+
     def _keep(self) -> None:
         if self.disk_id:
             self._disks[self.disk_id] = {name: getattr(self, name) for name in _CONTENTS}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from enum import Enum
 from itertools import combinations, permutations
@@ -47,6 +47,8 @@ class Kind(Enum):
     NEW_SERVER = ("new server at an old address", 1)
     SLOW_MACHINE = ("slow state machine", 4)
     PAUSE = ("paused process", 6)
+    MOVE = ("new addresses", 3)
+    COPY = ("copied directory", 1)
     UPGRADE = ("upgrade", 0)
     TRANSFER = ("leadership transfer", 0)
     REMOVAL = ("removed member", 0)
@@ -65,7 +67,8 @@ class Fault:
         at, lasts: Start and duration in seconds.
         nodes: Numbers of the affected nodes: one side of a partition, both ends of a link, all nodes of a blackout.
             In a one-way partition, their messages to the others are lost. On a slow link, messages from the first node
-            to the second are late.
+            to the second are late. Nodes that move take new addresses if ``refuses`` is set, and otherwise each
+            other's.
         refuses: Whether connections are refused at once, not after a timeout. After a crash, the host refuses them. In
             a partition, a firewall does, so that nodes believe that a live leader has crashed (R19).
     """
@@ -90,7 +93,7 @@ def draw_plan(profile: Profile, random: Random) -> list[Fault]:
     while at < profile.duration:
         (kind,) = random.choices(list(profile.kinds), list(profile.kinds.values()))
         nodes: tuple[int, ...] = (random.choice(everybody),)
-        if kind in (Kind.PARTITION, Kind.ONE_WAY_PARTITION, Kind.FULL_DISK):
+        if kind in (Kind.PARTITION, Kind.ONE_WAY_PARTITION, Kind.FULL_DISK, Kind.MOVE):
             nodes = tuple(node for node in everybody if random.random() < 0.5)
         elif kind in (Kind.PARTIAL_PARTITION, Kind.SLOW_LINK):
             nodes = tuple(random.sample(everybody, min(2, len(everybody))))
@@ -126,6 +129,9 @@ class Faults:
             node.disk.slowness = node.machine.slowness = 1.0
             node.disk.fails = False
             node.resume()
+            if self.counts[Kind.MOVE.label] and node.first_start and not node.disk.has_joined:
+                node.crash()  # Its list may be out of date.
+                node.list_all()
             node.start()
             node.set_disk_full(False)
 
@@ -164,12 +170,39 @@ class Faults:
                 self._call_later(fault.lasts + UNMOUNTED, self._change_disk, nodes[0], nodes[0].disk.mount)
             case Kind.NEW_SERVER:
                 self._change_disk(nodes[0], nodes[0].replace_server)
+            case Kind.MOVE if simulation.committed:
+                self.move(nodes, swap=not fault.refuses)
+                for node in nodes:
+                    self._call_later(fault.lasts * simulation.random(f"{fault} {node.name}").random(), node.start)
+            case Kind.COPY:
+                self._run_copy(nodes[0])
             case Kind.SLOW_MACHINE:
                 self._slow_down(nodes[0].machine, 100.0, fault.lasts)
             case Kind.UPGRADE:
                 nodes[0].upgrade()
             case Kind.PAUSE:
                 nodes[0].pause(min(fault.lasts, LONGEST_PAUSE))
+
+    def move(self, nodes: Sequence[SimulatedNode], *, swap: bool) -> None:
+        """Stops nodes, and gives them each other's addresses, or new ones. They will start with an updated list."""
+        network = self._simulation.network
+        addresses = [node.address for node in nodes]
+        for node in nodes:
+            node.crash()
+            del network.nodes[node.address]
+        for number, node in enumerate(nodes):
+            node.address = addresses[number - 1] if swap else network.new_address()
+            network.nodes[node.address] = node
+        for node in nodes:
+            node.list_all()
+
+    def _run_copy(self, original: SimulatedNode) -> None:
+        """Runs a copy of a node for less time than its check takes: no rule stops one that is cut off for longer."""
+        copy = original.copy()
+        copy.start()
+        if not copy.core.locator.former_address:  # Its log does not name its disk yet.
+            copy.remove()
+        self._simulation.clock.call_later(0.9 * self._simulation.profile.settings.election_timeout, copy.remove)
 
     def _change_disk(self, node: SimulatedNode, change: Callable[[], None]) -> None:
         """Crashes a node and starts it with another disk, if the cluster can do without the present one."""
@@ -190,7 +223,7 @@ class Faults:
         if not any(in_force):  # The only node that knows the new cluster may be without its disk.
             return not any(node.disk.unmounted for node in self._simulation.nodes if node is not lost)
         for configuration in filter(None, in_force):
-            holders = {voter.disk_id: self._simulation.network.nodes[voter.address] for voter in configuration.voters}
+            holders = {voter.disk_id: self._simulation.node_of(voter) for voter in configuration.voters}
             kept = [node for disk_id, node in holders.items() if node is not lost and node.disk.disk_id == disk_id]
             if 2 * len(kept) <= len({lost.name, *(voter.id for voter in configuration.voters)}):
                 return False

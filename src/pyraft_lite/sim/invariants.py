@@ -195,7 +195,7 @@ class StateMachineSafety(Invariant):
             if entry.type is EntryType.COMMAND:
                 fsm.apply(entry)
         for server in leader.core.configurations.latest:
-            node = self.simulation.network.nodes[server.address]
+            node = self.simulation.node_of(server)
             if frozen(node.machine.fsm) != frozen(fsm):
                 raise self.violation(f"the state of {node.name} differs from the result of the committed entries")
 
@@ -234,8 +234,8 @@ class CommitQuorum(Invariant):
         if term != node.core.term:
             raise self.violation(f"{node.name} commits {index} of term {term} in term {node.core.term}")
         voters = configuration.voters
-        nodes = self.simulation.network.nodes
-        holders = [voter.id for voter in voters if nodes[voter.address].disk.holds(index, term, voter.disk_id)]
+        node_of = self.simulation.node_of
+        holders = [voter.id for voter in voters if node_of(voter).disk.holds(index, term, voter.disk_id)]
         if not majority_reached(voter.id in holders for voter in voters):
             raise self.violation(f"{node.name} commits {index}, durable only on {holders} of {len(voters)} voters")
 
@@ -265,7 +265,7 @@ class MatchIndex(Invariant):
                 self._check(step.node, peer)
 
     def _check(self, leader: SimulatedNode, peer: Progress) -> None:
-        disk = self.simulation.network.nodes[peer.server.address].disk
+        disk = self.simulation.node_of(peer.server).disk
         if disk.hard_state.term > leader.core.term or disk.disk_id != peer.server.disk_id:
             return  # A later leader may have replaced the entries, or the disk was lost.
         term = leader.core.log.term(peer.match)
@@ -384,6 +384,16 @@ class ConfigurationInForce(Invariant):
         if meta.configuration.without_disks() != Configuration.decode(committed[index].data).without_disks():
             used = f"configuration {meta.configuration_index} instead of {index}"
             raise self.violation(f"the snapshot of {node.name} up to {meta.index} has {used}")
+
+
+class CopiesStayOut(Invariant):
+    """A copy of a member's directory neither votes nor stores entries while it checks whether it is one (R27)."""
+
+    def on_step(self, step: Step) -> None:
+        if step.node in self.simulation.nodes:
+            return
+        if step.after.leader or any(write.hard_state for write in step.effects_of(StoreWrite)):
+            raise self.violation(f"the copy of {step.node.name} at {step.node.address} takes part in the protocol")
 
 
 # -- clients -----------------------------------------------------------------------------------------------------------

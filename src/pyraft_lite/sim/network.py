@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from dataclasses import dataclass
+from itertools import count
 from random import Random
 from typing import TYPE_CHECKING
 
@@ -37,7 +38,7 @@ class SentRequest:
     sender: SimulatedNode
     epoch: int
     rpc_id: int
-    receiver: SimulatedNode
+    link: Link
     request: Request
     state: bytes | None
 
@@ -62,7 +63,11 @@ class Network:
         self.loss = profile.loss
         self.duplication = profile.duplication
         self.delay = profile.delay
+        self._numbers = count()
         self._open: dict[SentRequest, None] = {}
+
+    def new_address(self) -> str:
+        return f"b{next(self._numbers)}"
 
     def repair(self) -> None:
         """Makes all links fast and reliable."""
@@ -76,20 +81,20 @@ class Network:
     ) -> None:
         """Sends a request. An InstallSnapshot request carries the ``state`` of the snapshot."""
         address = to.address
-        receiver = self.nodes[address]
-        call = SentRequest(sender, sender.epoch, rpc_id, receiver, request, state)
+        receiver = self.nodes.get(address)
+        call = SentRequest(sender, sender.epoch, rpc_id, (sender.address, address), request, state)
         self._open[call] = None
         self._clock.call_later(RPC_TIMEOUT, self._end, call, "deadline exceeded")
-        if not receiver.is_running and receiver.host_up:
+        if receiver is not None and not receiver.is_running and receiver.host_up:
             self._clock.call_later(REFUSED_AFTER, self._end, call, "connection refused")
-        elif not self._is_lost(sender.address, address):
+        elif receiver is not None and not self._is_lost(sender.address, address):
             for _ in range(2 if self._random.random() < self.duplication else 1):
                 received = Receive(call, request, to.disk_id)
                 self._clock.call_later(self._draw_delay(sender.address, address), receiver.step, received)
 
     def answer(self, call: SentRequest, response: Response | RaftError) -> None:
         """Sends the response to a request, or the text of an error."""
-        link = call.receiver.address, call.sender.address
+        link = call.link[::-1]
         if not self._is_lost(*link):
             outcome = str(response) if isinstance(response, RaftError) else response
             self._clock.call_later(self._draw_delay(*link), self._end, call, outcome)
@@ -97,7 +102,7 @@ class Network:
     def break_connections(self, node: SimulatedNode) -> None:
         """Breaks all connections from and to a node. Messages may still arrive."""
         for call in self._open:
-            if node in (call.sender, call.receiver):
+            if node.address in call.link:
                 self._clock.call_soon(BROKEN_AFTER, self._end, call, "connection reset")
 
     def _end(self, call: SentRequest, response: Response | str) -> None:

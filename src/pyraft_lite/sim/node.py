@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from itertools import count
 from typing import TYPE_CHECKING
 
 from pyraft_lite.core import RawNode, State, effects, events
@@ -60,6 +61,7 @@ class SimulatedNode:
         self.machine = Machine(self)
         self._random = simulation.random(f"node {name}")
         self._clock_rate = clock_rate
+        self._copies = count(1)
         self._local_time = 0.0
         self._tick_at: float | None = None
         self._planned_crash: tuple[bool, float] | None = None
@@ -148,9 +150,24 @@ class SimulatedNode:
         if self.first_start is None:
             self.list_all()
 
+    def copy(self) -> SimulatedNode:
+        """Returns a node at a new address that has a copy of this one's disk, and is down."""
+        network = self.simulation.network
+        copy = SimulatedNode(self.simulation, self.name, network.new_address(), self._clock_rate)
+        copy.disk.copy_from(self.disk)
+        copy.epoch = -next(self._copies) * 1000  # Invariants tell the lives of a name apart by their epochs.
+        copy.list_all()
+        network.nodes[copy.address] = copy
+        return copy
+
+    def remove(self) -> None:
+        """Stops a copy for good."""
+        self.crash()
+        self.simulation.network.nodes.pop(self.address, None)
+
     def list_all(self) -> None:
         """Lets the node join the cluster of any other node when it starts with an empty disk."""
-        self.first_start = events.Form(tuple(self.simulation.network.nodes), may_begin=True)
+        self.first_start = events.Form(tuple(node.address for node in self.simulation.nodes), may_begin=True)
 
     def upgrade(self) -> None:
         """Restarts the node with the present version."""
@@ -248,10 +265,11 @@ class SimulatedNode:
                 if effect.state is State.LEADER:
                     simulation.on_elected(self, effect.term)
             case effects.Stopped():
-                if effect.reason not in ("", FAILED_WRITE):
+                if effect.reason not in ("", FAILED_WRITE) and "is a copy" not in effect.reason:
                     raise Violation("Storage", f"{self.name} stopped: {effect.reason}")
                 self.crash()
-                simulation.clock.call_later(RESTART_AFTER, self.start)
+                if self in simulation.nodes:
+                    simulation.clock.call_later(RESTART_AFTER, self.start)
 
     def _compact(self, epoch: int, to_index: int) -> None:
         if epoch == self.epoch:
@@ -261,10 +279,10 @@ class SimulatedNode:
         """Asks the leader for a vote, as an operator does."""
         if epoch != self.epoch:
             return
-        leader = self.simulation.network.nodes[effect.address]
+        leader = self.simulation.network.nodes.get(effect.address)
         change = Change(ChangeCommand.ADD_VOTER, self.name, self.address, effect.previous_index)
         change = replace(change, has_data=self.disk.last_index() > 0, disk_id=self.disk.disk_id)
-        if leader.is_running:
+        if leader is not None and leader.is_running:
             leader.step(events.ChangeMembership(self.simulation.oracle.begin(leader), change))
         self.simulation.clock.call_soon(JOIN_TIME, self.deliver, epoch, events.JoinEnded())
 

@@ -7,6 +7,7 @@ from tests.sim.mutants import (
     election,
     guarantees,
     membership,
+    moves,
     nodes,
     reads,
     replication,
@@ -17,7 +18,7 @@ from tests.sim.mutants import (
 from tests.sim.mutants.mutant import Mutant
 
 _MODULES = (
-    *(election, storage, replication, commit, membership, snapshots, reads, transfer, clusters),
+    *(election, storage, replication, commit, membership, snapshots, reads, transfer, clusters, moves),
     *(nodes, guarantees, divergence),
 )
 

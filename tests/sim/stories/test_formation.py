@@ -101,23 +101,6 @@ def test_members_of_several_clusters_name_each_other(caplog: pytest.LogCaptureFi
     play_tracker(story, 2)
 
 
-def test_copies_of_a_directory_name_each_other(caplog: pytest.LogCaptureFixture) -> None:
-    async def story(world: World) -> None:
-        first, second = world.machines
-        first.program = tracker(bootstrap=True, peers=())
-        first.start()
-        await elected(world)
-        first.kill()
-        shutil.copytree(first.directory, second.directory)
-        first.start()
-        await elected(world)
-        second.program = tracker(local_id=first.address)
-        second.start()
-        await world.wait_for(lambda: f"copies of this node's directory run at {first.address}" in caplog.text)
-
-    play_tracker(story, 2)
-
-
 def test_a_disk_that_returns_after_its_replacement_is_no_removed_member(caplog: pytest.LogCaptureFixture) -> None:
     """R23: the first start without its disk makes the node a new server, the next one with it does so again."""
 

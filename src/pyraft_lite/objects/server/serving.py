@@ -54,7 +54,7 @@ async def serving(kind: type[Base], options: NodeOptions, machine: ObjectMachine
         machine.runner.is_proposer = lambda term: node.raft.state is State.LEADER and node.raft.term == term
         me = options.raft
         listed = options.peers or options.join or ((me.local_address,) if options.bootstrap or options.restore else ())
-        others = [server.address for server in node.raft.configuration if server.id != me.local_id]
+        others = [server.address for server in node.raft.configuration if server.id != node.raft.id]
         known = [*others, me.local_address] if node.raft.configuration else []  # This node may have moved.
         if not (known or listed):
             raise RaftError(f"{options.directory} has no data: use --peers with all nodes, --bootstrap or --join")
@@ -66,7 +66,7 @@ async def serving(kind: type[Base], options: NodeOptions, machine: ObjectMachine
         node.add_service(kind.__name__, service, add, streams=MAX_WATCHERS, peers_only=["Announce", "Compare", "State"])
         commands = [each for each in machine.methods.values() if each.is_command]
         parameters, shapes = {x.name: x.parameters for x in commands}, {x.name: x.shape for x in commands}
-        member = Member(me.local_id, max(ClusterVersion), parameters, shapes)
+        member = Member(node.raft.id, max(ClusterVersion), parameters, shapes)
 
         async def announce() -> None:
             await _announce(kind.__name__, options, member, known or listed)
@@ -84,7 +84,7 @@ async def _with_way_out(options: NodeOptions) -> AsyncIterator[None]:
     try:
         yield
     except OtherNodeError as error:
-        step = "if the node has moved, keep its id with --id; if this is a copy, use an empty directory"
+        step = "to continue as that node, correct --id; for a new node, use an empty directory"
         raise RaftError(f"{error}; {step}") from error
     except (ListenError, StorageError) as error:
         if options.owns_process or "in use" not in str(error):  # The port, or the directory.

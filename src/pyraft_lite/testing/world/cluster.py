@@ -34,6 +34,7 @@ KINDS = {
     Kind.UPGRADE: 5,
     Kind.TRANSFER: 5,
     Kind.REMOVAL: 4,
+    Kind.MOVE: 4,
 }
 
 
@@ -62,6 +63,7 @@ class World:
         self.machines = [Machine(loop, programs, directory / host, host, peers, self.log) for host in hosts]
         self.operator = Operator(loop, self.target)
         self.counts: Counter[str] = Counter()
+        self._spare_host = f"10.0.0.{size + 1}"
         self._repairs: dict[Callable[[], None], None] = {}
 
     @property
@@ -76,14 +78,15 @@ class World:
 
     @property
     def is_settled(self) -> bool:
-        """All nodes are members with their present disks, and have the same entries."""
+        """All nodes are members with their present disks and addresses, and have the same entries."""
         rafts = [machine.raft for machine in self.machines]
         last = {raft and (raft.last_index, raft.applied_index, raft.term) for raft in rafts}
         return len(last) == 1 and all(
             raft
             and raft.leader.address
             and raft.applied_index == raft.last_index
-            and raft.configuration.names(raft.id, raft.me.disk_id)
+            and (server := raft.configuration.names(raft.id, raft.me.disk_id))
+            and server.address == raft.me.address
             for raft in rafts
         )
 
@@ -130,6 +133,21 @@ class World:
             else:
                 machine.upgrade()
 
+    def move(self, machines: Sequence[Machine], hosts: Sequence[str]) -> None:
+        """Kills nodes, and gives them new IP addresses. Each node gets the updated list at its next start."""
+        for machine, host in zip(machines, hosts, strict=True):
+            machine.kill()
+            machine.host = host
+        for machine in self.machines:
+            machine.peers = tuple(each.address for each in self.machines)
+
+    def _next_hosts(self, hosts: list[str], *, uses_spare: bool) -> list[str]:
+        """Rotates IP addresses. There is only one spare, since the clients keep their list."""
+        if not uses_spare:
+            return hosts[1:] + hosts[:1]
+        *taken, self._spare_host = self._spare_host, *hosts
+        return taken
+
     def _inject(self, fault: Fault) -> None:
         network, machines = self.loop.network, [self.machines[number] for number in fault.nodes]
         hosts = [machine.host for machine in machines]
@@ -166,6 +184,11 @@ class World:
                 self._later(fault, machines[0].process.resume)
             case Kind.UPGRADE:
                 machines[0].upgrade()
+            case Kind.MOVE:
+                if self._is_complete() and not self.operator.removed:
+                    self.move(machines, self._next_hosts(hosts, uses_spare=fault.refuses))
+                    for machine in machines:
+                        self._later(fault, machine.start)
             case Kind.TRANSFER:
                 self.operator.transfer_leadership()
             case Kind.REMOVAL:
@@ -191,7 +214,7 @@ class World:
         return leader is not None and all(
             raft is not None
             and all(
-                server is not None and server.is_voter
+                server is not None and server.is_voter and server.address == raft.me.address
                 for server in (each.configuration.names(raft.id, raft.me.disk_id) for each in (raft, leader))
             )
             and raft.commit_index >= leader.commit_index - 50

@@ -35,8 +35,8 @@ Program: TypeAlias = Callable[[NodeOptions], Coroutine[Any, Any, None]]
 class _Store(JournaledStore):
     """Its files are closed when the process ends."""
 
-    def __init__(self, directory: Path, node_id: str) -> None:
-        super().__init__(directory, node_id)
+    def __init__(self, directory: Path, node_id: str, *, keeps_id: bool = False) -> None:
+        super().__init__(directory, node_id, keeps_id=keeps_id)
         PROCESS.get().at_end.append(self.close)
         PROCESS.get().parts["store"] = self
 
@@ -104,7 +104,8 @@ class Machine:
 
     Attributes:
         program, newest: Run a node until it stops. Upgrades bring the newest program.
-        address: Of the node.
+        id: Of the node: its first address.
+        host, peers: The machine's IP address, and the list with which the node starts.
         process: The latest process.
     """
 
@@ -120,13 +121,17 @@ class Machine:
         self.log = log
         self.program, self.newest = programs[0], programs[-1]
         self.host = host
-        self.address = f"{host}:{PORT}"
+        self.id = self.address
         self.directory = directory
         self.process = Process(host)
         self.process.is_alive = False
         self.processes: list[Process] = []
         self._loop = loop
-        self._peers = tuple(peers)
+        self.peers = tuple(peers)
+
+    @property
+    def address(self) -> str:
+        return f"{self.host}:{PORT}"
 
     @property
     def raft(self) -> Raft | None:
@@ -176,7 +181,7 @@ class Machine:
         self.processes.append(process)
         process.log = self.log
         config = Config(
-            local_id=self.address,
+            local_id=self.id,
             local_address=self.address,
             settings=Settings(trailing_logs=50),
             snapshot_interval=2,
@@ -186,7 +191,7 @@ class Machine:
             raft=config,
             directory=self.directory,
             listen=self.address,
-            peers=self._peers,
+            peers=self.peers,
             exit_on_shutdown=True,
             owns_process=False,
         )

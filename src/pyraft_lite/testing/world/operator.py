@@ -67,7 +67,7 @@ class Operator:
         self._start(self._admit(machine, has_to_notice and was_confirmed))
 
     async def _remove(self, machine: Machine) -> None:
-        error = await self._call(lambda admin: admin.RemoveServer(RemoveServerRequest(id=machine.address)))
+        error = await self._call(lambda admin: admin.RemoveServer(RemoveServerRequest(id=machine.id)))
         if machine in self.removed:
             self.removed[machine] = not error
 
@@ -79,7 +79,7 @@ class Operator:
                         await asyncio.sleep(PAUSE)
             except TimeoutError:
                 self._loop.call_exception_handler({"message": f"{machine.address} has not noticed its removal"})
-        request = AddVoterRequest(id=machine.address, address=machine.address)
+        request = AddVoterRequest(id=machine.id, address=machine.address)
         while True:
             machine.start()
             if not await self._call(lambda admin: admin.AddVoter(request)):

@@ -1,0 +1,151 @@
+"""Finds members that run at new addresses, and stops a node that is a copy of a member (R27).
+
+Votes and entries count for a disk, wherever it answers (R22). So a node may send to a new address at once, and the
+leader records it later. The danger is a copied directory, which has the same disk id: both copies would count.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import replace
+from math import inf
+from typing import TYPE_CHECKING
+
+from pyraft_lite.core.configuration import Configuration, Server
+from pyraft_lite.core.effects import Level
+from pyraft_lite.core.events import RpcFailed, RpcResponse
+from pyraft_lite.core.leader import Leader
+from pyraft_lite.core.messages import IntroduceRequest, IntroduceResponse, Peer
+
+if TYPE_CHECKING:
+    from pyraft_lite.core.raw_node import RawNode
+
+CHECKS = 3
+"""Rounds in which a node's disk must be absent from its recorded address before the node counts as moved."""
+
+INTERVAL = 0.5
+"""Election timeouts between two rounds of that check."""
+
+
+class Locator:
+    """Asks who answers at the known addresses, in rounds.
+
+    Attributes:
+        is_checking: The node has started at a new address, and may be a copy. It takes no part in the protocol yet.
+        due: When to call :meth:`tick`.
+        asked: The addresses whose answers the current round awaits, by rpc id.
+    """
+
+    def __init__(self, node: RawNode) -> None:
+        self._node = node
+        self.asked: dict[int, str] = {}
+        self._answers: dict[str, IntroduceResponse] = {}
+        self._claimed: dict[str, str] = {}  # Where members say that they run, by id.
+        self._found: dict[tuple[str, str], str] = {}  # New addresses, by recorded address and disk.
+        self._newest = Configuration()  # Of all nodes that answered in the last round.
+        self._aliases = {node.me.address}  # Addresses that lead to this process.
+        self.start(())
+
+    def start(self, listed: tuple[str, ...]) -> None:
+        """Starts the check, if this node runs at a new address. Called again when peers can reach the node."""
+        self._listed = tuple(address for address in listed if address != self._node.me.address)
+        self._absences: Counter[str] = Counter()
+        self.is_checking = bool(self.former_address)
+        self.due = self._node.now if self.is_checking and not self.asked else inf
+
+    def stop(self) -> None:
+        self.asked.clear()
+        self.due = inf
+
+    @property
+    def former_address(self) -> str:
+        """The address that the configuration records for this disk; "" if it leads to this process."""
+        return self._former_address_in(self._node.configurations.latest)
+
+    @property
+    def has_moved(self) -> bool:
+        """True if this node may record its own address. Without a list, the operator may have added it under another
+        name on purpose, for example because it runs with the default ``localhost``."""
+        node = self._node
+        is_reachable = self._listed or node.configurations.latest.at_address(node.me.address)
+        return bool(is_reachable) and self._absences[self.former_address] >= CHECKS
+
+    def locate(self, server: Server) -> Server:
+        """Returns a member with the address to which its requests go."""
+        address = self._found.get((server.address, server.disk_id))
+        return replace(server, address=address) if address else server
+
+    def note(self, request: IntroduceRequest) -> None:
+        """Remembers the address of a member that was started with a list, for the next round."""
+        if request.nodes and self._node.configurations.latest.get(request.sender.id):
+            self._claimed[request.sender.id] = request.sender.address
+
+    def tick(self) -> None:
+        if self._node.now >= self.due:
+            self.search()
+
+    def search(self) -> None:
+        """Starts a round, unless one is in progress."""
+        node, latest = self._node, self._node.configurations.latest
+        if self.asked or (latest and not any(server.disk_id for server in latest)):
+            return
+        self.due = inf
+        recorded = [server.address for server in (*latest, *self._newest)]
+        for address in sorted({*recorded, *self._listed, *self._claimed.values()} - {node.me.address}):
+            self.asked[node.send(Server("", address), IntroduceRequest(node.me, self._listed))] = address
+
+    def rpc_ended(self, event: RpcResponse | RpcFailed) -> None:
+        """Receives the outcome of a question, and decides after the last one."""
+        node, address = self._node, self.asked.pop(event.rpc_id)
+        answer = event.response if isinstance(event, RpcResponse) else None
+        if isinstance(answer, IntroduceResponse) and not answer.sender.is_foreign_to(node.me):
+            self._answers[address] = answer
+        if self.asked:
+            return
+        known = [(each.configuration_index, each.configuration) for each in self._answers.values()]
+        own = node.configurations.latest_index, node.configurations.latest
+        _, self._newest = max([own, *known], key=lambda each: each[0])
+        senders = {address: answer.sender for address, answer in self._answers.items()}
+        self._answers.clear()
+        self._follow_members(senders)
+        self._check_self(senders)
+
+    def _follow_members(self, senders: dict[str, Peer]) -> None:
+        node, found = self._node, {}
+        for server in node.configurations.latest:
+            places = {at: sender for at, sender in senders.items() if sender.disk_id == server.disk_id}
+            if server.id == node.me.id or not server.disk_id or server.address in places:
+                continue
+            key = server.address, server.disk_id
+            previous = self._found.get(key)
+            # Not at an address that only leads to the member, such as that of a load balancer.
+            addresses = [at for at, sender in places.items() if (sender.id, sender.address) == (server.id, at)]
+            if previous and (previous in addresses or not (addresses or previous in senders)):
+                found[key] = previous
+            elif len(addresses) == 1:
+                found[key] = addresses[0]
+                node.log_message(Level.WARNING, "member has moved", id=server.id, old=server.address, new=addresses[0])
+        has_changed, self._found = found != self._found, found
+        if has_changed and isinstance(node.role, Leader):
+            node.role.replication.update_peers()
+
+    def _check_self(self, senders: dict[str, Peer]) -> None:
+        node, me = self._node, self._node.me
+        same_disk = {at: sender for at, sender in senders.items() if sender.disk_id == me.disk_id}
+        self._aliases |= {at for at, sender in same_disk.items() if sender.address == me.address}
+        if (copies := sorted(same_disk.keys() - self._aliases)) and self._former_address_in(self._newest):
+            step = "to add a node, start it with an empty directory and an id of its own"
+            node.stop(f"this node's directory is a copy of that of {me.id}, which runs at {copies[0]}: {step}")
+            return
+        if former := self.former_address:
+            self._absences[former] = 0 if copies else self._absences[former] + 1
+        self.is_checking = self.is_checking and bool(former) and self._absences[former] < CHECKS
+        if self.is_checking:
+            self.due = node.now + INTERVAL * node.settings.election_timeout
+
+    def _former_address_in(self, configuration: Configuration) -> str:
+        me = self._node.me
+        server = configuration.names(me.id, me.disk_id)
+        return (
+            server.address if server and server.disk_id and me.disk_id and server.address not in self._aliases else ""
+        )

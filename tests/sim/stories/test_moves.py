@@ -1,0 +1,120 @@
+"""Whole nodes that return at new addresses (R27), and nodes that join without a vote."""
+
+import asyncio
+import re
+import shutil
+from dataclasses import dataclass
+from functools import partial
+
+import pytest
+
+from pyraft_lite import Replicated, command
+from pyraft_lite.objects.server import serving
+from pyraft_lite.testing.simulation import play
+from tests.sim.stories.harness import add_word, elected, get_words, members, operate, play_tracker, tracker
+
+NEW_HOSTS = ["10.0.3.1", "10.0.3.2", "10.0.3.3"]
+
+
+@dataclass
+class Counter(Replicated):
+    value: int = 0
+
+    @command
+    def add(self) -> int:
+        self.value += 1
+        return self.value
+
+
+def start(world):
+    for machine in world.machines:
+        machine.start()
+
+
+@pytest.mark.parametrize("hosts", [NEW_HOSTS, ["10.0.0.2", "10.0.0.1", "10.0.0.3"]], ids=["new", "swapped"])
+def test_nodes_of_a_class_keep_their_ids_at_new_addresses(hosts):
+    async def story(world):
+        await world.form()
+        async with Counter.connect(world.target) as counter:
+            await counter.add()
+        ids = [machine.id for machine in world.machines]
+        world.move(world.machines, hosts)
+        for machine in world.machines:
+            machine.id = machine.address  # As without --id.
+        start(world)
+        async with Counter.connect(world.machines[0].peers, timeout=30) as counter:
+            assert await counter.add() == 2
+        await world.wait_for(lambda: world.is_settled)
+        recorded = {server.id: server.address for server in world.leader.raft.configuration}
+        assert recorded == dict(zip(ids, world.machines[0].peers, strict=True))
+
+    assert not play(story, [partial(serving.run, Counter)]).loop.errors
+
+
+def test_nodes_without_a_list_may_swap_addresses():
+    async def story(world):
+        await world.form()
+        await add_word(world.leader, "before")
+        world.move(world.machines, ["10.0.0.2", "10.0.0.3", "10.0.0.1"])
+        for machine in world.machines:
+            machine.peers = ()
+        start(world)
+        await world.wait_for(lambda: world.is_settled)
+        assert "before" in await get_words(world.leader)
+
+    play_tracker(story)
+
+
+def test_a_moved_node_without_a_list_prints_the_command_that_records_its_address(caplog):
+    async def story(world):
+        await world.form()
+        moved = world.followers[0]
+        world.move([moved], NEW_HOSTS[:1])
+        moved.peers = ()
+        moved.start()
+        await asyncio.sleep(20)
+        assert moved.address not in members(world.leader)
+        target, name, address = re.search(r"raftadmin --leader (\S+) add_voter (\S+) (\S+) 0", caplog.text).groups()
+        assert not await operate(target, "AddVoter", id=name, address=address)
+        await world.wait_for(lambda: world.is_settled)
+
+    play_tracker(story)
+
+
+def test_a_copy_stops_and_names_its_original():
+    async def story(world):
+        first, second = world.machines
+        first.program = tracker(bootstrap=True, peers=())
+        first.start()
+        await elected(world)
+        first.kill()
+        shutil.copytree(first.directory, second.directory)
+        first.start()
+        await elected(world)
+        second.start()
+        await world.wait_for(lambda: world.loop.errors)
+        error = str(world.loop.errors.pop()["exception"])
+        assert f"this node's directory is a copy of that of {first.id}, which runs at {first.address}" in error
+        assert await add_word(first, "after")
+
+    play_tracker(story, 2)
+
+
+def test_a_node_joins_without_a_vote_and_says_when_it_has_one(caplog):
+    async def story(world):
+        first, replica = world.machines
+        first.program = tracker(bootstrap=True, peers=())
+        replica.program = tracker(join=(first.address,), peers=(), nonvoter=True)
+        await world.form()
+        assert members(first) == {first.address: True, replica.address: False}
+        assert not await operate(world.target, "AddVoter", id=replica.id, address=replica.address)
+        await world.wait_for(lambda: world.is_settled)
+        replica.kill()
+        replica.start()
+        await world.wait_for(lambda: "--nonvoter has no effect" in caplog.text)
+        target, name = re.search(r"raftadmin --leader (\S+) demote_voter (\S+) 0", caplog.text).groups()
+        await asyncio.sleep(5)
+        assert not await operate(target, "DemoteVoter", id=name)
+        assert not members(await elected(world, replica))[replica.address]
+
+    play_tracker(story, 2)

@@ -1,0 +1,137 @@
+"""Members that return at new addresses, and copies of their directories (R27)."""
+
+from itertools import permutations
+
+import pytest
+
+from pyraft_lite.core import State
+from pyraft_lite.core.configuration import ChangeCommand
+from tests.sim.mutants import moves
+from tests.sim.steering import Cluster
+
+TRACES = []
+
+
+def trace(bug):
+    def add(function):
+        TRACES.append((function, bug))
+        return function
+
+    return add
+
+
+def move(cluster, *nodes, swap=False):
+    cluster.simulation._faults.move(nodes, swap=swap)
+
+
+def is_recorded(cluster, *nodes):
+    leader = cluster.leader
+    is_committed = leader and leader.core.configurations.latest_index <= leader.core.commit_index
+    return is_committed and all(cluster.member(node).address == node.address for node in nodes)
+
+
+def between(one, other):
+    return list(permutations((one.address, other.address)))
+
+
+def full_copy(cluster, node):
+    """Returns a copy that the simulation treats as a node, so that it may act without violating an invariant."""
+    copy = node.copy()
+    cluster.nodes.append(copy)
+    return copy
+
+
+@trace(moves.addresses_are_recorded_one_at_a_time)
+def all_nodes_rotate_their_addresses(seed):
+    cluster = Cluster(seed)
+    cluster.wait_for_leader()
+    move(cluster, *cluster.nodes, swap=True)
+    cluster.start(*cluster.nodes)
+    cluster.must_accept_writes()
+    cluster.must("the addresses are recorded", lambda: is_recorded(cluster, *cluster.nodes))
+    cluster.end()
+
+
+@trace(moves.a_member_is_followed_while_it_still_answers)
+def a_copy_cannot_reach_its_original(seed):
+    """Another member is down, so the leader searches, and finds the disk twice."""
+    cluster = Cluster(seed)
+    leader, original, down = cluster.wait_for_leader()
+    copy = full_copy(cluster, original)
+    cluster.simulation.network.cut.update(between(copy, original))
+    cluster.stop(down)
+    cluster.start(copy)
+    cluster.must_not("the leader follows the copy", lambda: copy.core.leader)
+    assert cluster.leader is leader
+
+
+@trace(moves.one_lost_message_makes_a_copy_a_member)
+def a_copy_starts_while_its_original_restarts(seed):
+    cluster = Cluster(seed)
+    _, original, _ = cluster.wait_for_leader()
+    copy = original.copy()
+    cluster.stop(original)
+    cluster.start(copy)
+    cluster.must_not("the copy takes part", lambda: not copy.core.locator.is_checking, seconds=0.7)
+    cluster.start(original)
+    cluster.must("the copy stops", lambda: copy.core.state is State.SHUTDOWN)
+    cluster.end()
+
+
+@trace(moves.a_node_trusts_its_own_configuration)
+def the_old_machine_returns_after_a_move(seed):
+    cluster = Cluster(seed)
+    _, moved, _ = cluster.wait_for_leader()
+    cluster.stop(moved)
+    left_behind, network = full_copy(cluster, moved), cluster.simulation.network
+    del network.nodes[left_behind.address]
+    left_behind.address, left_behind.first_start = moved.address, None
+    move(cluster, moved)
+    cluster.start(moved)
+    cluster.must("the address is recorded", lambda: is_recorded(cluster, moved))
+    network.nodes[left_behind.address] = left_behind
+    cluster.start(left_behind)
+    cluster.must("the old directory stops", lambda: left_behind.core.state is State.SHUTDOWN)
+    assert moved.core.leader
+
+
+@trace(moves.a_member_is_followed_by_its_id)
+def a_node_moves_without_its_disk(seed):
+    cluster = Cluster(seed)
+    _, moved, _ = cluster.wait_for_leader()
+    move(cluster, moved)
+    cluster.lose_disk(moved)
+    cluster.must_not("the leader sends it entries", moved.disk.last_index)
+    assert cluster.has_logged(moved, "cannot join the cluster")
+
+
+@pytest.mark.parametrize("trace", [trace for trace, _ in TRACES], ids=lambda trace: trace.__name__)
+def test_the_rule_holds(trace):
+    trace(0)
+
+
+@pytest.mark.parametrize(("trace", "bug"), TRACES, ids=[trace.__name__ for trace, _ in TRACES])
+def test_the_trace_reveals_the_bug(trace, bug):
+    with bug.put_back():
+        assert bug.is_shown_by(0, trace)
+
+
+def test_an_address_of_a_member_that_is_down_is_recorded_after_its_removal():
+    cluster = Cluster(0)
+    _, moved, down = cluster.wait_for_leader()
+    move(cluster, moved, down, swap=True)
+    cluster.start(moved)
+    cluster.must_accept_writes()
+    cluster.wait(lambda: cluster.has_logged(cluster.leader or moved, f"remove_server {down.name} 0"))
+    cluster.change(ChangeCommand.REMOVE_SERVER, down)
+    cluster.must("the address is recorded", lambda: is_recorded(cluster, moved))
+
+
+def test_two_copies_at_new_addresses_do_not_both_run():
+    cluster = Cluster(0)
+    _, original, _ = cluster.wait_for_leader()
+    move(cluster, original)
+    copy = original.copy()
+    cluster.start(original, copy)
+    cluster.must("the copy stops", lambda: copy.core.state is State.SHUTDOWN)
+    cluster.end()
