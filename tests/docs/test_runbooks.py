@@ -84,9 +84,7 @@ FAULTS = {
     "Moved address": """
         on node3 'systemctl stop pyraft-lite@node3'
         cp -r node3/disk/node3 node4/disk
-        cp node4/etc/node4.env node4/etc/node3.env
-        on node4 'systemctl start pyraft-lite@node3'
-        until grep 'the cluster knows' node4/log; do sleep 0.1; done""",
+        cp node4/etc/node4.env node4/etc/node3.env""",
     "Full disk": """
         mkdir node2/disk/node2/damaged-1
         cat /dev/zero > node2/disk/node2/damaged-1/data.mdb || true
