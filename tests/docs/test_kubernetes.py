@@ -1,0 +1,55 @@
+"""The manifest and the update script of docs/kubernetes.md never stop a node that the quorum needs."""
+
+import json
+import re
+from pathlib import Path
+
+import pytest
+
+from pyraft_lite.testing.processes import PATIENCE
+from tests.docs.walk_through import ROOT, blocks, run
+
+PAGE = "docs/kubernetes.md"
+
+KUBECTL = """
+sleep() { :; }
+fails_once() { [ ! -e "$1" ] && touch "$1"; }
+kubectl() {
+    shift 2
+    case "$*" in
+    "get statefulset"*) echo 2 ;;
+    wait*) ;;
+    "get pods"*'!=2'*) echo theatre-0 theatre-2 ;;
+    "get pods"*) if fails_once "terminating-$pod"; then echo absent >>calls; else echo "pod/$pod"; fi ;;
+    exec*status) if fails_once "degraded-$2"; then echo degraded >>calls; return 3; fi; echo healthy >>calls ;;
+    "create --raw /api/v1/namespaces/default/pods/$pod/eviction -f -")
+        cat >"$pod.json"
+        if fails_once "budget-$pod"; then echo denied >>calls; return 1; fi
+        echo "evicted-$pod" >>calls
+        rm "degraded-$pod" ;;
+    *) exit 2 ;;
+    esac
+}
+"""
+"""Stands in for a cluster with two outdated pods, in which each step has to be retried once."""
+
+
+def test_the_manifest_spreads_the_nodes_and_leaves_restarts_to_evictions():
+    yaml = pytest.importorskip("yaml")
+    (manifest,) = re.findall(r"^```yaml\n(.*?)^```", (ROOT / PAGE).read_text(), re.MULTILINE | re.DOTALL)
+    specs = {each["kind"]: each["spec"] for each in yaml.safe_load_all(manifest)}
+    template = specs["StatefulSet"]["template"]
+    pods = {"matchLabels": template["metadata"]["labels"]}
+    assert specs["StatefulSet"]["updateStrategy"]["type"] == "OnDelete"
+    assert specs["PodDisruptionBudget"] == {"maxUnavailable": 1, "selector": pods}
+    rules = template["spec"]["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
+    assert rules == [{"topologyKey": "kubernetes.io/hostname", "labelSelector": pods}]
+
+
+def test_the_script_checks_the_status_before_each_eviction_and_waits_for_the_new_pod(tmp_path: Path):
+    run([KUBECTL, *blocks(PAGE, "bash")], tmp_path, PATIENCE)
+    expected = []
+    for pod in ("theatre-0", "theatre-2"):
+        expected += ["degraded", "healthy", "denied", "healthy", f"evicted-{pod}", "absent", "degraded", "healthy"]
+        assert json.loads((tmp_path / f"{pod}.json").read_text())["metadata"] == {"name": pod}
+    assert (tmp_path / "calls").read_text().split() == expected
