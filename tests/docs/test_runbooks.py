@@ -66,11 +66,12 @@ FAULTS = {
         until grep 'disk hangs' node2/log; do sleep 0.1; done""",
     "Wrong restore": f"""
         raftadmin $NODES backup words.backup
-        cp words.backup node1/disk
+        cp words.backup opt
         raftadmin --leader $NODES apply_log {LATER} ''
         on node1 'systemctl stop pyraft-lite@node1; rm -r /var/lib/pyraft-lite/node1'
-        on node1 'RAFT_RESTORE=/var/lib/pyraft-lite/words.backup systemctl start pyraft-lite@node1' || true
-        until grep 'leave out --restore' node1/log; do sleep 0.1; done # It serves before it hears from its peers.""",
+        on node1 'RAFT_RESTORE=/opt/words.backup systemctl start pyraft-lite@node1' || true
+        until grep 'leave out --restore' node1/log; do sleep 0.1; done # It serves before it hears from its peers.
+        rm opt/words.backup""",
     "Expired certificate": """
         cp short.pem node2/etc/node2.pem
         cp short.key node2/etc/node2.key
@@ -102,6 +103,8 @@ class Cluster(Machines):
         super().__init__(directory)
         authority = self.authority = Authority(directory)
         authority.issue("admin")
+        shutil.copy(ROOT / "deploy/install.sh", directory)
+        (directory / "pyraft_lite-0.12.0-py3-none-any.whl").touch()
         for name in NAMES:
             settings = directory / name / "etc"
             settings.mkdir(parents=True)

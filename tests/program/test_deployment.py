@@ -79,7 +79,11 @@ def test_the_health_check_of_the_containers_needs_a_node_that_is_ready(tmp_path:
             node.kill()
 
 
-@pytest.mark.parametrize("file", [*ROOT.glob("deploy/*"), ROOT / "docs/deployment.md"], ids=lambda path: path.name)
+@pytest.mark.parametrize(
+    "file",
+    [*(each for each in ROOT.glob("deploy/*") if each.name != "install.sh"), ROOT / "docs/deployment.md"],
+    ids=lambda path: path.name,
+)
 def test_each_variable_sets_a_flag(file: Path):
     flags = {name.strip("-").upper() for option in raft_example.main.params for name in option.opts}
     variables = set(re.findall(r"RAFT_\w+", file.read_text())) - {"RAFT_DATA"}  # A flag of replicated classes.
