@@ -75,7 +75,7 @@ async def resolve(address: str) -> Sequence[AddressInfo]:
     if lookup is None:
         lookup = Future()
         lookup.set_running_or_notify_cancel()  # No caller can cancel the lookup for the others.
-        if _is_ip(host):  # This asks no name server, so it needs no thread.
+        if is_ip(host):  # This asks no name server, so it needs no thread.
             _look_up(host, port, lookup)
             return lookup.result()
         try:
@@ -89,7 +89,8 @@ async def resolve(address: str) -> Sequence[AddressInfo]:
     return await asyncio.wrap_future(lookup)
 
 
-def _is_ip(host: str) -> bool:
+def is_ip(host: str) -> bool:
+    """Returns whether a host is an IP address."""
     with contextlib.suppress(ValueError):
         ip_address(host)
         return True

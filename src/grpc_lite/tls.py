@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from grpc_lite import system
+from grpc_lite.addresses import is_ip
 from grpc_lite.logs import LimitedLog
 from grpc_lite.tls_files import find_defect
 
@@ -28,6 +29,7 @@ class _Contexts(NamedTuple):
     client: ssl.SSLContext
     valid_from: int
     expires_at: int
+    names: frozenset[str]
     encoded: bytes
 
 
@@ -80,6 +82,11 @@ class Tls:
     def expires_at(self) -> int:
         """The Unix time at which the certificate expires."""
         return self._current().expires_at
+
+    @property
+    def names(self) -> frozenset[str]:
+        """The names that identify this process as a client; see :func:`names_of`."""
+        return self._current().names
 
     def is_own(self, encoded: bytes) -> bool:
         """Returns whether a certificate in DER is the one that this process presents."""
@@ -139,8 +146,8 @@ class Tls:
         return _Contexts(server, client, *verified)
 
 
-def _verify(server: ssl.SSLContext, certificate: Path, key: Path) -> tuple[int, int, bytes]:
-    """Checks the dates and the authority of a certificate by a handshake in memory. Returns the dates and DER.
+def _verify(server: ssl.SSLContext, certificate: Path, key: Path) -> tuple[int, int, frozenset[str], bytes]:
+    """Checks the dates and the authority of a certificate by a handshake in memory. Returns dates, names and DER.
 
     Raises:
         ssl.SSLError: The server refuses the certificate.
@@ -156,7 +163,7 @@ def _verify(server: ssl.SSLContext, certificate: Path, key: Path) -> tuple[int, 
             side.do_handshake()
     accepting.do_handshake()
     found: Any = accepting.getpeercert()
-    return *dates_of(found), accepting.getpeercert(binary_form=True) or b""
+    return *dates_of(found), names_of(found), accepting.getpeercert(binary_form=True) or b""
 
 
 def dates_of(certificate: Mapping[str, Any]) -> tuple[int, int]:
@@ -171,3 +178,12 @@ def names_of(certificate: Mapping[str, Any]) -> frozenset[str]:
         for kind, name in certificate.get("subjectAltName", ())
         if kind in _NAMES and _NAMES[kind].fullmatch(name)
     )
+
+
+def explain_mismatch(names: frozenset[str], allowed: frozenset[str]) -> str:
+    """Returns a suffix for an error that says why a wildcard or an IP address did not match; "" for other names."""
+    if not names or any(map(is_ip, allowed)):
+        return " (only the DNS names and URIs of a certificate count, not its IP addresses or its common name)"
+    if any("*" in name for name in names | allowed):
+        return " (wildcards are not expanded: a name must be listed exactly as the certificate has it)"
+    return ""

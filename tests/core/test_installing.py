@@ -1,10 +1,12 @@
 """R15: how a follower installs a snapshot."""
 
 import dataclasses
+from copy import deepcopy
+from dataclasses import replace
 
 import pytest
 
-from pyraft_lite.core import Settings, State
+from pyraft_lite.core import Settings, State, raw_node
 from pyraft_lite.core.configuration import Change, ChangeCommand, Configuration
 from pyraft_lite.core.effects import Apply, CompactLog, ReceiveSnapshot, RestoreSnapshot
 from pyraft_lite.core.events import ChangeMembership, SnapshotReceived, SnapshotReceiveFailed, SnapshotTaken, Stop
@@ -228,6 +230,23 @@ def test_a_snapshot_compacts_the_log_except_for_the_trailing_entries() -> None:
     assert node.of(CompactLog) == [CompactLog(15)]
     assert node.core.log.first_index == 16
     assert (node.core.log.snapshot_index, node.core.log.snapshot_term) == (18, 1)
+
+
+@pytest.mark.parametrize(
+    ("settings", "snapshot_size", "kept"),
+    [
+        (Settings(), 0, 3),
+        (deepcopy(replace(Settings(), lease_reads=True)), 0, 3),
+        (Settings(), 500, 7),
+        (Settings(trailing_logs=10240), 0, 20),
+    ],
+)
+def test_trailing_entries_are_limited_by_bytes_unless_their_number_is_given(settings, snapshot_size, kept, monkeypatch):
+    monkeypatch.setattr(raw_node, "TRAILING_BYTES", 250)  # An entry has about 68 bytes.
+    node = follower(terms=[1] * 19, settings=settings)
+    node.ask(AppendEntriesRequest(1, peer("B"), 20, 1, leader_commit=20))
+    node.step(SnapshotTaken(replace(node.core.snapshot_point(20), size=snapshot_size)))
+    assert node.core.log.first_index == 21 - kept
 
 
 def test_a_log_shorter_than_the_trailing_entries_is_not_compacted() -> None:

@@ -1,11 +1,13 @@
 """The log: entries in memory, durable entries, and reads from the store."""
 
+import random
 from collections.abc import Callable
 from contextlib import suppress
 
 import pytest
 
-from pyraft_lite.core.entry import Position
+from pyraft_lite.core import log as log_module
+from pyraft_lite.core.entry import Entry, EntryType, Position
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.core.log import RECENT_BYTES, RaftLog
 from tests.core.driver import DictStore, commands
@@ -218,3 +220,32 @@ def test_memory_stays_bounded_after_a_truncation_of_entries_on_disk(
     log.append([entry._replace(data=LARGE) for entry in commands(first, *[2] * 40)], 1)
     log.written(1)
     assert held(store, log) == list(range(first + 20, first + 40))
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_trailing_entries_are_counted_after_any_changes_and_restarts(seed, monkeypatch):
+    monkeypatch.setattr(log_module, "TRAILING_LOGS", 8)
+    rng, store = random.Random(seed), DictStore()
+    log = RaftLog(store)
+    for seq in range(200):
+        index = rng.randint(log.first_index, log.last_index + 1)
+        match rng.choice(["append"] * 12 + ["truncate", "compact", "restart", "restart", "drop"]):
+            case "append":
+                entry = Entry(log.last_index + 1, 1, EntryType.COMMAND, bytes(rng.choice([0, 36, 936])))
+                log.append([entry], seq)
+                store.log[entry.index] = entry
+            case "truncate":
+                log.truncate(index)
+                store.log = {at: entry for at, entry in store.log.items() if at < index}
+            case "compact":
+                log.compact(index - 1)
+                store.compact(Position(index - 1))
+            case "restart":
+                log = RaftLog(store)
+            case "drop":
+                store.compact(Position(log.last_index + 3))
+                log.drop(log.last_index + 3, 1)
+        if rng.random() < 0.5:
+            limit = rng.choice([0, 100, 1100, 3000, PLENTY])
+            newest = [store.log[at].size for at in sorted(store.log, reverse=True)][:8]
+            assert log.count_trailing(limit) == max(n for n in range(len(newest) + 1) if sum(newest[:n]) <= limit)

@@ -85,7 +85,7 @@ EXPIRED = {"not_before": datetime.now(UTC) - timedelta(days=2), "not_after": dat
 async def test_both_sides_prove_who_they_are(
     authority: Authority, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("grpc_lite.tls._verify", lambda *_: (0, 0, b""))  # An attacker skips this check.
+    monkeypatch.setattr("grpc_lite.tls._verify", lambda *_: (0, 0, frozenset(), b""))  # An attacker skips this check.
     client = authority.tls("client")
     stranger = Authority(tmp_path)
     async with serving(authority.tls("localhost")) as address:
@@ -120,6 +120,27 @@ async def test_only_certain_names_may_call_a_service(authority: Authority, caplo
             await call(address, authority.tls("mallory"))
     assert [*server.outcomes()] == [(ECHO, "OK", 1), (ECHO, "PERMISSION_DENIED", 1)]
     assert caplog.messages == ["mallory may not call /Echo/Echo"]
+
+
+@pytest.mark.parametrize(
+    ("name", "listed", "reason"),
+    [
+        ("*.raft.test", "a.raft.test", "wildcards are not expanded"),
+        ("a.raft.test", "*.raft.test", "wildcards are not expanded"),
+        ("127.0.0.1", "127.0.0.1", "not its IP addresses"),
+        ("127.0.0.1", "nodea", "not its IP addresses"),
+        ("nodea", "::1", "not its IP addresses"),
+    ],
+)
+async def test_a_rejected_wildcard_or_ip_address_gets_the_reason(name, listed, reason, authority):
+    async with serving(authority.tls("localhost"), clients=frozenset({listed})) as address:
+        with pytest.raises(CallError, match=f"PERMISSION_DENIED: .* may not call /Echo/Echo .*{reason}"):
+            await call(address, authority.tls(name))
+
+
+async def test_a_wildcard_certificate_is_admitted_by_its_literal_name(authority):
+    async with serving(authority.tls("localhost"), clients=frozenset({"*.raft.test"})) as address:
+        assert await call(address, authority.tls("*.raft.test")) == b"hello"
 
 
 async def test_future_refusals_are_logged_while_a_cluster_migrates(

@@ -13,12 +13,14 @@ from unittest.mock import Mock
 
 import pytest
 
+from pyraft_lite.core import raw_node
 from pyraft_lite.core.errors import RaftError, StorageError
 from pyraft_lite.node.services.cluster_status import StatusService
 from pyraft_lite.runtime import State, fsm, snapshots
 from pyraft_lite.runtime.fsm_runner import ENTRY_COST
 from pyraft_lite.runtime.writer import Writer
-from tests.runtime.raft_cluster import SHORT, STEADY, Member, cluster
+from pyraft_lite.storage.journaled_store import RESERVE_BYTES
+from tests.runtime.raft_cluster import SHORT, STEADY, Journal, JournalSnapshot, Member, cluster
 
 LIMIT = 100_000
 NEVER = {"snapshot_interval": 3600.0, "snapshot_threshold": 1}
@@ -198,3 +200,40 @@ async def test_a_compaction_that_a_stop_interrupts_continues_after_the_start(tmp
         await node.start()
         while node.store.log_start().index < last.index - 5:  # noqa: ASYNC110 - no event reports it
             await asyncio.sleep(0.01)
+
+
+@pytest.mark.virtual_time
+async def test_large_entries_are_deleted_and_a_lagging_follower_catches_up(tmp_path, monkeypatch):
+    monkeypatch.setattr(snapshots, "MIN_LOG_BYTES", 10**9)
+    monkeypatch.setattr(Journal, "snapshot", lambda journal: JournalSnapshot(journal.commands[-1]))  # A small state.
+    async with cluster(tmp_path, 3, SHORT, **NEVER) as members:
+        leader = await members.leader()
+        follower = members.followers()[0]
+        await follower.stop()
+        await leader.raft.apply_all([bytes(LIMIT)] * 20)
+        await leader.raft.snapshot()
+        assert leader.store.log_start().index == 0
+        last = await leader.raft.apply(b"last")
+        monkeypatch.setattr(raw_node, "TRAILING_BYTES", 3 * LIMIT)
+        await leader.raft.snapshot()
+        await follower.start()
+        await follower.until_applied(last.index)
+        assert follower.journal.commands == [b"last"]
+        assert leader.store.log_start().index == last.index - 3
+
+
+async def test_large_entries_from_before_a_restart_are_deleted_and_their_space_is_freed(tmp_path, monkeypatch):
+    monkeypatch.setattr(raw_node, "TRAILING_BYTES", 3_500_000)
+    monkeypatch.setattr(Journal, "snapshot", lambda journal: JournalSnapshot(b"small"))
+    async with cluster(tmp_path, 1, replace(STEADY, trailing_logs=10240)) as members:
+        (node,) = members.values()
+        last = (await node.raft.apply_all([bytes(1_000_000)] * 30))[-1]
+        await node.raft.snapshot()
+        await node.stop()
+        before = (node.directory / "data.mdb").stat().st_size
+        node.settings = STEADY
+        for _ in range(2):  # The first start deletes the entries, and the second one rewrites the file.
+            await node.start()
+            await node.stop()
+        assert node.store.log_start().index == last.index - 3
+        assert (node.directory / "data.mdb").stat().st_size < RESERVE_BYTES + 4_000_000 < before

@@ -21,7 +21,7 @@ from grpc_lite.server.connections import Connections, Places, connection_limit
 from grpc_lite.server.listener import Listener
 from grpc_lite.server.methods import Methods, ServerMethod, parse_headers
 from grpc_lite.status import Status
-from grpc_lite.tls import Tls, names_of
+from grpc_lite.tls import Tls, explain_mismatch, names_of
 
 logger = logging.getLogger(__name__)
 
@@ -281,8 +281,9 @@ class AcceptedConnection(Http2Protocol[ServerConnection]):
         if clients & self.names or self._is_own_certificate or (is_plaintext and not is_enforced):
             return None
         client = ", ".join(sorted(self.names))[:100] or "a client without a TLS name"
-        text = f"{client} may not call {method.path}"
-        self._server.denied.write(text if is_enforced else f"{text} once TLS is required")
+        when = "" if is_enforced else " once TLS is required"
+        text = f"{client} may not call {method.path}{when}{explain_mismatch(self.names, clients)}"
+        self._server.denied.write(text)
         return refuse(grpc.StatusCode.PERMISSION_DENIED, text) if is_enforced else None
 
     def going_away(self) -> None:

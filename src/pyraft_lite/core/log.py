@@ -4,12 +4,15 @@ The store lags behind, since writes take time. So :class:`RaftLog` keeps the fir
 every entry in memory that is not durable yet.
 """
 
+from bisect import bisect_right
 from collections import deque
 from collections.abc import Sequence
+from itertools import accumulate
 from typing import Protocol
 
 from pyraft_lite.core.entry import Entry, Position, fitting
 from pyraft_lite.core.errors import StorageError
+from pyraft_lite.core.settings import TRAILING_LOGS
 
 RECENT_BYTES = 8 * 1024 * 1024
 """The most bytes of entries in memory; above it, the older half is removed. So replication rarely reads the disk."""
@@ -60,6 +63,7 @@ class RaftLog:
         self._store = store
         self._recent: list[Entry] = []  # all entries from _recent_from to last_index
         self._recent_bytes = 0
+        self._sizes: deque[int] = deque(maxlen=TRAILING_LOGS)  # of the newest entries, up to last_index
         self._writing: deque[list[int]] = deque()  # [seq, last index it makes durable] of each write in progress
         self.snapshot_index = snapshot_index
         self.snapshot_term = snapshot_term
@@ -110,11 +114,26 @@ class RaftLog:
         chosen = self._recent[low - recent_from : high + 1 - recent_from]
         return fitting(chosen, max_bytes) if self._recent_bytes > max_bytes else chosen
 
+    def count_trailing(self, max_bytes: int) -> int:
+        """Returns how many of the newest entries fit into ``max_bytes``, at most ``TRAILING_LOGS``.
+
+        Raises:
+            StorageError: an entry cannot be read.
+        """
+        sizes, length = self._sizes, self.last_index + 1 - self.first_index
+        total = sum(sizes)
+        while len(sizes) < min(length, TRAILING_LOGS) and total <= max_bytes:  # After a restart or a truncation.
+            index = self.last_index - len(sizes)
+            sizes.appendleft(self.entries(index, index, 0)[0].size)
+            total += sizes[0]
+        return min(bisect_right(list(accumulate(reversed(sizes))), max_bytes), length)
+
     def append(self, entries: Sequence[Entry], seq: int) -> None:
         """Appends entries, which the write ``seq`` will make durable."""
         self._recent += entries
-        for entry in entries:
-            self._recent_bytes += entry.size
+        sizes = [entry.size for entry in entries]
+        self._sizes += sizes
+        self._recent_bytes += sum(sizes)
         self.last_index = entries[-1].index
         self._writing.append([seq, self.last_index])
 
@@ -123,6 +142,8 @@ class RaftLog:
         keep = max(from_index - self._recent_from, 0)
         self._recent_bytes -= _size(self._recent[keep:])
         del self._recent[keep:]
+        for _ in range(min(self.last_index + 1 - from_index, len(self._sizes))):
+            self._sizes.pop()
         self._recent_from = min(self._recent_from, from_index)
         self.last_index = from_index - 1
         self.durable_index = min(self.durable_index, self.last_index)
@@ -140,6 +161,7 @@ class RaftLog:
     def drop(self, snapshot_index: int, snapshot_term: int) -> None:
         """Removes all entries. The log now begins after this snapshot."""
         self._recent.clear()
+        self._sizes.clear()
         self._recent_bytes = 0
         self._writing.clear()
         self.set_snapshot(snapshot_index, snapshot_term)

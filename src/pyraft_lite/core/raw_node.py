@@ -26,7 +26,7 @@ from pyraft_lite.core.log import LogReader, RaftLog
 from pyraft_lite.core.messages import Peer, Request, Response, SnapshotMeta
 from pyraft_lite.core.own_membership import OwnMembership
 from pyraft_lite.core.role import Role, StoppedRole
-from pyraft_lite.core.settings import Settings
+from pyraft_lite.core.settings import TRAILING_BYTES, Default, Settings
 from pyraft_lite.core.voting import handle_pre_vote, handle_vote
 
 SHORT_DELAY = 0.1
@@ -271,8 +271,11 @@ class RawNode:
         self.adopt_cluster()
 
     def compact(self) -> None:
-        """Deletes the entries that the latest snapshot holds, except the last ``trailing_logs`` of the log."""
-        to_index = min(self.log.snapshot_index, self.log.last_index - self.settings.trailing_logs)
+        """Deletes the entries that the latest snapshot holds, except the trailing ones; see :class:`Settings`."""
+        trailing = self.settings.trailing_logs
+        if self.snapshot and isinstance(trailing, Default):
+            trailing = self.log.count_trailing(max(TRAILING_BYTES, self.snapshot.size))
+        to_index = min(self.log.snapshot_index, self.log.last_index - trailing)
         self.configurations.compact(self.log.snapshot_index)
         if to_index >= self.log.first_index:
             self.log_message(Level.INFO, "compacting logs", **{"from": self.log.first_index, "to": to_index})

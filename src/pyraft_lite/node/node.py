@@ -40,7 +40,8 @@ from pyraft_lite.pb.raft_admin_pb2_grpc import add_RaftAdminServicer_to_server
 from pyraft_lite.pb.raft_backup_pb2_grpc import add_RaftBackupServicer_to_server
 from pyraft_lite.pb.raft_status_pb2_grpc import add_RaftStatusServicer_to_server
 from pyraft_lite.pb.raft_transport_pb2_grpc import add_RaftTransportServicer_to_server
-from pyraft_lite.program.addresses import warn_of_exposure
+from pyraft_lite.program.addresses import naming_flag, warn_of_exposure
+from pyraft_lite.program.flags import warn_of_stray_text
 from pyraft_lite.program.process import allow_open_files
 from pyraft_lite.program.signals import stop_signals
 from pyraft_lite.program.systemd import notify
@@ -126,6 +127,10 @@ class Node:
         loop = asyncio.get_running_loop()
         config = self._options.raft
         timeout = STOP_TIMEOUT + config.settings.election_timeout
+        warn_of_stray_text("data directory", self._options.directory)
+        warn_of_stray_text("node id", config.local_id)
+        warn_of_stray_text("--restore", self._options.restore)
+        self._security.warn_of_names()
 
         def stop(number: int, _: object) -> None:
             signal.signal(number, signal.SIG_IGN)  # A second signal must not restart the timeout.
@@ -233,7 +238,8 @@ class Node:
         add_reflection(server, (*self._services, *LIMITS))
         listen = self._options.listen
         await warn_of_exposure(listen, is_encrypted=self._security.is_required)
-        await server.start(listen)
+        with naming_flag("" if listen == self._options.raft.local_address else "--listen", listen):
+            await server.start(listen)
         http = None
         try:
             if self._start is not None:
@@ -306,7 +312,8 @@ class Node:
         except ImportError as error:
             raise ListenError(f"--http_address needs the package {error.name}: install pyraft-lite[http]") from error
         http = HttpServer(self.raft, self._server, status)
-        await http.start(self._options.http_address)
+        with naming_flag("--http_address", self._options.http_address):
+            await http.start(self._options.http_address)
         return http
 
     # -- end --------------------------------------------------------------------------------------------------------

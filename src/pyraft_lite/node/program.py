@@ -21,7 +21,16 @@ from pyraft_lite.core.errors import RaftError
 from pyraft_lite.core.settings import MAX_APPEND_ENTRIES
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.program.addresses import check_address
-from pyraft_lite.program.flags import Address, Duration, NodeId, UserPath, add_flags, check_new_id, misspelled_variables
+from pyraft_lite.program.flags import (
+    Address,
+    Duration,
+    NodeId,
+    UserPath,
+    add_flags,
+    check_new_id,
+    check_stray_text,
+    misspelled_variables,
+)
 from pyraft_lite.program.logs import FORMATS, LEVELS, configure
 from pyraft_lite.program.output import write_in_background
 from pyraft_lite.program.process import run_process
@@ -117,6 +126,9 @@ def options_flags(*, apply_on_loop: bool) -> Callable[[Callable[..., Any]], Call
                 raise click.UsageError("use only one of --peers, --join and bootstrapping")
             if others["restore"] and (others["join"] or others["bootstrap"]):
                 raise click.UsageError("--restore begins a cluster by itself: use only --peers with it")
+            if typed("trailing_logs") is ParameterSource.DEFAULT:
+                del others["trailing_logs"]  # Settings then limits the bytes, too.
+            check_stray_text(click.get_current_context(), others["directory"], node_id or "")
             settings = {each.name: others.pop(each.name) for each in fields(Settings) if each.name in others}
             try:
                 config = Config(

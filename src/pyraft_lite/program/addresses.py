@@ -1,9 +1,12 @@
 """Checks the addresses that operators give to nodes."""
 
 import logging
+from collections.abc import Iterator
+from contextlib import contextmanager
 from ipaddress import ip_address
+from socket import gaierror
 
-from grpc_lite.addresses import WILDCARDS, resolve, split_address
+from grpc_lite.addresses import UNUSABLE_FAMILY, WILDCARDS, ListenError, resolve, split_address
 
 logger = logging.getLogger("node")
 
@@ -23,6 +26,22 @@ def check_address(address: str) -> None:
         raise ValueError(f"{address!r} has no valid host name: want host:port, such as localhost:50051") from None
     if not port:
         raise ValueError(f"{address!r} has no port: want host:port, such as localhost:50051")
+
+
+@contextmanager
+def naming_flag(flag: str, address: str) -> Iterator[None]:
+    """Adds the next step to a ListenError. ``flag`` gave the address; "" if it is the member's own address."""
+    try:
+        yield
+    except ListenError as error:
+        cause = error.__cause__
+        if isinstance(cause, gaierror) or getattr(cause, "errno", None) in UNUSABLE_FAMILY:
+            step = f"correct {flag}" if flag else "correct the address, or keep it if a NAT or a proxy forwards it here"
+            everywhere = f"{flag or '--listen'} 0.0.0.0:{split_address(address)[1]}"
+            raise ListenError(f"{error}; {step}: {everywhere} listens on all interfaces") from cause
+        if flag:
+            raise ListenError(f"{error}; check {flag}") from cause
+        raise
 
 
 async def warn_of_exposure(address: str, *, is_encrypted: bool) -> None:

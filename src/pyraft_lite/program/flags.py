@@ -1,5 +1,6 @@
 """The types of flags."""
 
+import logging
 import math
 import os
 import re
@@ -17,6 +18,10 @@ import durationpy
 from pyraft_lite.program.addresses import check_address
 
 A_DAY = 86_400.0
+
+_STRAY_TEXT = re.compile(r"""\s#|^# |^['"]|\s$""")
+"""Text that systemd or ``docker --env-file`` leave in a value. Never strip it: data may exist under that name."""
+_STRAY_PROBLEM = "seems to include a comment, quotes or trailing whitespace"
 
 
 class Seconds(click.FloatRange):
@@ -119,6 +124,22 @@ def check_new_id(node_id: str, directory: Path) -> None:
     if similar and node_id not in nodes:
         text = f"{node_id!r} has no data in {directory}, but {similar[0]!r} has: write that, or use another directory"
         raise click.BadParameter(text, param_hint="--raft_id")
+
+
+def check_stray_text(context: click.Context, directory: Path, node_id: str) -> None:
+    """Raises BadParameter if a node would create a directory for a path or an id with stray text."""
+    for name, path in (*((each.name, each) for each in (directory, *directory.parents)), (node_id, directory)):
+        if _STRAY_TEXT.search(name) and not os.path.exists(path):
+            flags = (each for each in context.command.params if name in str(context.params.get(each.name)))
+            text = f"{name!r} {_STRAY_PROBLEM}: write only the value, or create {str(directory)!r} to keep the name"
+            raise click.BadParameter(text, param=next(flags, None))
+
+
+def warn_of_stray_text(description: str, *values: str | Path | None) -> None:
+    """Logs a warning for each name or path with stray text."""
+    for value in values:
+        if value and any(map(_STRAY_TEXT.search, Path(value).parts)):
+            logging.getLogger("node").warning("%s: %r %s; using it unchanged", description, str(value), _STRAY_PROBLEM)
 
 
 class Program(click.Command):

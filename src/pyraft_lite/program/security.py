@@ -1,5 +1,6 @@
 """TLS settings of nodes and clients, and the names that may call each service."""
 
+import logging
 import os
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -10,7 +11,10 @@ from typing import Any
 import click
 
 from grpc_lite.tls import Tls as Tls  # Applications import it through this module.
-from pyraft_lite.program.flags import UserPath, add_flags, bare_value
+from grpc_lite.tls import explain_mismatch
+from pyraft_lite.program.flags import UserPath, add_flags, bare_value, warn_of_stray_text
+
+logger = logging.getLogger("node")
 
 MODES = ("off", "allow", "prefer", "require")
 """The steps from plaintext to TLS. A cluster takes each step on all nodes before the next."""
@@ -62,6 +66,22 @@ class Security:
         if self.peer_names and service in ("RaftAdmin", "RaftBackup"):
             return self.peer_names | self.admin_names
         return None
+
+    def warn_of_names(self) -> None:
+        """Warns of names with stray text, and if ``peer_names`` has no name of the node's own certificate."""
+        if self.tls is None:
+            return
+        warn_of_stray_text("--tls_peer_names", *self.peer_names)
+        warn_of_stray_text("--tls_admin_names", *self.admin_names)
+        warn_of_stray_text("--tls_server_name", self.tls.server_name)
+        if self.peer_names and self.peer_names.isdisjoint(own := self.tls.names):
+            logger.warning(
+                "this node's certificate has %s, but --tls_peer_names lists %s%s: nodes that require TLS reject this "
+                "node unless they share its certificate; list a name of each node's certificate on all nodes",
+                ", ".join(sorted(own)) or "no DNS name or URI",
+                ", ".join(sorted(self.peer_names)),
+                explain_mismatch(own, self.peer_names),
+            )
 
 
 PLAINTEXT = Security()
