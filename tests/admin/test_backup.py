@@ -249,7 +249,8 @@ def test_a_damaged_backup_is_refused(saved, addresses, tmp_path, at):
 def test_check_says_what_there_is_and_changes_nothing(cluster, saved, addresses, tmp_path, monkeypatch):
     file, _ = saved
     assert "counter.backup is whole: the state after entry" in run(file, "check")
-    assert "is in use: stop the node" in run(cluster.directory / "a", "check")
+    advice = run(cluster.directory / "a", "check").partition("is in use: stop the node, or ask it: raftadmin ")[2]
+    assert cluster.nodes["a"].address in run(*advice.replace("<host:port>", cluster.addresses).splitlines()[0].split())
     with node(addresses[0], data=tmp_path / "a", restore=file) as counter:
         counter.add()
     shutil.copytree(tmp_path / "a", tmp_path / "before")

@@ -160,11 +160,11 @@ async def test_after_a_timeout_the_outcome_can_be_asked_for():
                 break
         assert code == 1
         line = errors.splitlines()[-1]
-        resume = re.search(rf"no answer from \S+ within {6 * timeout:g} s; .* ask again: (await [0-9a-f]{{40}})$", line)
+        resume = re.search(rf"no answer from \S+ within {6 * timeout:g} s; .* ask again: raftadmin (.*)$", line)
         assert resume, line
         under_way.set_exception(RaftError("it was too much"))
         for _ in range(2):
-            code, _, errors = await run("raftadmin", address, *resume[1].split())
+            code, _, errors = await run("raftadmin", *resume[1].split())
             assert code == 1
             assert errors.endswith('Response: error: "it was too much"\n')
 

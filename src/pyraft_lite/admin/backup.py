@@ -51,7 +51,7 @@ def backup(connection: tuple[str, Tls | None, float], file: Path) -> None:
     except CallError as error:
         if error.code() is not grpc.StatusCode.UNIMPLEMENTED:
             raise
-        step = "take a snapshot with raftadmin, and copy the newest directory in the node's snapshots/"
+        step = "run raftadmin <host:port> snapshot, and copy the newest directory in that node's snapshots/"
         raise RaftError(f"nodes of hashicorp/raft and of earlier versions send no backups: {step}") from error
     except asyncio.CancelledError:
         raise click.Abort from None

@@ -137,7 +137,8 @@ async def invoke(
         if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
             details = f"no answer from {target} within {timeout:g} s"
             if isinstance(request, pb.Future):
-                details += f"; the operation may still be under way, ask again: await {request.operation_token}"
+                again = f"raftadmin {connection.address} await {request.operation_token}"
+                details += f"; the operation may still be under way, ask again: {again}"
         code = "".join(word.capitalize() for word in error.code().name.split("_")).replace("Cancelled", "Canceled")
         raise AdminError(f"rpc error: code = {code} desc = {details}") from error
     log(f"Response: {multi_line(response)}".rstrip())

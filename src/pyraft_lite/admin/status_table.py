@@ -14,7 +14,8 @@ from rich.table import Column, Table
 from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.status import CallError
 from grpc_lite.tls import Tls
-from pyraft_lite.admin.comparison import compare
+from pyraft_lite.admin.comparison import compare, find_leader
+from pyraft_lite.admin.phrases import IDLE_STEPS, IF_BLOCKED, NO_CLUSTER
 from pyraft_lite.admin.status_json import to_json
 from pyraft_lite.clients.targets import endpoints_of, parse_target
 from pyraft_lite.pb.raft_status_pb2 import ClusterRequest, ClusterResponse, Member
@@ -101,22 +102,44 @@ def _clock(time: float) -> str:
 
 
 async def ask_all(target: str, tls: Tls | None, timeout: float) -> ClusterResponse:
-    """Returns the most authoritative answer of the nodes at ``target``."""
-    found = max(await asyncio.gather(*(ask(address, tls, timeout) for address in parse_target(target))), key=authority)
+    """Returns the most authoritative answer of the nodes at ``target``, and names those that are no members."""
+    by_address = await asyncio.gather(*(ask(address, tls, timeout) for address in parse_target(target)))
+    answers = [answer for each in by_address for answer in each]
+    found = max(answers, key=authority)
+    if found.verdict.startswith(NO_CLUSTER) and (leader := find_leader(found.members)):
+        found = max([found, *await ask(leader.address, tls, timeout)], key=authority)
     compare(found.members)  # A node of 0.11 only relays the findings.
+    if not found.verdict.startswith(NO_CLUSTER):
+        for answer in answers:
+            _mention_outsider(found, answer)
     return found
 
 
-async def ask(address: str, tls: Tls | None, timeout: float) -> ClusterResponse:
-    """Returns what the nodes at an address say about their cluster, or why they say nothing."""
+def _mention_outsider(found: ClusterResponse, answer: ClusterResponse) -> None:
+    """Extends the verdict if the source of ``answer`` is no member of the cluster that was ``found``."""
+    ours, theirs = ({x.node.cluster_id for x in each.members} - {""} for each in (found, answer))
+    step = answer.verdict.partition("; ")[2] if answer.verdict.startswith(NO_CLUSTER) else ""
+    if ours and theirs and ours.isdisjoint(theirs):
+        remark, needs_attention = f"belongs to a different cluster, {min(theirs)}", True
+    elif answer.source and all(member.id != answer.source for member in found.members):
+        remark = f"is no member: {step}" if step else "is no member"
+        needs_attention = bool(step) and not step.startswith(IDLE_STEPS)
+    else:
+        return
+    found.verdict += f"; the listed node {answer.source} {remark}"
+    if needs_attention and found.health == ClusterResponse.HEALTHY:
+        found.health, found.verdict = ClusterResponse.DEGRADED, found.verdict.replace("healthy", "degraded", 1)
+
+
+async def ask(address: str, tls: Tls | None, timeout: float) -> list[ClusterResponse]:
+    """Returns what each node at an address says about its cluster, or why it says nothing."""
     endpoints: list[str] = []
     with suppress(TimeoutError):
         async with asyncio.timeout(timeout):  # A lookup takes seconds if a name server is down.
             endpoints = await endpoints_of(address)
     wait = min(timeout, LONGEST_WAIT)
     answers = (_ask(GrpcConnection(address, tls, endpoint), wait) for endpoint in endpoints or [address])
-    # Of several failures, the last is that of IPv4, which more machines have.
-    return max(reversed(await asyncio.gather(*answers)), key=authority)
+    return (await asyncio.gather(*answers))[::-1]  # Of several failures, report that of IPv4: more machines have it.
 
 
 async def _ask(node: GrpcConnection, timeout: float) -> ClusterResponse:
@@ -124,17 +147,20 @@ async def _ask(node: GrpcConnection, timeout: float) -> ClusterResponse:
         response: ClusterResponse = await RaftStatusStub(node).Cluster(ClusterRequest(), timeout=timeout)
     except CallError as error:
         is_go = error.code() is grpc.StatusCode.UNIMPLEMENTED
-        reason = NO_SERVICE if is_go else error
+        is_silent = error.code() is grpc.StatusCode.DEADLINE_EXCEEDED
+        reason = NO_SERVICE if is_go else f"{error}; {IF_BLOCKED}" if is_silent else error
         return ClusterResponse(health=ClusterResponse.UNAVAILABLE, verdict=f"no status from {node.address}: {reason}")
     finally:
         node.disconnect()
     return response
 
 
-def authority(answer: ClusterResponse) -> tuple[int, int, bool]:
-    """Ranks the answers of several nodes: one may have no data, or may have begun a cluster of its own."""
+def authority(answer: ClusterResponse) -> tuple[bool, bool, int, int, bool]:
+    """Ranks the answers of several nodes: first a cluster that works, then the view of a member, then the largest."""
     term = max((member.node.term for member in answer.members if member.node.role == "Leader"), default=0)
-    return len(answer.members), term, bool(answer.source)
+    works = term > 0 and answer.health != ClusterResponse.UNAVAILABLE
+    is_member = bool(answer.members) and not answer.verdict.startswith(NO_CLUSTER)
+    return works, is_member, len(answer.members), term, bool(answer.source)
 
 
 def row(member: Member) -> list[str]:

@@ -9,6 +9,7 @@ up to the snapshot's last entry (R15, dissertation 5).
 
 from __future__ import annotations
 
+import shlex
 from typing import TYPE_CHECKING, ClassVar
 
 from pyraft_lite.core.configuration import Configuration
@@ -85,7 +86,7 @@ class Follower(Role):
             if node.configurations.latest:
                 node.log_message(Level.WARNING, "not a voter in the latest configuration, aborting election")
             else:
-                command = f"raftadmin --leader TARGET add_voter {node.me.id} {node.me.address} 0"
+                command = f"raftadmin --leader TARGET add_voter {shlex.join([node.me.id, node.me.address])} 0"
                 node.log_message(Level.INFO, "waiting until a leader adds this node", command=command)
         # We do not stand, but the answers tell whether we were removed while we were down (R12).
         question = RequestPreVoteRequest(node.term + 1, node.me, node.log.last_index, node.log.last_term)

@@ -16,7 +16,6 @@ from pyraft_lite.admin.status_table import row
 from pyraft_lite.core.configuration import Configuration, Server, Suffrage
 from pyraft_lite.core.messages import Peer
 from pyraft_lite.node.services.cluster_status import StatusService
-from pyraft_lite.node.services.verdict import judge
 from pyraft_lite.pb.raft_status_pb2 import (
     ClusterResponse,
     Member,
@@ -47,10 +46,6 @@ class CountingNode(StatusService):
 async def test_a_new_node_says_what_it_waits_for():
     answer = await StatusService(ScriptedRaft(waits_for="waiting for b:1"), None, None).cluster()
     assert answer.verdict == "no cluster: this node has no data; waiting for b:1"
-    assert (
-        judge([Member(id="b", node=NodeResponse(role="Leader"))], "removed")[1]
-        == "no cluster: this node is no member; removed"
-    )
 
 
 async def test_another_node_at_a_members_address_is_named():
@@ -193,10 +188,10 @@ def test_nodes_outside_of_the_cluster_do_not_hide_its_state(tmp_path):
         cluster.kill(removed)
         cluster.operate(leader, "RemoveServer", id=removed)
         cluster.start(removed)
-        expected = "healthy, tolerates no failures: add voters"
+        expected = f"healthy, tolerates no failures: add voters; the listed node {removed} is no member"
         for target in (cluster.target, cluster.nodes[removed].address):
             status = cluster.raftadmin(target, "status")
-            assert (status.returncode, status.stdout.splitlines()[0]) == (0, expected)
+            assert (status.returncode, status.stdout[: len(expected)]) == (0, expected)
             assert kept in status.stdout
         cluster.kill(removed)
         shutil.rmtree(tmp_path / removed)

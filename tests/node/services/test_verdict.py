@@ -56,7 +56,7 @@ def with_certificate(name: str, lifetime: int, rest: int) -> Member:
 @pytest.mark.parametrize(
     ("members", "health", "verdict"),
     [
-        ([], "UNAVAILABLE", "no cluster: this node has no data; add it to its cluster"),
+        ([member("a"), member("b", error="DEADLINE_EXCEEDED: late")], "UNAVAILABLE", "a restart does not help"),
         ([member("a", "Leader")], "HEALTHY", "healthy, tolerates no failures: add voters"),
         ([member("a", "Leader"), member("b"), member("c")], "HEALTHY", "healthy, tolerates 1 failure"),
         (
@@ -149,7 +149,12 @@ def with_certificate(name: str, lifetime: int, rest: int) -> Member:
         ([member("a", "Leader"), member("b"), full("c", "New")], "DEGRADED", "c has a full disk; free space there"),
         ([full("a", "Leader"), full("b"), member("c")], "UNAVAILABLE", "b has a full disk; free space there"),
         ([member("a", "Candidate"), *map(member, "bc")], "UNAVAILABLE", "no leader: an election is under way"),
-        ([member("a", "Leader"), member("b", lag=20_000), member("c")], "DEGRADED", "b lacks 20000 entries"),
+        ([member("a", "Leader"), member("b", lag=20_000)], "DEGRADED", "b has not loaded the state yet"),
+        (
+            [member("a", "Leader"), Member(id="b", lag=20_000, node=NodeResponse(role="Follower", applied_index=1))],
+            "DEGRADED",
+            "b lacks 20000 entries",
+        ),
         (
             [member("a", "Leader"), member("b"), without_snapshot("c", "ValueError: no")],
             "DEGRADED",

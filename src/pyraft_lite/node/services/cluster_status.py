@@ -21,7 +21,7 @@ from pyraft_lite.core.entry import NANOSECONDS
 from pyraft_lite.core.errors import NotLeaderError, RaftError
 from pyraft_lite.core.messages import Peer
 from pyraft_lite.core.recovery import first_id
-from pyraft_lite.node.services.verdict import LONGEST_SILENCE, TLS_FAILED, judge
+from pyraft_lite.node.services.verdict import LONGEST_SILENCE, TLS_FAILED, judge, judge_outsider
 from pyraft_lite.node.services.watches import Watches
 from pyraft_lite.pb.raft_admin_pb2 import StatsRequest
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
@@ -189,6 +189,7 @@ class StatusService(RaftStatusServicer):
                     response: ClusterResponse = await RaftStatusStub(channel).Cluster(
                         ClusterRequest(), timeout=LEADER_TIMEOUT
                     )
+                    response.source = me
                     return response
         committed = max((member.node.commit_index for member in members), default=0)
         silences = {} if leader is None else {leader.id: 0.0, **leader.node.silences}
@@ -199,11 +200,17 @@ class StatusService(RaftStatusServicer):
                 member.error = ""  # It works: only this question failed, perhaps for want of a name server.
             if member.node.role:
                 member.lag = max(committed - member.node.applied_index, 0)
+            elif not member.error:
+                member.lag = self._raft.lags.get(member.id, 0)
         milestones = _merge(milestone for member in members for milestone in member.node.milestones)
         for member in members:
             del member.node.milestones[:]
         compare(members)
-        health, verdict = judge(members, self._raft.waits_for)
+        if members and not self._raft.waits_for:
+            health, verdict = judge(members)
+        else:
+            health = ClusterResponse.UNAVAILABLE
+            verdict = judge_outsider(self._raft.me, self._raft.waits_for, has_data=bool(members))
         verdict = "; ".join(filter(None, dict.fromkeys([verdict, *(member.node.notice for member in members)])))
         if leader is None and (address := self._raft.leader.address):
             health = ClusterResponse.DEGRADED

@@ -2,11 +2,14 @@
 
 import errno
 import os
+import shlex
 import time
 from collections.abc import Mapping, Sequence
 
 from grpc_lite import system
 from pyraft_lite.admin.comparison import DIFFERENT
+from pyraft_lite.admin.phrases import ADD_IT, IF_BLOCKED, NO_CLUSTER, REMOVED
+from pyraft_lite.core.messages import Peer
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse, Difference, Member
 
 LARGEST_LAG = 10_000
@@ -30,15 +33,16 @@ _NEW = "has lost its disk"
 _FULL = "has a full disk"
 
 
-def judge(members: Sequence[Member], waits_for: str = "") -> "tuple[ClusterResponse.Health.ValueType, str]":
-    """Returns the health of a cluster, and a sentence that names the problem and the next step.
+def judge_outsider(me: Peer, waits_for: str, *, has_data: bool) -> str:
+    """Returns the verdict of a node that is no member. Unless an operator must add it, it ``waits_for`` something."""
+    command = f"raftadmin --leader TARGET add_voter {shlex.join([me.id, me.address])} 0"
+    step = waits_for or f"{ADD_IT} with {command}, or start all nodes with the same --peers"
+    way_back = f"; to add it, run {command}" if waits_for.startswith(REMOVED) else ""
+    return f"{NO_CLUSTER}this node {'is no member' if has_data else 'has no data'}; {step}{way_back}"
 
-    A node without data knows no members. If it is no member itself, it ``waits_for`` something.
-    """
-    if waits_for or not members:
-        step = waits_for or "add it to its cluster with add_voter, or start all nodes with the same --peers"
-        state = "is no member" if members else "has no data"
-        return ClusterResponse.UNAVAILABLE, f"no cluster: this node {state}; {step}"
+
+def judge(members: Sequence[Member]) -> "tuple[ClusterResponse.Health.ValueType, str]":
+    """Returns the health of a cluster, and a sentence that names the problem and the next step."""
     has_leader = any(member.node.role == "Leader" for member in members)
     last_index = 0 if has_leader else max(member.node.last_index for member in members)
     defects = {member.id: defect for member in members if (defect := _defect(member, last_index))}
@@ -49,6 +53,8 @@ def judge(members: Sequence[Member], waits_for: str = "") -> "tuple[ClusterRespo
     # Without its failed voters, the cluster may tolerate more: new nodes may have replaced them under other ids.
     has_surplus = len(working) - (len(working) // 2 + 1) > spare
     cure = _cure(defects, has_quorum=spare >= 0, has_surplus=has_surplus)
+    if any(member.id in defects and "DEADLINE_EXCEEDED" in member.error for member in members):
+        cure += f"; {IF_BLOCKED}"
     problem = ", ".join(f"{name} {defect}" for name, defect in defects.items())
     if spare < 0:
         text = f"no quorum: {len(working)} of {len(voters)} voters work, {quorum} are needed: {problem}; {cure}"
@@ -138,6 +144,8 @@ def _worry(member: Member, lacks_snapshot: Mapping[str, str]) -> str:
         return f"cannot take a snapshot, so its log grows: {member.node.snapshot_error}"
     if member.id in lacks_snapshot:
         return f"cannot receive the snapshot that it needs: {lacks_snapshot[member.id]}"
+    if member.lag > LARGEST_LAG and not member.node.applied_index:  # After a restore, the lag is meaningless.
+        return "has not loaded the state yet" if member.node.role else "lags, and does not report its state"
     if member.lag > LARGEST_LAG:
         return f"lacks {member.lag} entries: check its disk and network"
     lifetime = member.certificate_expiry - member.certificate_start

@@ -1,0 +1,10 @@
+"""Parts of verdicts that nodes and ``raftadmin`` share. ``raftadmin`` also finds them in verdicts of 0.11."""
+
+NO_CLUSTER = "no cluster: "
+
+IDLE_STEPS = ADD_IT, REMOVED = "add it to its cluster", "removed from the cluster"
+"""The steps of nodes that are no members, and do not try to join."""
+
+IF_BLOCKED = (
+    'if its log ends in "is slow and blocks this node", a restart does not help: see the runbook "Poison command"'
+)

@@ -1,0 +1,100 @@
+"""Advice that names a command of raftadmin: the command, run as printed, ends the problem."""
+
+import json
+import re
+import shlex
+import shutil
+import threading
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from pyraft_lite import OutcomeUnknownError, Replicated, command
+from pyraft_lite.testing import LocalCluster
+from tests.e2e.harness import ALONE, STEADY, Cluster, add_word, after, members
+from tests.programs import run_program
+
+AWKWARD = "it's node $B"
+
+
+def follow(cluster, text, target):
+    """Runs the first command in a text, split as by a shell. Only the placeholder of the target is replaced."""
+    advice = re.search(r"raftadmin ((?:--|TARGET|<host:port>).*?)(?:[,;] |$)", text, re.MULTILINE)[1]
+    result = cluster.raftadmin(*shlex.split(re.sub("TARGET|<host:port>", target, advice)))
+    assert result.returncode == 0, result.stderr
+
+
+def verdict(cluster, target):
+    result = cluster.raftadmin(target, "status")
+    return result.returncode, result.stdout.splitlines()[0]
+
+
+def test_the_status_adds_an_empty_node_and_a_removed_one(tmp_path):
+    with Cluster(tmp_path, [AWKWARD, "a"], STEADY) as cluster:
+        cluster.start("a", "--raft_bootstrap")
+        cluster.start(AWKWARD, *ALONE)
+        cluster.leader()
+        outsider = cluster.nodes[AWKWARD].address
+        follow(cluster, verdict(cluster, outsider)[1], cluster.target)
+        assert members(cluster, "a") == {"a": "VOTER", AWKWARD: "VOTER"}
+
+        cluster.operate("a", "RemoveServer", id=AWKWARD)
+        cluster.wait_for(lambda: "removed from the cluster" in verdict(cluster, outsider)[1], "the node knows")
+        for target in (outsider, cluster.target):
+            code, text = verdict(cluster, target)
+            assert (code, f"the listed node {AWKWARD} is no member: removed" in text) == (0, True)
+        follow(cluster, text, cluster.target)
+        assert members(cluster, "a") == {"a": "VOTER", AWKWARD: "VOTER"}
+        assert verdict(cluster, cluster.target) == (0, "healthy, tolerates no failures: add voters")
+
+
+def test_the_log_adds_an_empty_node(tmp_path):
+    with Cluster(tmp_path, ["a", AWKWARD], STEADY) as cluster:
+        cluster.start("a", "--raft_bootstrap")
+        cluster.start(AWKWARD, *ALONE, "--log_format=json")
+        log = cluster.nodes[AWKWARD].log
+        line = cluster.wait_for(lambda: re.search(".*until a leader adds.*\n", log.read_text()), "the node advises")
+        follow(cluster, json.loads(line[0])["command"], cluster.target)
+        assert members(cluster, "a") == {"a": "VOTER", AWKWARD: "VOTER"}
+
+
+class Altered(Cluster):
+    """Its nodes first run a statement."""
+
+    statement = ""
+
+    def command(self, node):
+        return after(self.statement, super().command(node))
+
+
+def test_a_snapshot_replaces_the_backup_that_a_node_cannot_send(tmp_path):
+    with Altered(tmp_path / "old", ["a"], ALONE) as cluster:
+        cluster.statement = "from pyraft_lite.node.services.backup import BackupService; del BackupService.Read"
+        cluster.form()
+        add_word(cluster, "a", "saved")
+        follow(cluster, cluster.raftadmin(cluster.target, "backup", str(tmp_path / "file")).stderr, cluster.target)
+        copy = shutil.copytree(max(tmp_path.glob("old/a/snapshots/*")), tmp_path / "copy")
+    with Cluster(tmp_path / "new", ["a"], ALONE) as cluster:
+        cluster.start("a", "--restore", str(copy))
+        cluster.leader()
+        assert "saved" in cluster.words("a")
+
+
+@dataclass
+class Blocking(Replicated):
+    @command
+    def block(self) -> None:
+        threading.Event().wait()
+
+
+def test_the_status_of_nodes_that_hang_names_the_line_in_their_log(tmp_path):
+    with LocalCluster(Blocking, tmp_path, size=1) as cluster:
+        with Blocking.connect(cluster.addresses, timeout=2) as client:
+            cluster.leader()
+            with pytest.raises(OutcomeUnknownError):
+                client.block()
+        text = run_program("raftadmin", "--timeout=0.3", cluster.addresses, "status").stdout
+        line, runbook = re.findall('"(.*?)"', text)
+        cluster.wait_for(lambda: line in cluster.nodes["a"].log.read_text(), "the log has the line")
+        assert f"## {runbook}\n" in (Path(__file__).parents[2] / "docs/runbooks.md").read_text()

@@ -1,0 +1,84 @@
+"""``raftadmin status`` with lists of nodes that are not, or not yet, one cluster."""
+
+import asyncio
+import itertools
+
+from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
+from pyraft_lite.testing.simulation import play
+from tests.advice.test_flags import start, status, wait_until_healthy
+from tests.sim.stories.harness import remove
+from tests.sim.stories.test_backups import NODE, add, back_up, until, wipe
+
+
+def isolate(world, machine):
+    """Cuts a node off from the other nodes; returns a function that reconnects it."""
+    links = [
+        pair for x in world.machines if x is not machine for pair in itertools.permutations((x.host, machine.host))
+    ]
+    return world.loop.network.disturb(world.loop.network.cut, links)
+
+
+def test_outsiders_do_not_hide_the_cluster_in_any_order():
+    async def story(world):
+        await world.form()
+        leader, (removed, cut_off, foreign) = world.leader, world.followers
+        isolate(world, cut_off)  # It keeps the largest configuration.
+        for machine in (cut_off, foreign, removed):
+            await remove(world, machine)
+        await asyncio.sleep(10)
+        for order in itertools.permutations((leader, removed, cut_off)):
+            found = await status(",".join(each.address for each in order))
+            assert (found.health, [each.id for each in found.members]) == (ClusterResponse.HEALTHY, [leader.address])
+            for each in (removed, cut_off):
+                assert f"the listed node {each.address} is no member" in found.verdict
+        wipe(foreign)
+        start(foreign, bootstrap=True)
+        await asyncio.sleep(10)
+        found = await status(world.target)
+        assert (found.health, [each.id for each in found.members]) == (ClusterResponse.DEGRADED, [leader.address])
+        assert f"the listed node {foreign.address} belongs to a different cluster" in found.verdict
+
+    play(story, [NODE], 4)
+
+
+async def lose_all(world, backup):
+    await world.form()
+    await add(world)
+    await back_up(world, backup)
+    for machine in world.machines:
+        wipe(machine)
+
+
+def test_a_restored_cluster_is_not_healthy_until_all_members_have_the_state(tmp_path):
+    async def story(world):
+        await lose_all(world, tmp_path / "saved")
+        first, _, last = world.machines
+        for machine in world.machines:
+            start(machine, peers=world.target, restore=machine is first and tmp_path / "saved")
+        await until(lambda: first.raft and first.raft.last_index)
+        reconnect = isolate(world, last)
+        for _ in range(10):
+            assert "healthy" not in (await status(world.target)).verdict
+            await asyncio.sleep(0.2)
+        reconnect()
+        await wait_until_healthy(world)
+        assert last.fsm.state.value == 1
+
+    play(story, [NODE])
+
+
+def test_a_node_that_was_restored_alone_is_not_healthy_while_listed_nodes_wait(tmp_path):
+    async def story(world):
+        await lose_all(world, tmp_path / "saved")
+        first, second = world.machines
+        reconnect = isolate(world, second)
+        start(first, restore=tmp_path / "saved")
+        start(second, peers=world.target)
+        await asyncio.sleep(30)
+        found = await status(world.target)
+        assert (found.health, "healthy" in found.verdict) == (ClusterResponse.DEGRADED, False)
+        assert f"{second.address} is no member: waiting for the listed nodes" in found.verdict
+        reconnect()
+        await wait_until_healthy(world)
+
+    play(story, [NODE], 2)
