@@ -6,7 +6,7 @@ import itertools
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
 from pyraft_lite.testing.simulation import play
 from tests.advice.test_flags import start, status, wait_until_healthy
-from tests.sim.stories.harness import remove
+from tests.sim.stories.harness import changed, remove
 from tests.sim.stories.test_backups import NODE, add, back_up, until, wipe
 
 
@@ -38,7 +38,7 @@ def test_outsiders_do_not_hide_the_cluster_in_any_order():
         assert (found.health, [each.id for each in found.members]) == (ClusterResponse.DEGRADED, [leader.address])
         assert f"the listed node {foreign.address} belongs to a different cluster" in found.verdict
 
-    play(story, [NODE], 4)
+    play(story, [changed(NODE, exit_on_shutdown=False)], 4)
 
 
 async def lose_all(world, backup):
