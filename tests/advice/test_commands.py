@@ -90,7 +90,7 @@ class Blocking(Replicated):
 
 def test_the_status_of_nodes_that_hang_names_the_line_in_their_log(tmp_path):
     with LocalCluster(Blocking, tmp_path, size=1) as cluster:
-        with Blocking.connect(cluster.addresses, timeout=2) as client:
+        with Blocking.connect(cluster.addresses, timeout=1.5) as client:
             cluster.leader()
             with pytest.raises(OutcomeUnknownError):
                 client.block()
@@ -98,3 +98,25 @@ def test_the_status_of_nodes_that_hang_names_the_line_in_their_log(tmp_path):
         line, runbook = re.findall('"(.*?)"', text)
         cluster.wait_for(lambda: line in cluster.nodes["a"].log.read_text(), "the log has the line")
         assert f"## {runbook}\n" in (Path(__file__).parents[2] / "docs/runbooks.md").read_text()
+
+
+SLOW_BARRIER = """
+import asyncio
+from pyraft_lite.runtime import Raft
+async def barrier(raft, original=Raft.barrier):
+    await asyncio.sleep(1.5)
+    return await original(raft)
+Raft.barrier = barrier
+"""
+
+
+def test_a_longer_timeout_gets_the_backup_of_a_slow_leader(tmp_path):
+    with Altered(tmp_path, ["a"], ALONE) as cluster:
+        cluster.statement = SLOW_BARRIER
+        cluster.form()
+        backup = cluster.target, "backup", str(tmp_path / "saved")
+        advice = cluster.wait_for(
+            lambda: re.search(r"raise (--\w+)", cluster.raftadmin("--timeout=0.3", *backup).stderr), "it times out"
+        )
+        cluster.check_raftadmin(advice[1], "20", *backup)
+        cluster.check_raftadmin(str(tmp_path / "saved"), "check")
