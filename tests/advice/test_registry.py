@@ -7,6 +7,7 @@ from pathlib import Path
 from pyraft_lite.admin.raftadmin import SERVICE, command_name
 from tests.admin import test_backup, test_raftadmin
 from tests.advice import test_commands
+from tests.sim.stories import test_moves
 
 SOURCES = Path(__file__).parents[2] / "src"
 
@@ -14,13 +15,17 @@ TESTS = {
     ("backup.py", "<host:port> snapshot"): test_commands.test_a_snapshot_replaces_the_backup_that_a_node_cannot_send,
     ("check.py", "is in use"): test_backup.test_check_says_what_there_is_and_changes_nothing,
     ("follower.py", "add_voter {shlex"): test_commands.test_the_log_adds_an_empty_node,
+    ("formation.py", "raftadmin --leader"): test_moves.test_a_node_that_moved_without_its_disk_prints_the_command,
+    ("membership_changes.py", "remove_server"): test_moves.test_the_leader_names_the_member_that_blocks_an_address,
+    ("start.py", "raftadmin --leader"): test_moves.test_a_moved_node_without_a_list_prints_the_command,
+    ("start.py", "add_voter"): test_moves.test_a_moved_node_without_a_list_prints_the_command,
+    ("start.py", "demote_voter"): test_moves.test_a_node_joins_without_a_vote_and_says_when_it_has_one,
     ("raftadmin.py", "await {request"): test_raftadmin.test_after_a_timeout_the_outcome_can_be_asked_for,
     ("verdict.py", "add_voter {shlex"): test_commands.test_the_status_adds_an_empty_node_and_a_removed_one,
 }
 """The tests by file and part of the message."""
 
 USAGE = re.compile(r"Usage: |^raftadmin TARGET \w+$")
-MOVED_MEMBERS = re.compile(r"or move it with add_voter|add_voter \{config.local_id")
 
 # Other commands, such as "state" and "leader", are ordinary words. They count only after "raftadmin".
 COMMANDS = [name for name in map(command_name, SERVICE.methods) if "_" in name and not name.endswith("_index")]
@@ -44,7 +49,7 @@ def test_each_advised_command_has_a_test():
         for file in SOURCES.rglob("*.py")
         if {"pb", "sim"}.isdisjoint(file.relative_to(SOURCES).parts)
         for text in texts(ast.parse(file.read_text()))
-        if " " in text and NAMES_COMMAND.search(text) and not USAGE.search(text) and not MOVED_MEMBERS.search(text)
+        if " " in text and NAMES_COMMAND.search(text) and not USAGE.search(text)
     ]
     keys = {each: [key for key in TESTS if key[0] == each[0] and key[1] in each[1]] for each in advice}
     assert not [each for each in advice if not keys[each]], "write a test that runs this advice, and add it to TESTS"

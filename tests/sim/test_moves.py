@@ -5,7 +5,6 @@ from itertools import permutations
 import pytest
 
 from pyraft_lite.core import State
-from pyraft_lite.core.configuration import ChangeCommand
 from tests.sim.mutants import moves
 from tests.sim.steering import Cluster
 
@@ -114,17 +113,6 @@ def test_the_rule_holds(trace):
 def test_the_trace_reveals_the_bug(trace, bug):
     with bug.put_back():
         assert bug.is_shown_by(0, trace)
-
-
-def test_an_address_of_a_member_that_is_down_is_recorded_after_its_removal():
-    cluster = Cluster(0)
-    _, moved, down = cluster.wait_for_leader()
-    move(cluster, moved, down, swap=True)
-    cluster.start(moved)
-    cluster.must_accept_writes()
-    cluster.wait(lambda: cluster.has_logged(cluster.leader or moved, f"remove_server {down.name} 0"))
-    cluster.change(ChangeCommand.REMOVE_SERVER, down)
-    cluster.must("the address is recorded", lambda: is_recorded(cluster, moved))
 
 
 def test_two_copies_at_new_addresses_do_not_both_run():

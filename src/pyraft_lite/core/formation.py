@@ -7,6 +7,7 @@ them are empty and no cluster calls any of them. A node that has only staged a b
 
 from __future__ import annotations
 
+import shlex
 from math import inf
 from typing import TYPE_CHECKING
 
@@ -179,7 +180,9 @@ class Formation:
         if known is not None and known.address != me.address and known.disk_id == me.disk_id:
             self._node.locator.search()  # The leader follows this node, unless it is a copy (R27).
         elif known is not None and known.address != me.address:
-            text = f"{me.id} is a member at {known.address}: choose another id, or move it with add_voter"
+            add = "add_voter" if known.is_voter else "add_nonvoter"
+            command = f"raftadmin --leader {shlex.join([member.sender.address, add, me.id, me.address])} 0"
+            text = f"{me.id} is a member at {known.address}: choose another id, or replace that node: {command}"
             self._report(Level.ERROR, "cannot join the cluster", text)
         elif neighbour is not None and neighbour.id != me.id:
             text = f"{me.address} belongs to member {neighbour.id}: remove it, or start this node with its id"

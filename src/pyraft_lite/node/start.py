@@ -86,8 +86,8 @@ def report_membership(options: NodeOptions, raft: Raft) -> None:
     me, stored = raft.me, raft.configuration.get(raft.id)
     if stored is None:
         return
-    others = ",".join(server.address for server in raft.configuration if server is not stored)
-    admin = f"raftadmin --leader {shlex.quote(f'{me.address},{others}'.rstrip(','))}"
+    others = [server.address for server in raft.configuration if server is not stored]
+    admin = f"raftadmin --leader {shlex.quote(','.join([me.address, *others]))}"
     if options.nonvoter and stored.is_voter:
         command = f"{admin} demote_voter {shlex.quote(me.id)} 0"
         logger.warning("--nonvoter has no effect: this node is a voter; to take its vote, run %s", command)
@@ -97,8 +97,7 @@ def report_membership(options: NodeOptions, raft: Raft) -> None:
     if not others or (stored.disk_id and (options.peers or options.join)):
         logger.warning("%s: unless it still runs there, the cluster will record %s", known, me.address)
         return
-    command = f"{admin} add_voter {shlex.quote(me.id)} {shlex.quote(me.address)} 0"
-    command = command if stored.is_voter else command.replace(" add_voter ", " add_nonvoter ", 1)
+    command = f"{admin} {'add_voter' if stored.is_voter else 'add_nonvoter'} {shlex.join([me.id, me.address])} 0"
     step = "restart the nodes with --peers" if stored.disk_id else "recover with peers.json"
     logger.warning("%s; if there is no leader, %s; otherwise tell it the new address: %s", known, step, command)
 

@@ -31,6 +31,15 @@ def start(world):
         machine.start()
 
 
+async def follow_advice(world, caplog):
+    """Runs the first command of raftadmin that a node has logged."""
+    found = partial(re.search, r"raftadmin --leader (\S+) (\w+) (\S+) (?:(\S+) )?0")
+    await world.wait_for(lambda: found(caplog.text))
+    target, command, name, address = found(caplog.text).groups()
+    fields = {"address": address} if address else {}
+    assert not await operate(target, command.title().replace("_", ""), id=name, **fields)
+
+
 @pytest.mark.parametrize("hosts", [NEW_HOSTS, ["10.0.0.2", "10.0.0.1", "10.0.0.3"]], ids=["new", "swapped"])
 def test_nodes_of_a_class_keep_their_ids_at_new_addresses(hosts):
     async def story(world):
@@ -65,7 +74,7 @@ def test_nodes_without_a_list_may_swap_addresses():
     play_tracker(story)
 
 
-def test_a_moved_node_without_a_list_prints_the_command_that_records_its_address(caplog):
+def test_a_moved_node_without_a_list_prints_the_command(caplog):
     async def story(world):
         await world.form()
         moved = world.followers[0]
@@ -74,9 +83,53 @@ def test_a_moved_node_without_a_list_prints_the_command_that_records_its_address
         moved.start()
         await asyncio.sleep(20)
         assert moved.address not in members(world.leader)
-        target, name, address = re.search(r"raftadmin --leader (\S+) add_voter (\S+) (\S+) 0", caplog.text).groups()
-        assert not await operate(target, "AddVoter", id=name, address=address)
+        await follow_advice(world, caplog)
         await world.wait_for(lambda: world.is_settled)
+
+    play_tracker(story)
+
+
+def test_nodes_that_moved_without_a_list_ask_for_one(caplog):
+    async def story(world):
+        await world.form()
+        world.move(world.machines, NEW_HOSTS)
+        listed = world.machines[0].peers
+        for machine in world.machines:
+            machine.peers = ()
+        start(world)
+        await asyncio.sleep(10)
+        assert not any(machine.raft.leader.address for machine in world.machines)
+        assert "if there is no leader, restart the nodes with --peers" in caplog.text
+        for machine in world.machines:
+            machine.peers = listed
+            machine.upgrade()
+        await world.wait_for(lambda: world.is_settled)
+
+    play_tracker(story)
+
+
+def test_a_node_that_moved_without_its_disk_prints_the_command(caplog):
+    async def story(world):
+        await world.form()
+        moved = world.followers[0]
+        world.move([moved], NEW_HOSTS[:1])
+        shutil.rmtree(moved.directory)
+        moved.start()
+        await follow_advice(world, caplog)
+        await world.wait_for(lambda: world.is_settled and members(world.leader).get(moved.address))
+
+    play_tracker(story)
+
+
+def test_the_leader_names_the_member_that_blocks_an_address(caplog):
+    async def story(world):
+        await world.form()
+        moved, lost = world.followers
+        lost.kill()
+        world.move([moved], [lost.host])
+        moved.start()
+        await follow_advice(world, caplog)
+        await world.wait_for(lambda: members(moved) == {world.leader.address: True, moved.address: True})
 
     play_tracker(story)
 
@@ -111,10 +164,8 @@ def test_a_node_joins_without_a_vote_and_says_when_it_has_one(caplog):
         await world.wait_for(lambda: world.is_settled)
         replica.kill()
         replica.start()
-        await world.wait_for(lambda: "--nonvoter has no effect" in caplog.text)
-        target, name = re.search(r"raftadmin --leader (\S+) demote_voter (\S+) 0", caplog.text).groups()
         await asyncio.sleep(5)
-        assert not await operate(target, "DemoteVoter", id=name)
+        await follow_advice(world, caplog)
         assert not members(await elected(world, replica))[replica.address]
 
     play_tracker(story, 2)
