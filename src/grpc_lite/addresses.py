@@ -9,6 +9,7 @@ import socket
 import threading
 from collections.abc import Sequence
 from concurrent.futures import Future
+from functools import partial
 from ipaddress import ip_address
 from typing import Any, TypeAlias
 
@@ -28,6 +29,9 @@ UNUSABLE_FAMILY = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
 
 NEXT_ADDRESS = 0.25
 """Seconds before the next IP address of a host is tried as well (RFC 8305)."""
+
+SLOW_LOOKUP = 0.1
+"""Seconds after which the previous result for a name is used, while its lookup continues."""
 
 _OPTIONS = (
     (socket.SOL_SOCKET, "SO_KEEPALIVE", 1),
@@ -60,11 +64,14 @@ def split_address(address: str) -> tuple[str, int]:
 
 
 _lookups: dict[str, Future[Sequence[AddressInfo]]] = {}
+_previous: dict[str, Sequence[AddressInfo]] = {}
 os.register_at_fork(after_in_child=_lookups.clear)  # The threads are those of the parent.
 
 
 async def resolve(address: str) -> Sequence[AddressInfo]:
     """Returns the socket addresses of an address. All callers with the same address wait for one lookup.
+
+    A slow name server delays only the first call. Otherwise each new connection would miss the deadline of its calls.
 
     Raises:
         ValueError: The address is malformed.
@@ -85,8 +92,16 @@ async def resolve(address: str) -> Sequence[AddressInfo]:
                 raise OSError(f"cannot look up {host!r}: {error}") from error
             _look_up(host, port, lookup)  # Early Python 3.12 starts no threads at exit, so a retry would fail too.
         _lookups[address] = lookup
-        lookup.add_done_callback(lambda _: _lookups.pop(address, None))
-    return await asyncio.wrap_future(lookup)
+        lookup.add_done_callback(partial(_remember, address))
+    if previous := _previous.get(address):
+        with contextlib.suppress(TimeoutError):
+            return await asyncio.wait_for(asyncio.wrap_future(lookup), SLOW_LOOKUP)
+    return previous or await asyncio.wrap_future(lookup)
+
+
+def _remember(address: str, lookup: Future[Sequence[AddressInfo]]) -> None:
+    _previous[address] = () if lookup.exception() else lookup.result()
+    _lookups.pop(address, None)
 
 
 def _is_ip(host: str) -> bool:
@@ -113,14 +128,15 @@ def _with_zone(place: Any) -> Any:
     return (f"{place[0]}%{place[3]}", *place[1:]) if place[3:] > (0,) else place
 
 
-async def connect(address: str) -> socket.socket:
-    """Connects to an address. Tries its next IP address when an attempt fails, or takes long.
+async def connect(address: str, found: Sequence[AddressInfo] = ()) -> socket.socket:
+    """Connects to an address, with the result ``found`` of its lookup if there is one. Tries its next IP address when
+    an attempt fails, or takes long.
 
     Raises:
         ValueError: The address is malformed.
         OSError: The host is unknown, or all attempts have failed.
     """
-    found = await resolve(address)
+    found = found or await resolve(address)
     families = [each[0] for each in found]
     order = sorted(range(len(found)), key=lambda i: families[:i].count(families[i]))  # IPv6 and IPv4 take turns.
     places = [found[i] for i in order]

@@ -252,7 +252,7 @@ def mismatch(cluster: ExampleCluster, run: Recorded) -> str | None:
     else:
         never_ended = run.code is None or run.name == "ra-ipv6"
         result = cluster.raftadmin(*(("--timeout", "0.3") if never_ended else ()), *arguments)
-    printed = fields(normal(result.stderr + result.stdout))
+    printed = fields(re.sub("(?m)^(nothing|only the address) changed: .*", "", normal(result.stderr + result.stdout)))
     if differs and differs.shows:
         as_it_should = re.search(differs.shows, printed) and result.returncode == differs.code
         return None if as_it_should else f"{run.name}: exit code {result.returncode}, {printed!r} !~ {differs.shows!r}"

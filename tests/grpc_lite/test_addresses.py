@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import queue
 import socket
 import subprocess
 import sys
@@ -207,3 +208,19 @@ async def test_the_first_address_that_answers_is_connected_to(monkeypatch: pytes
         monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **_more: found)
         with await connect(f"localhost:{port}") as connection:
             assert connection.getpeername() == ("127.0.0.9", port)
+
+
+async def test_a_slow_lookup_delays_only_the_first_call(monkeypatch: pytest.MonkeyPatch) -> None:
+    really, answers = socket.getaddrinfo, queue.Queue()
+    monkeypatch.setattr(socket, "getaddrinfo", lambda _, *others, **more: really(answers.get(), *others, **more))
+
+    async def found() -> str:
+        return (await resolve("moving.test:1"))[0][4][0]
+
+    async with asyncio.timeout(30):
+        answers.put("127.0.0.1")
+        assert [await found(), await found()] == ["127.0.0.1"] * 2
+        answers.put("127.0.0.2")
+        while await found() != "127.0.0.2":  # noqa: ASYNC110  # The lookup ends in its own thread.
+            await asyncio.sleep(0)
+    answers.put("127.0.0.2")  # Ends a lookup that is still waiting.

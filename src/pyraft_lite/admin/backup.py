@@ -2,43 +2,48 @@
 
 import asyncio
 import os
+import shlex
 import signal
 import stat
 import sys
 import tempfile
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO, cast
 
 import click
 import grpc
 
-from grpc_lite.client.channel import Channel
 from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.status import CallError
 from grpc_lite.tls import Tls
 from pyraft_lite.admin.comparison import DIFFERENT, EQUAL
-from pyraft_lite.clients.leader_channel import LeaderChannel
+from pyraft_lite.admin.entrance import reach, reach_leader
+from pyraft_lite.admin.status_table import ask_all
+from pyraft_lite.clients.leader_channel import RAFT_LEADER
+from pyraft_lite.clients.targets import parse_target
 from pyraft_lite.core.errors import RaftError, StorageError
 from pyraft_lite.pb.raft_admin_pb2 import AwaitResponse, BarrierRequest
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
 from pyraft_lite.pb.raft_backup_pb2 import BackupRequest
 from pyraft_lite.pb.raft_backup_pb2_grpc import RaftBackupStub
-from pyraft_lite.pb.raft_status_pb2 import ClusterRequest, ClusterResponse
+from pyraft_lite.pb.raft_status_pb2 import ClusterRequest, ClusterResponse, NodeRequest, NodeResponse
 from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.program.flags import UserPath
 from pyraft_lite.program.logs import escape_control
 from pyraft_lite.program.process import run_process
 from pyraft_lite.program.signals import stop_signals
-from pyraft_lite.storage.backups import open_backup
+from pyraft_lite.storage.backups import open_backup, stale_note
 from pyraft_lite.storage.files import begin_writeback, sync_directory, sync_file
 
 
 @click.command("raftadmin TARGET backup")
+@click.option("--stale", is_flag=True, help="Need no quorum: save the most advanced node, which may lack writes.")
 @click.argument("file", type=UserPath())
 @click.pass_obj
-def backup(connection: tuple[str, Tls | None, float], file: Path) -> None:
+def backup(connection: tuple[str, Tls | None, float], stale: bool, file: Path) -> None:
     """Writes the state of the cluster to FILE, or to the standard output if FILE is "-", with every write that was
     acknowledged before.
 
@@ -47,7 +52,7 @@ def backup(connection: tuple[str, Tls | None, float], file: Path) -> None:
     if str(file) == "-" and os.isatty(1):
         raise RaftError("a terminal cannot hold a backup: name a file, or add | or >")
     try:
-        run_process(_save_until_signal(*connection, file))
+        run_process(_save_until_signal(*connection, file, stale))
     except CallError as error:
         if error.code() is not grpc.StatusCode.UNIMPLEMENTED:
             raise
@@ -57,14 +62,33 @@ def backup(connection: tuple[str, Tls | None, float], file: Path) -> None:
         raise click.Abort from None
 
 
-async def _save_until_signal(target: str, tls: Tls | None, timeout: float, file: Path) -> None:
+async def _save_until_signal(target: str, tls: Tls | None, timeout: float, file: Path, stale: bool) -> None:
     stop = cast(asyncio.Task[None], asyncio.current_task()).cancel
     for each in stop_signals():
         if _is_stream(file):  # Its reader may hang.
             signal.signal(each, signal.SIG_DFL)
         else:  # No temporary file stays.
             asyncio.get_running_loop().add_signal_handler(each, stop)
-    await save(target, tls, timeout, file)
+    await (save_stale if stale else save)(target, tls, timeout, file)
+
+
+async def save_stale(target: str, tls: Tls | None, timeout: float, file: Path) -> None:
+    """Writes the entries that the most advanced node at ``target`` knows to be committed. Needs no leader."""
+    with ExitStack() as opened:
+        # A connection stays with its node, even behind a load balancer.
+        nodes = [opened.enter_context(GrpcConnection(each, tls)) for each in parse_target(target)]
+        calls = (RaftStatusStub(each).Node(NodeRequest(), timeout=timeout) for each in nodes)
+        answers = dict(zip(nodes, await asyncio.gather(*calls, return_exceptions=True), strict=True))
+        usable = {node: each for node, each in answers.items() if isinstance(each, NodeResponse) and each.commit_index}
+        if not usable:
+            reasons = (f"{x.address}: {y if isinstance(y, Exception) else 'no data'}" for x, y in answers.items())
+            raise RaftError(f"no node can send a backup: {'; '.join(reasons)}")
+        node, best = max(usable.items(), key=lambda pair: (pair[1].commit_index, pair[1].last_index))
+        note = f"it may lack the last writes, since it was taken from {best.id} without confirmation by a quorum"
+        if (later := best.last_index - best.commit_index) > 0:
+            note += f"; the node's log has more entries ({later}), which only a recovery with peers.json keeps"
+        await _receive(node, best.commit_index, file, stale_note(note))
+        click.echo(escape_control(f"{file} is stale: {note}"), err=True)
 
 
 async def save(target: str, tls: Tls | None, timeout: float, file: Path) -> None:
@@ -76,13 +100,9 @@ async def save(target: str, tls: Tls | None, timeout: float, file: Path) -> None
         CallError: No node could send it.
         StorageError: The file cannot be written.
     """
-    async with LeaderChannel(target, tls=tls, is_admin=True) as channel:
-        try:
-            leader = await channel.wait_ready(timeout, keep=True)
-        except CallError as error:
-            text = f"no leader found at {target} within {timeout:g} s: {channel.failure or error}"
-            raise RaftError(text) from error
-        index = await _acknowledged(leader, timeout)
+    check = partial(_require_quorum, target, tls, timeout, file)
+    async with reach_leader(target, RAFT_LEADER, tls, timeout, check) as leader:
+        index = await _acknowledged(leader, timeout, check)
         status: ClusterResponse = await RaftStatusStub(leader).Cluster(ClusterRequest(), timeout=timeout)
     # Under other roles, a node of a different cluster or an empty node answers at the member's address.
     members = [each for each in status.members if not each.error and each.node.role in ("Follower", "Leader")]
@@ -92,7 +112,7 @@ async def save(target: str, tls: Tls | None, timeout: float, file: Path) -> None
     members.sort(key=lambda each: (ranks.get(each.comparison.outcome, 0), each.node.role == "Leader", each.lag))
     for number, member in enumerate(members, 1):
         try:
-            async with Channel(member.address, tls) as node:
+            with await reach(member, target, tls, timeout) as node:
                 await _receive(node, index, file)
         except CallError as error:
             if number == len(members):
@@ -106,7 +126,18 @@ async def save(target: str, tls: Tls | None, timeout: float, file: Path) -> None
             return
 
 
-async def _acknowledged(leader: GrpcConnection, timeout: float) -> int:
+async def _require_quorum(target: str, tls: Tls | None, timeout: float, file: Path) -> None:
+    """Raises a RaftError if too few voters run, so that waiting for an election is pointless."""
+    status = await ask_all(target, tls, timeout)
+    voters = [each for each in status.members if each.suffrage == "Voter"]
+    running = sum(each.node.role in ("Follower", "Candidate", "Leader") for each in voters)
+    if status.health == ClusterResponse.UNAVAILABLE and voters and 2 * running <= len(voters):
+        command = shlex.join(["raftadmin", target, "backup", "--stale", str(file)])
+        step = f"to save what a node has, which may lack the last writes, run: {command}"
+        raise RaftError(f"no quorum: {running} of {len(voters)} voters can be reached; {step}")
+
+
+async def _acknowledged(leader: GrpcConnection, timeout: float, check: Callable[[], Awaitable[None]]) -> int:
     """Returns an index that is committed, and follows all acknowledged writes.
 
     The leader's own indexes do not serve: after a restart, it has yet to learn what is committed, and to apply it.
@@ -120,11 +151,12 @@ async def _acknowledged(leader: GrpcConnection, timeout: float) -> int:
             raise
         raise RaftError(f"the leader has not applied its log within {timeout:g} s: raise --timeout") from error
     if outcome.error:
+        await check()
         raise RaftError(outcome.error)
     return outcome.index
 
 
-async def _receive(node: Channel, index: int, file: Path) -> None:
+async def _receive(node: GrpcConnection, index: int, file: Path, prefix: bytes = b"") -> None:
     """Writes the backup of a node to ``file``, as :func:`_open` explains."""
     parts = aiter(RaftBackupStub(node).Read(BackupRequest(index=index)))
     size, is_stream = (await anext(parts)).size, _is_stream(file)
@@ -133,6 +165,7 @@ async def _receive(node: Channel, index: int, file: Path) -> None:
             _open(file) as written,
             click.progressbar(length=size, file=sys.stderr, hidden=not sys.stderr.isatty()) as progress,
         ):
+            written.write(prefix)
             async for part in parts:
                 data = part.data  # Each access copies it.
                 if is_stream:  # Its reader may be slow.
@@ -168,7 +201,7 @@ def _open(file: Path) -> Iterator[BinaryIO]:
     try:
         with open(descriptor, "wb") as written:
             yield written
-        with open_backup(Path(temporary)):
+        with open_backup(Path(temporary), warn=lambda _: None):
             os.replace(temporary, target)
         sync_directory(Path(target).parent)
     finally:

@@ -28,8 +28,10 @@ def check(path: Path) -> Iterator[str]:
         for node in nodes:
             yield from _check_node(path / node)
     else:
-        with open_backup(path) as (meta, _):
+        warnings: list[str] = []
+        with open_backup(path, warnings.append) as (meta, _):
             yield f"{path} is whole: {_describe(meta)}"
+            yield from warnings
             yield from _members(meta.configuration)
 
 

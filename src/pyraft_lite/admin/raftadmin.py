@@ -15,10 +15,12 @@ from google.protobuf.message import Message
 from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.status import CallError
 from grpc_lite.tls import Tls
+from pyraft_lite.admin.entrance import NoNodeError, reach_leader
+from pyraft_lite.admin.no_effect import CHANGES, explain
 from pyraft_lite.admin.status_table import status
 from pyraft_lite.admin.textformat import multi_line, printable
 from pyraft_lite.admin.verify import verify
-from pyraft_lite.clients.leader_channel import RAFT_LEADER, LeaderChannel
+from pyraft_lite.clients.leader_channel import RAFT_LEADER
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.pb import raft_admin_pb2 as pb
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
@@ -100,19 +102,16 @@ async def administer(
     If the call begins an operation, waits for the outcome. The timeout applies to each call, and to finding the node.
 
     Raises:
-        AdminError: There is no such node, or a call failed.
+        NoNodeError: There is no such node.
+        AdminError: A call failed.
         ValueError: The target is malformed.
         SystemExit: The operation failed. Its error has been printed.
     """
-    async with LeaderChannel(target, health_service, tls, is_admin=True) as channel:
-        try:
-            # One connection for all calls: only the node that began an operation knows its token.
-            connection = await channel.wait_ready(timeout, keep=True)
-        except CallError as error:
-            wanted = "no connection to" if health_service is None else "no leader found at"
-            reason = channel.failure or f'no node has "{health_service}" SERVING'
-            text = f"{wanted} {target} within {timeout:g} s: {reason}"
-            raise AdminError(f"rpc error: code = Unavailable desc = {text}") from error
+    async with reach_leader(target, health_service, tls, timeout) as connection:
+        admin, members = RaftAdminStub(connection), ()
+        if method.name in CHANGES:
+            with contextlib.suppress(CallError):  # The change itself reports the error.
+                members = (await admin.GetConfiguration(pb.GetConfigurationRequest(), timeout=timeout)).servers
         response = await invoke(connection, target, method, request, timeout)
         if isinstance(response, pb.Future):
             token = response
@@ -120,9 +119,11 @@ async def administer(
                 connection, target, SERVICE.methods_by_name["Await"], token, timeout * OUTCOME_TIMEOUTS
             )
             with contextlib.suppress(CallError):  # The node drops old outcomes by itself.
-                await RaftAdminStub(connection).Forget(token, timeout=SHORT_TIMEOUT)
+                await admin.Forget(token, timeout=SHORT_TIMEOUT)
         if isinstance(response, pb.AwaitResponse) and response.error:
             sys.exit(1)
+        if members and (remark := explain(method.name, request, members, target)):
+            log(remark)
 
 
 async def invoke(
@@ -199,7 +200,7 @@ def main(leader: bool, health_check_service: str, timeout: float, tls: Tls | Non
         request = parse_request(method, command, tuple(rest))
         run_process(administer(target, health_check_service if leader else None, tls, timeout, method, request))
     except (AdminError, CallError, RaftError, ValueError) as error:
-        log(str(error))
+        log(f"rpc error: code = Unavailable desc = {error}" if isinstance(error, NoNodeError) else str(error))
         sys.exit(1)
 
 

@@ -7,10 +7,10 @@ from time import monotonic
 import click
 import grpc
 
-from grpc_lite.client.channel import Channel
 from grpc_lite.status import CallError
 from grpc_lite.tls import Tls
 from pyraft_lite.admin.comparison import DIFFERENT, EQUAL, compare, find_leader
+from pyraft_lite.admin.entrance import reach
 from pyraft_lite.admin.status_table import EXIT_CODES, NO_SERVICE, ask_all, output_option, print_status
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse, Member, VerifyRequest
@@ -85,7 +85,7 @@ class Verification:
         if not leader.node.HasField("findings"):
             raise RaftError(f"{leader.id} {_NO_CHECKS}")
         try:
-            async with Channel(leader.address, self._tls) as channel:
+            with await reach(leader, self._target, self._tls, self._timeout) as channel:
                 response = await RaftStatusStub(channel).Verify(VerifyRequest(), timeout=self._timeout)
         except CallError as error:
             if error.code() not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED):

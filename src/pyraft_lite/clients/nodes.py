@@ -93,6 +93,10 @@ class Nodes:
         return self._cluster.unreachable_leader()
 
     @property
+    def leadership(self) -> Members:
+        return self._cluster.leadership
+
+    @property
     def diagnosis(self) -> str:
         return self._cluster.diagnose(self._unresolved & {*self._addresses, *self._learned})
 

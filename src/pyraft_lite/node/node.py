@@ -35,10 +35,11 @@ from pyraft_lite.node.services.health import LeaderHealth
 from pyraft_lite.node.services.interceptor import Interceptor
 from pyraft_lite.node.services.reflection import add_reflection
 from pyraft_lite.node.services.replicated_service import ReplicatedService
+from pyraft_lite.node.services.router import Router
 from pyraft_lite.node.start import can_be_spared, choose_start, introduce, recover
-from pyraft_lite.pb.raft_admin_pb2_grpc import add_RaftAdminServicer_to_server
-from pyraft_lite.pb.raft_backup_pb2_grpc import add_RaftBackupServicer_to_server
-from pyraft_lite.pb.raft_status_pb2_grpc import add_RaftStatusServicer_to_server
+from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub, add_RaftAdminServicer_to_server
+from pyraft_lite.pb.raft_backup_pb2_grpc import RaftBackupStub, add_RaftBackupServicer_to_server
+from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub, add_RaftStatusServicer_to_server
 from pyraft_lite.pb.raft_transport_pb2_grpc import add_RaftTransportServicer_to_server
 from pyraft_lite.program.addresses import warn_of_exposure
 from pyraft_lite.program.process import allow_open_files
@@ -224,10 +225,10 @@ class Node:
             most = 2 * server.max_clients if streams is None else streams
             server.limit_service(name, ServiceLimits(calls, most, self._security.callers(name), stays=stays))
         server.limit_service("RaftStatus/Verify", ServiceLimits(16, 0, self._security.callers("RaftAdmin"), stays=True))
-        add_RaftAdminServicer_to_server(admin, server)
-        add_RaftBackupServicer_to_server(BackupService(self.raft, self._snapshots), server)
+        add_RaftAdminServicer_to_server(admin, self._router(RaftAdminStub))
+        add_RaftBackupServicer_to_server(BackupService(self.raft, self._snapshots), self._router(RaftBackupStub))
         status = StatusService(self.raft, self._security.outgoing, self._options.http_address, self._transport, server)
-        add_RaftStatusServicer_to_server(status, server)
+        add_RaftStatusServicer_to_server(status, self._router(RaftStatusStub))
         add_RaftTransportServicer_to_server(self._transport.service, server)
         add_HealthServicer_to_server(health, server)
         add_reflection(server, (*self._services, *LIMITS))
@@ -297,6 +298,12 @@ class Node:
         if copies := [each.address for each in senders if each.disk_id == me.disk_id]:
             text = "copies of this node's directory run at %s: start those nodes with empty directories"
             logger.error(text, ", ".join(copies))
+
+    def _router(self, stub: Callable[[Any], Any]) -> Router:
+        router = Router(self.raft, self._security, stub)
+        self._exit.push_async_callback(router.close)
+        self._server.add_generic_rpc_handlers([router])
+        return router
 
     async def _start_http(self, status: StatusService) -> "HttpServer | None":
         if not self._options.http_address:

@@ -1,9 +1,10 @@
 """Backups: a snapshot in one tar file. ``tar`` extracts the directory of the snapshot from it."""
 
 import contextlib
+import logging
 import tarfile
 import zlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from gzip import BadGzipFile
 from io import BytesIO
@@ -23,6 +24,9 @@ except ImportError:  # CPython can be built without it. Then tarfile rejects suc
     from tarfile import CompressionError as LZMAError  # type: ignore[assignment]
 
 _PART_BYTES = 1024 * 1024
+_NOTE = "STALE.txt"
+
+logger = logging.getLogger("raft")
 
 
 def backup_parts(meta: SnapshotMeta, description: bytes, state: BinaryIO) -> Iterator[bytes]:
@@ -41,6 +45,13 @@ def backup_parts(meta: SnapshotMeta, description: bytes, state: BinaryIO) -> Ite
     yield bytes(2 * tarfile.BLOCKSIZE)
 
 
+def stale_note(text: str) -> bytes:
+    """Returns the part that precedes a backup which may lack writes. Previous releases ignore it."""
+    member, data = tarfile.TarInfo(_NOTE), f"{text}\n".encode()
+    member.size = len(data)
+    return member.tobuf() + data + bytes(-len(data) % tarfile.BLOCKSIZE)
+
+
 def write_backup(path: Path, meta: SnapshotMeta, state: bytes) -> None:
     """Writes a backup durably, or nothing. The state determines ``meta.size``."""
     meta, temporary = replace(meta, size=len(state)), path.with_name("backup.tmp")
@@ -56,8 +67,10 @@ def write_backup(path: Path, meta: SnapshotMeta, state: bytes) -> None:
 
 
 @contextlib.contextmanager
-def open_backup(path: Path) -> Iterator[tuple[SnapshotMeta, BinaryIO]]:
+def open_backup(path: Path, warn: Callable[[str], object] = logger.warning) -> Iterator[tuple[SnapshotMeta, BinaryIO]]:
     """Opens a backup, compressed or not, or the directory of a snapshot, after it has verified the state.
+
+    Calls ``warn`` with the note of a stale backup.
 
     Raises:
         DamagedSnapshotError: It is damaged.
@@ -72,6 +85,8 @@ def open_backup(path: Path) -> Iterator[tuple[SnapshotMeta, BinaryIO]]:
                 archive = opened.enter_context(tarfile.open(path))
                 files = {Path(member.name).name: archive.extractfile(member) for member in archive}
                 description, state = cast(BinaryIO, files["meta.json"]).read(), cast(BinaryIO, files["state.bin"])
+                if note := files.get(_NOTE):
+                    warn(f"{path} is stale: {note.read(1000).decode(errors='replace').strip()}")
             meta, crc = parse_description(description, path)
             check_state(state, meta, crc, path)
         except (tarfile.TarError, LookupError, AttributeError, EOFError, BadGzipFile, zlib.error, LZMAError) as error:

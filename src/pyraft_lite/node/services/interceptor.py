@@ -37,6 +37,9 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
         unrepeatable: See :meth:`~pyraft_lite.node.node.Node.add_service`.
     """
 
+    follows_leader = True
+    """Calls are forwarded to whichever node leads. False: :meth:`_forward` alone decides where a call runs."""
+
     def __init__(
         self,
         raft: Raft,
@@ -86,7 +89,7 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
         context = self.identify(context)
         before = self._raft.state, self._raft.term
         try:
-            if is_stream and (forward := self._forward(name, context)):
+            if (is_stream or not self.follows_leader) and (forward := self._forward(name, context)):
                 return await forward(request)
             try:
                 return await method(request, context)
@@ -103,8 +106,8 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
     ) -> AsyncGenerator[Any, None]:
         """Answers a call with a stream of responses. It is always the leader's, if this node may forward the call."""
         context = self.identify(context)
-        forward = self._forward(name, context)
         try:
+            forward = self._forward(name, context)
             responses: Any = self._relay(forward(request)) if forward else method(request, context)
             if hasattr(responses, "__aiter__"):
                 async with aclosing(responses):
@@ -134,17 +137,22 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
     def _forward(self, name: str, context: CallContext) -> Callable[[Any], Any] | None:
         """Returns the method of the leader; None if this node leads, knows no leader, or must not forward the call."""
         address = self._raft.leader.address
-        if self._stub is None or not address or self._raft.state is State.LEADER or _origin(context) is not None:
+        if self._stub is None or not address or self._raft.state is State.LEADER or origin_of(context) is not None:
             return None
+        return self._method_at(address, name, context)
+
+    def _method_at(self, address: str, name: str, context: CallContext, *metadata: Any) -> Callable[[Any], Any]:
+        assert self._stub is not None
         if address not in self._channels:
             self._channels[address] = Channel(address, self._security.outgoing)
         client = b",".join(context.peer_identities() or ()).decode()
         method = getattr(self._stub(self._channels[address]), name)
-        return partial(method, timeout=context.time_remaining(), metadata=((FORWARDED, client),))
+        return partial(method, timeout=context.time_remaining(), metadata=((FORWARDED, client), *metadata))
 
     async def _relay(self, call: Any) -> AsyncGenerator[Any, None]:
         """Yields the responses of the leader. Ends when there is a new one, since the old one may be cut off."""
-        unobserve = self._raft.observe(lambda _: call.end(grpc.StatusCode.UNAVAILABLE, NotLeaderError.message))
+        end = partial(call.end, grpc.StatusCode.UNAVAILABLE, NotLeaderError.message)
+        unobserve = self._raft.observe(lambda _: end() if self.follows_leader else None)
         try:
             async for response in call:
                 yield response
@@ -157,7 +165,7 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
         nodes = self._security.peer_names
         if not nodes or nodes.isdisjoint(name.decode() for name in context.peer_identities() or ()):
             return context
-        client = _origin(context)
+        client = origin_of(context)
         return context if client is None else _ForwardedContext(context, client)
 
 
@@ -175,7 +183,7 @@ class _ForwardedContext:
         return self._client.encode().split(b",") if self._client else None
 
 
-def _origin(context: CallContext) -> str | None:
+def origin_of(context: CallContext) -> str | None:
     """Returns the TLS names of the client of a forwarded call; None if no node has forwarded the call."""
     names = dict(context.invocation_metadata() or ()).get(FORWARDED)
     return None if names is None else str(names)

@@ -1,0 +1,78 @@
+"""Reaches a member at its own address, or through a listed node if that is the only entrance to the cluster."""
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import ExitStack, asynccontextmanager
+
+import grpc
+
+from grpc_lite import system
+from grpc_lite.client.connection import GrpcConnection
+from grpc_lite.status import CallError
+from grpc_lite.tls import Tls
+from pyraft_lite.clients.leader_channel import LeaderChannel, RefusedError
+from pyraft_lite.clients.targets import parse_target
+from pyraft_lite.core.errors import RaftError
+from pyraft_lite.pb.raft_status_pb2 import Member, NodeRequest
+from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub
+
+FORWARD_TO = "raft-forward-to-bin"
+"""Metadata: the id of the member that must answer the call."""
+
+DIRECT_TIME = 0.5
+"""Seconds to wait for a direct connection to the leader before other nodes are asked to forward calls."""
+
+
+class NoNodeError(RaftError):
+    """The leader, or any node, was not found in time."""
+
+
+async def reach(member: Member, target: str, tls: Tls | None, timeout: float) -> GrpcConnection:
+    """Returns a connection on which ``member`` answers, or raises the last CallError. The caller closes it."""
+    failure = CallError(grpc.StatusCode.UNAVAILABLE, f"a different node answers at {member.address}")
+    for address in (member.address, *parse_target(target)):
+        with ExitStack() as undo:
+            connection = undo.enter_context(GrpcConnection(address, tls, metadata=((FORWARD_TO, member.id.encode()),)))
+            try:
+                found = await RaftStatusStub(connection).Node(NodeRequest(), timeout=timeout)
+            except CallError as error:
+                failure = error
+                continue
+            if (found.id, found.cluster_id) == (member.node.id, member.node.cluster_id):  # Legacy nodes do not forward.
+                undo.pop_all()
+                return connection
+    raise failure
+
+
+@asynccontextmanager
+async def reach_leader(
+    target: str,
+    service: str | None,
+    tls: Tls | None,
+    timeout: float,
+    check: Callable[[], Awaitable[None]] | None = None,
+) -> AsyncIterator[GrpcConnection]:
+    """Yields a connection to the node on which the health ``service`` is SERVING; with None, to any listed node.
+
+    All calls on it go to that node, even if it steps down: only the node that began an operation knows its token.
+    ``check`` runs after each failed attempt, and may raise an error to give up early.
+    """
+    async with LeaderChannel(target, service, tls, is_admin=True) as channel:
+        deadline, connection = system.monotonic() + timeout, None
+        while connection is None:
+            try:
+                connection = await channel.wait_ready(min(DIRECT_TIME, deadline - system.monotonic()), keep=True)
+            except CallError as error:
+                if isinstance(error, RefusedError) or (left := deadline - system.monotonic()) <= 0:
+                    wanted = "no connection to" if service is None else "no leader found at"
+                    reason = channel.failure or f'no node has "{service}" SERVING'
+                    raise NoNodeError(f"{wanted} {target} within {timeout:g} s: {reason}") from error
+                try:
+                    if leader := channel.hidden_leader:
+                        connection = await reach(leader, target, tls, left)
+                except CallError as failure:
+                    if failure.code() is grpc.StatusCode.PERMISSION_DENIED:
+                        raise
+                if check and connection is None:
+                    await check()
+        with connection:
+            yield connection

@@ -1,0 +1,165 @@
+"""raftadmin works through one entrance, with TLS, and forwarding gives no client more rights."""
+
+import itertools
+import re
+import tarfile
+from functools import partial
+
+import grpc
+import pytest
+
+from examples.counter import Counter
+from grpc_lite import addresses
+from pyraft_lite.admin.entrance import FORWARD_TO
+from pyraft_lite.node.services.interceptor import FORWARDED
+from pyraft_lite.pb import raft_admin_pb2 as pb
+from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
+from pyraft_lite.pb.raft_backup_pb2 import BackupRequest
+from pyraft_lite.pb.raft_backup_pb2_grpc import RaftBackupStub
+from pyraft_lite.pb.raft_status_pb2 import VerifyRequest
+from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub
+from pyraft_lite.runtime.api import State
+from pyraft_lite.storage.backups import open_backup
+from pyraft_lite.testing import LocalCluster
+from pyraft_lite.testing.processes import PATIENCE, free_ports
+from tests.admin.test_backup import node, run
+from tests.e2e.test_tls import TlsCluster
+from tests.interop.proxy import Proxy
+
+
+class Balancer(Proxy):
+    """Sends each connection to the next of some nodes."""
+
+    def __init__(self, nodes):
+        super().__init__(nodes[0].address)
+        self._ports = itertools.cycle(each.address.rpartition(":")[2] for each in nodes)
+
+    async def _link(self, reader, writer):
+        self._port = next(self._ports)
+        await super()._link(reader, writer)
+
+
+def from_outside(cluster, *arguments, flags=()):
+    """Runs raftadmin behind a firewall that admits only a load balancer of the followers."""
+    leader, connect_to = cluster.leader(), addresses.connect_to
+    followers = [each for name, each in cluster.nodes.items() if name != leader]
+    with Balancer(followers) as entrance, pytest.MonkeyPatch.context() as patch:
+
+        async def firewall(info):
+            if not entrance.address.endswith(f":{info[4][1]}"):
+                raise OSError("blocked")
+            return await connect_to(info)
+
+        patch.setattr(addresses, "connect_to", firewall)
+        return run(*flags, entrance.address, *arguments)
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with TlsCluster(tmp_path_factory.mktemp("cluster")) as cluster:
+        cluster.form()
+        yield cluster
+
+
+@pytest.fixture
+def administer(cluster):
+    """Neither is the administrator a node, nor are the nodes administrators."""
+    flags = cluster.tls_flags(cluster.authority.issue("admin", file="only-admin"))
+    return partial(from_outside, cluster, flags=[*flags, "--leader"])
+
+
+def follower_of(cluster):
+    return min(cluster.nodes.keys() - {cluster.leader()})
+
+
+def test_only_a_call_with_the_metadata_is_forwarded_and_only_once(cluster):
+    def state(*metadata):
+        return RaftAdminStub(channel).State(pb.StateRequest(), timeout=PATIENCE, metadata=metadata).state
+
+    to_leader = FORWARD_TO, cluster.leader().encode()
+    with cluster.channel(follower_of(cluster)) as channel:
+        assert (state(), state(to_leader)) == (pb.StateResponse.FOLLOWER, pb.StateResponse.LEADER)
+        for metadata in ([to_leader, (FORWARDED, "admin")], [(FORWARD_TO, b"\xff")]):
+            with pytest.raises(grpc.RpcError, match="cannot forward State to"):
+                state(*metadata)
+
+
+@pytest.mark.parametrize("claim", [[], [(FORWARDED, "admin")]])
+def test_a_client_gains_no_rights_through_a_node(cluster, claim):
+    options = {"timeout": PATIENCE, "metadata": [(FORWARD_TO, cluster.leader().encode()), *claim]}
+    with cluster.channel_of(follower_of(cluster), cluster.authority.issue("client")) as channel:
+        for call in (
+            lambda: RaftAdminStub(channel).Barrier(pb.BarrierRequest(), **options),
+            lambda: RaftStatusStub(channel).Verify(VerifyRequest(), **options),
+            lambda: next(RaftBackupStub(channel).Read(BackupRequest(), **options)),
+        ):
+            with pytest.raises(grpc.RpcError, match="client may not call"):
+                call()
+
+
+def test_the_leader_authorizes_the_original_caller(cluster):
+    leader, flags = cluster.leader(), cluster.tls_flags(cluster.authority.issue("client"))
+    assert "'client' is not in --tls_admin_names" in from_outside(cluster, "barrier", flags=[*flags, "--leader"])
+    with (
+        cluster.channel_of(leader, cluster.certificates[follower_of(cluster)]) as channel,
+        pytest.raises(grpc.RpcError, match="'client' is not in"),
+    ):
+        RaftAdminStub(channel).Barrier(pb.BarrierRequest(), timeout=PATIENCE, metadata=[(FORWARDED, "client")])
+
+
+def test_a_backup_comes_from_a_follower_behind_the_entrance(cluster, administer, tmp_path):
+    index = cluster.operate(cluster.leader(), "Barrier")
+    (source,) = re.findall(r"holds the state of (\w+)\n0$", administer("backup", tmp_path / "saved"))
+    assert source != cluster.leader()
+    assert [*(cluster.directory / source / "snapshots").iterdir()]
+    with open_backup(tmp_path / "saved", pytest.fail) as (meta, _):
+        assert meta.index > index
+
+
+@pytest.mark.parametrize("command", ["leadership_transfer", "remove_server"])
+def test_the_outcome_comes_from_the_former_leader(cluster, administer, command):
+    leader = cluster.leader()
+    output = administer(command, *([leader, 0] if command == "remove_server" else []))
+    assert output.endswith("\n0"), output
+    cluster.wait_for(lambda: cluster.state(leader) is not State.LEADER, "the leader has stepped down")
+    if command == "leadership_transfer":
+        with pytest.raises(grpc.RpcError, match="unknown"):  # Forget has reached it, too.
+            cluster.ask(
+                leader, "/RaftAdmin/Await", pb.Future(operation_token=re.findall("[0-9a-f]{40}", output)[0]), pb.Future
+            )
+
+
+def test_status_verify_and_a_stale_backup_of_a_class(tmp_path, caplog):
+    file = tmp_path / "saved"
+    with LocalCluster(Counter, tmp_path / "cluster") as cluster:
+        assert "verified: all 3 members are equal" in from_outside(cluster, "verify")
+        assert "Unreachable" not in from_outside(cluster, "status")
+
+        survivor = cluster.leader()
+        address = cluster.nodes[survivor].address
+        behind, other = cluster.nodes.keys() - {survivor}
+        cluster.kill(behind)
+        with Counter.connect(cluster.addresses, timeout=PATIENCE) as counter:
+            value = counter.add()
+        cluster.kill(other)
+        refusal = run(f"--timeout={10 * PATIENCE}", cluster.addresses, "backup", file)
+        (command,) = re.findall(r"no quorum: 1 of 3 voters .* run: raftadmin (.* --stale .*)\n1$", refusal)
+        assert run(*command.split()).endswith("\n0")
+        assert f"is stale: it may lack the last writes, since it was taken from {address}" in run(file, "check")
+    with tarfile.open(file) as archive:
+        assert b"may lack the last writes" in archive.extractfile("STALE.txt").read()
+    with node(address, data=tmp_path / "restored", restore=file) as counter:
+        assert counter.read() == value
+    assert "is stale: it may lack the last writes" in caplog.text
+
+
+def test_a_stale_backup_comes_from_the_most_advanced_node(tmp_path):
+    first, second, empty = (f"127.0.0.1:{port}" for port in free_ports(3))
+    assert "no node can send a backup: 127" in run(first, "backup", "--stale", tmp_path / "saved")
+    with (
+        node(first, data=tmp_path / "a", bootstrap=True) as behind,
+        node(second, data=tmp_path / "b", bootstrap=True) as ahead,
+    ):
+        assert (behind.add(), ahead.add(), ahead.add(), ahead.add(), ahead.add()) == (1, 1, 2, 3, 4)
+        for order in itertools.permutations([first, second, empty]):
+            assert f"taken from {second}" in run(",".join(order), "backup", "--stale", tmp_path / "saved")
