@@ -96,7 +96,8 @@ async def resolve(address: str) -> Sequence[AddressInfo]:
     if previous := _previous.get(address):
         with contextlib.suppress(TimeoutError):
             return await asyncio.wait_for(asyncio.wrap_future(lookup), SLOW_LOOKUP)
-    return previous or await asyncio.wrap_future(lookup)
+        return previous
+    return await asyncio.wrap_future(lookup)
 
 
 def _remember(address: str, lookup: Future[Sequence[AddressInfo]]) -> None:

@@ -108,7 +108,7 @@ async def administer(
         SystemExit: The operation failed. Its error has been printed.
     """
     async with reach_leader(target, health_service, tls, timeout) as connection:
-        admin, members = RaftAdminStub(connection), ()
+        admin, members = RaftAdminStub(connection), pb.GetConfigurationResponse().servers
         if method.name in CHANGES:
             with contextlib.suppress(CallError):  # The change itself reports the error.
                 members = (await admin.GetConfiguration(pb.GetConfigurationRequest(), timeout=timeout)).servers
