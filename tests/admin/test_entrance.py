@@ -18,11 +18,11 @@ from pyraft_lite.pb.raft_backup_pb2 import BackupRequest
 from pyraft_lite.pb.raft_backup_pb2_grpc import RaftBackupStub
 from pyraft_lite.pb.raft_status_pb2 import VerifyRequest
 from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub
-from pyraft_lite.runtime.api import State
 from pyraft_lite.storage.backups import open_backup
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import PATIENCE, free_ports
 from tests.admin.test_backup import node, run
+from tests.e2e.harness import STEADY, Cluster
 from tests.e2e.test_tls import TlsCluster
 from tests.interop.proxy import Proxy
 
@@ -116,17 +116,23 @@ def test_a_backup_comes_from_a_follower_behind_the_entrance(cluster, administer,
         assert meta.index > index
 
 
-@pytest.mark.parametrize("command", ["leadership_transfer", "remove_server"])
-def test_the_outcome_comes_from_the_former_leader(cluster, administer, command):
+def test_await_and_forget_reach_the_former_leader(cluster, administer):
     leader = cluster.leader()
-    output = administer(command, *([leader, 0] if command == "remove_server" else []))
-    assert output.endswith("\n0"), output
-    cluster.wait_for(lambda: cluster.state(leader) is not State.LEADER, "the leader has stepped down")
-    if command == "leadership_transfer":
-        with pytest.raises(grpc.RpcError, match="unknown"):  # Forget has reached it, too.
-            cluster.ask(
-                leader, "/RaftAdmin/Await", pb.Future(operation_token=re.findall("[0-9a-f]{40}", output)[0]), pb.Future
-            )
+    output = administer("leadership_transfer")
+    assert output.endswith("Response:\n0"), output
+    token = pb.Future(operation_token=re.findall("[0-9a-f]{40}", output)[0])
+    with pytest.raises(grpc.RpcError, match="unknown"):
+        cluster.ask(leader, "/RaftAdmin/Await", token, pb.AwaitResponse)
+
+
+def test_the_outcome_of_its_removal_comes_from_the_removed_leader(cluster):
+    leader, entrance = cluster.leader(), follower_of(cluster)
+    options = {"timeout": PATIENCE, "metadata": [(FORWARD_TO, leader.encode())]}
+    with cluster.channel(entrance) as channel:
+        admin = RaftAdminStub(channel)
+        token = admin.RemoveServer(pb.RemoveServerRequest(id=leader), **options)
+        cluster.wait_for(lambda: len(admin.GetConfiguration(pb.GetConfigurationRequest()).servers) == 2, "it is gone")
+        assert admin.Await(token, **options).index
 
 
 def test_status_verify_and_a_stale_backup_of_a_class(tmp_path, caplog):
@@ -163,3 +169,14 @@ def test_a_stale_backup_comes_from_the_most_advanced_node(tmp_path):
         assert (behind.add(), ahead.add(), ahead.add(), ahead.add(), ahead.add()) == (1, 1, 2, 3, 4)
         for order in itertools.permutations([first, second, empty]):
             assert f"taken from {second}" in run(",".join(order), "backup", "--stale", tmp_path / "saved")
+
+
+def test_a_stale_backup_counts_the_entries_that_it_omits(tmp_path):
+    with Cluster(tmp_path, names=("a", "b"), flags=STEADY) as cluster:
+        cluster.form()
+        committed = cluster.operate("a", "Barrier")
+        cluster.kill("b")
+        cluster.ask("a", "/RaftAdmin/ApplyLog", pb.ApplyLogRequest(data=b"word"), pb.Future)
+        arguments = "a", "/RaftAdmin/LastIndex", pb.LastIndexRequest(), pb.LastIndexResponse
+        cluster.wait_for(lambda: cluster.ask(*arguments).index > committed, "the entry is in the log")
+        assert "has more entries (1)" in run(cluster.addresses, "backup", "--stale", tmp_path / "saved")
