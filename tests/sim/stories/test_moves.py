@@ -129,7 +129,7 @@ def test_the_leader_names_the_member_that_blocks_an_address(caplog):
         world.move([moved], [lost.host])
         moved.start()
         await follow_advice(world, caplog)
-        await world.wait_for(lambda: members(moved) == {world.leader.address: True, moved.address: True})
+        await world.wait_for(lambda: moved.raft.configuration.get(moved.id).address == moved.address)
 
     play_tracker(story)
 
