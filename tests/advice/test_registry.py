@@ -5,7 +5,7 @@ import re
 from pathlib import Path
 
 from pyraft_lite.admin.raftadmin import SERVICE, command_name
-from tests.admin import test_backup, test_raftadmin
+from tests.admin import test_backup, test_no_effect, test_raftadmin
 from tests.advice import test_commands
 from tests.sim.stories import test_moves
 
@@ -20,6 +20,7 @@ TESTS = {
     ("start.py", "raftadmin --leader"): test_moves.test_a_moved_node_without_a_list_prints_the_command,
     ("start.py", "add_voter"): test_moves.test_a_moved_node_without_a_list_prints_the_command,
     ("start.py", "demote_voter"): test_moves.test_a_node_joins_without_a_vote_and_says_when_it_has_one,
+    ("no_effect.py", "run: "): test_no_effect.test_the_remark_names_a_command_that_has_the_effect,
     ("raftadmin.py", "await {request"): test_raftadmin.test_after_a_timeout_the_outcome_can_be_asked_for,
     ("verdict.py", "add_voter {shlex"): test_commands.test_the_status_adds_an_empty_node_and_a_removed_one,
 }

@@ -138,7 +138,8 @@ async def invoke(
         if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
             details = f"no answer from {target} within {timeout:g} s"
             if isinstance(request, pb.Future):
-                again = f"raftadmin {connection.address} await {request.operation_token}"
+                node = f"--leader {connection.address}" if connection.metadata else connection.address  # Forwarded.
+                again = f"raftadmin {node} await {request.operation_token}"
                 details += f"; the operation may still be under way, ask again: {again}"
         code = "".join(word.capitalize() for word in error.code().name.split("_")).replace("Cancelled", "Canceled")
         raise AdminError(f"rpc error: code = {code} desc = {details}") from error
