@@ -21,6 +21,7 @@ from grpc_lite.server.engines import new_server as new_engine
 from grpc_lite.server.interface import CallContext, GenericHandler, HandlerRegistry, MethodHandler
 from grpc_lite.server.interface import GrpcServer as ServerEngine
 from grpc_lite.status import CallError
+from pyraft_lite.clients.backoff import Backoff
 from pyraft_lite.clients.leader_channel import ATTEMPTS, FIRST_PAUSE, RAFT_LEADER, RETRIED, LeaderChannel
 from pyraft_lite.clients.leader_stream import LeaderStream
 from pyraft_lite.clients.targets import parse_target
@@ -135,8 +136,9 @@ async def call_leader(method: Any, request: Any, *, timeout: float, attempts: in
     """
     clock = asyncio.get_running_loop().time
     deadline = clock() + timeout
+    backoff = Backoff(FIRST_PAUSE)
     for attempt in range(1, attempts + 1):
-        pause = FIRST_PAUSE * 2 ** (attempt - 1) * random.uniform(1, 1.25)
+        pause = backoff.after()
         try:
             return await method(request, timeout=deadline - clock(), wait_for_ready=True)
         except grpc.aio.AioRpcError as error:

@@ -2,14 +2,17 @@
 
 import asyncio
 import os
+import threading
 from collections.abc import AsyncGenerator
 from contextlib import AsyncExitStack, suppress
 from datetime import timedelta
 from typing import Any, Self
 
 import durationpy
+import grpc
 import msgspec
 
+from grpc_lite.status import CallError
 from pyraft_lite.clients.targets import parse_target
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.node.options import NodeOptions
@@ -19,7 +22,33 @@ from pyraft_lite.objects.keywords import Duration
 from pyraft_lite.objects.messages import ClusterVersion, decode_response
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.server.service import ObjectService
 from pyraft_lite.objects.server.serving import serving
+from pyraft_lite.runtime import Raft, State
+from pyraft_lite.transport.error_codes import status_code
+
+QUERIES_PER_TURN = 500
+"""After so many local queries on their callers' threads, one goes through the node's event loop. So a loop that polls
+lets other tasks, threads and greenlets run."""
+
+
+class _InsideClient(ObjectClient):
+    """Calls the node of this process without the network while that node leads."""
+
+    raft: Raft
+    service: ObjectService
+
+    async def _attempt(self, name: str, request: bytes, timeout: float) -> bytes:
+        is_here = os.getpid() == self._connected_in and self.raft.state is State.LEADER
+        if not is_here or name not in ("Commands", "Queries"):
+            return await super()._attempt(name, request, timeout)
+        try:
+            async with asyncio.timeout(timeout):
+                return await (self.service.commands if name == "Commands" else self.service.queries)(request, None)
+        except RaftError as error:
+            raise CallError(status_code(error, retriable=True), str(error)) from None
+        except TimeoutError:
+            raise CallError(grpc.StatusCode.DEADLINE_EXCEEDED, "no response in time") from None
 
 
 class NodeClient:
@@ -33,11 +62,13 @@ class NodeClient:
         self._timeout = limit.total_seconds() if isinstance(limit, timedelta) else limit
         self._exit = AsyncExitStack()
         self._process = os.getpid()
+        self._queries = 0
+        self._querying = 0  # The thread that runs a local query.
 
     async def __aenter__(self) -> Self:
         async with self._exit as starting:
             self._machine = ObjectMachine(self._kind, ClusterVersion.FIRST)
-            self._node = await starting.enter_async_context(serving(self._kind, self._options, self._machine))
+            self._node, service = await starting.enter_async_context(serving(self._kind, self._options, self._machine))
             self._running = asyncio.create_task(self._node.run())
             serves = asyncio.create_task(self._node.is_serving.wait())
             await asyncio.wait((self._running, serves), return_when=asyncio.FIRST_COMPLETED)
@@ -46,7 +77,8 @@ class NodeClient:
                 self._running.result()
             starting.push_async_callback(self._stop)
             tls = self._options.security.outgoing
-            client = ObjectClient(self._kind, parse_target(self.nodes), self._timeout, tls, self._node.raft.id)
+            client = _InsideClient(self._kind, parse_target(self.nodes), self._timeout, tls, self._node.raft.id)
+            client.raft, client.service = self._node.raft, service
             self._client = await starting.enter_async_context(client)
             self._exit = starting.pop_all()
         return self
@@ -73,6 +105,24 @@ class NodeClient:
     def watch(self, method: Method, arguments: bytes) -> AsyncGenerator[Any, None]:
         return self._client.watch(method, arguments)
 
+    def query_here(self, method: Method, arguments: bytes) -> tuple[Any] | None:
+        """Runs a local query on the calling thread. Returns None if the event loop must make this call."""
+        machine, thread = self._machine, threading.get_ident()
+        if self._querying == thread:  # From a query or a signal handler. The event loop waits for the lock.
+            raise RuntimeError(f"{method.name} would wait for itself: a local query is running on this thread")
+        if not method.is_local or machine.is_busy or machine.lock.locked():
+            return None
+        self._queries += 1
+        if not self._queries % QUERIES_PER_TURN or self._running.done() or os.getpid() != self._process:
+            return None
+        with machine.lock:  # Unlike with ``acquire``, Ctrl-C cannot leak the lock.
+            try:
+                self._querying = thread
+                response = machine.query_locked(method, arguments, self._node.raft.applied_index)
+            finally:
+                self._querying = 0
+        return (method.result_of(self._kind, decode_response(response)),)
+
     async def call(self, method: Method, arguments: bytes) -> Any:
         if os.getpid() != self._process:  # Its copy of the state is not updated.
             return await self._client.call(method, arguments)
@@ -92,6 +142,8 @@ class NodeClient:
 
     async def _catch_up(self) -> None:
         """Waits until local queries see this program's commands, unless the node is cut off from the leader (G4)."""
+        if self._node.raft.applied_index >= self._client.index:
+            return
         with suppress(RaftError, TimeoutError):
             async with asyncio.timeout(self._client.time_limit):
                 await self._node.raft.wait_applied(self._client.index)

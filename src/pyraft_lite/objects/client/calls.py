@@ -2,8 +2,7 @@
 
 import asyncio
 import os
-import random
-from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, Coroutine, Sequence
 from contextlib import aclosing, suppress
 from functools import partial
 from itertools import cycle
@@ -13,34 +12,30 @@ from weakref import WeakValueDictionary
 import grpc
 import msgspec
 
-from grpc_lite import system
 from grpc_lite.status import CallError
 from grpc_lite.tls import Tls
+from pyraft_lite.clients.backoff import Backoff
 from pyraft_lite.clients.leader_channel import FIRST_PAUSE, RETRIED, LeaderChannel, RefusedError
 from pyraft_lite.clients.targets import parse_target
 from pyraft_lite.objects.client.fallback import Fallback
-from pyraft_lite.objects.client.sending import REJECTIONS, CommandSender
+from pyraft_lite.objects.client.sending import REJECTIONS, Sender
+from pyraft_lite.objects.client.session import ClientSession
 from pyraft_lite.objects.client.sharing import SharedContext, SharedStream
 from pyraft_lite.objects.client.timeouts import CALL_TIMEOUT
 from pyraft_lite.objects.errors import CommandError, OutcomeUnknownError, UpgradeNeededError
 from pyraft_lite.objects.messages import (
-    MAX_UNCONFIRMED,
+    REPORT_EFFECTS,
     RESPONSE_DROPPED,
     SESSION_ENDED,
-    SESSION_TIMEOUT,
     WAITS,
     Command,
     End,
     ExactResponse,
-    SessionCommand,
     Watch,
     decode_response,
 )
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.program.security import tls_from_environment
-
-SHORTEST_PAUSE, LAST_PAUSE = 0.02, 1.6
-"""Seconds between two attempts of a call. The pauses double. A transfer of leadership takes as long as the first."""
 
 MAX_IN_FLIGHT = 256
 """Calls of a client in flight; others wait in order. A node refuses more than 512 calls of all clients."""
@@ -55,65 +50,13 @@ CLOSE_TIMEOUT = 1.0
 """Seconds that a client may take to end its session. If it fails, the nodes end the session later."""
 
 
-class ClientSession:
-    """A session of the client; see ``sessions``.
-
-    Attributes:
-        abandoned: The highest number of a command that the client has given up on, and that may still run.
-        confirmed: The nodes reject the commands below this number from now on (G2).
-        fences: An abandoned command of each method. A copy that confirms its own number does not run.
-    """
-
-    opened = abandoned = 0
-    confirmed = 1
-
-    def __init__(self) -> None:
-        self.token = system.randbits(63)  # Others cannot guess it, so they cannot use the session.
-        self.used_at = system.monotonic()
-        self.last = 0
-        self.in_flight: dict[int, asyncio.Event] = {}  # By number, in order. Set when the command has ended.
-        self.fences: dict[str, Command] = {}
-
-    @property
-    def unconfirmed(self) -> int:
-        """The lowest number whose response the client may still need."""
-        return next(iter(self.in_flight), self.last + 1)
-
-    async def wait_finished(self, number: int) -> None:
-        """Waits until no command up to this number is in flight, so that the next request confirms them."""
-        while self.unconfirmed <= number:
-            await self.in_flight[self.unconfirmed].wait()
-
-    async def next_number(self) -> int:
-        """Waits until the nodes can keep another response, and returns the number of the next command."""
-        await self.wait_finished(max(self.last + 1 - MAX_UNCONFIRMED, self.abandoned))
-        self.used_at = system.monotonic()
-        self.last += 1
-        self.in_flight[self.last] = asyncio.Event()
-        return self.last
-
-    def command(self, number: int, name: str, arguments: msgspec.Raw) -> Command:
-        fields = self.token, number, self.unconfirmed, name, arguments
-        return SessionCommand(*fields, self.opened) if self.opened else Command(*fields)
-
-    def abandon(self, command: Command) -> None:
-        self.abandoned = max(self.abandoned, command.number)
-        self.fences[command.method] = command
-
-    def confirm(self, number: int) -> None:
-        """Notes that the nodes have applied a request which confirms all numbers below this one."""
-        self.confirmed = max(self.confirmed, number)
-        if self.abandoned < self.confirmed:
-            self.fences.clear()
-
-
 class ObjectClient:
     """A client of a replicated object, connected within its context; see :meth:`Replicated.connect`.
 
     A forked process gets connections and a session of its own with its first call.
 
     Args:
-        node: The id of the node in this process; see :class:`CommandSender`.
+        node: The id of the node in this process; see :class:`Sender`.
     """
 
     def __init__(
@@ -133,9 +76,12 @@ class ObjectClient:
         """Begins anew on the event loop that runs, if any."""
         self._loop = asyncio._get_running_loop()
         self._channel = LeaderChannel(self.nodes, tls=self._tls)
-        self._commands = CommandSender(self._method, self._node)
+        self._commands = Sender(self._attempt, "Command", "Commands", self._node)
+        self._queries = Sender(self._attempt, "Query", "Queries")
+        self._local_queries = Sender(self._attempt, "Query", "Queries")  # They must not wait for a quorum.
         self._session: ClientSession | None = None
-        self._opening = asyncio.Lock()
+        self._opening = 0  # The commands that wait for the session. Later ones must not overtake them.
+        self._turn = asyncio.Lock()
         self._settling = asyncio.Lock()
         self._in_flight = asyncio.Semaphore(MAX_IN_FLIGHT)
         self._any_node = SharedContext(partial(LeaderChannel, self.nodes, None, self._tls))  # For all watches.
@@ -157,7 +103,7 @@ class ObjectClient:
             if self._session is not None and self._session.opened:
                 end = msgspec.msgpack.encode(End(self._session.token, self._session.opened))
                 with suppress(CallError):
-                    await self._method("Command")(end, timeout=CLOSE_TIMEOUT, attempts=1)
+                    await self._attempt("Command", end, CLOSE_TIMEOUT)
         finally:
             await self._channel.__aexit__(*reason)
 
@@ -242,7 +188,7 @@ class ObjectClient:
             if self._session is not None and not method.is_local:
                 await self._settle(self._session, method.name, deadline)
             query = Command(0, 0, 0, method.name, msgspec.Raw(arguments))
-            response, _ = await self._send("Query", query, deadline, method)
+            response, _ = await self._send(query, deadline, method)
             return response
 
     async def watch(self, method: Method, arguments: bytes) -> AsyncGenerator[Any, None]:
@@ -290,15 +236,13 @@ class ObjectClient:
     async def _run_command(self, method: Method, arguments: msgspec.Raw, deadline: float) -> ExactResponse:
         name = method.name
         while True:
-            try:
-                async with asyncio.timeout_at(deadline), self._opening:
-                    session = await self._open_session(deadline)
-                    number = await session.next_number()
-            except TimeoutError as error:
-                raise TimeoutError(str(error) or self._not_sent(name)) from None
+            session = self._session
+            if not session or self._opening or session.may_have_expired or session.unconfirmed <= session.must_finish:
+                session = await self._wait_for_session(name, deadline)
+            number = session.start()
             command = session.command(number, name, arguments)
             try:
-                response, attempts = await self._send("Command", command, deadline, method, session)
+                response, attempts = await self._send(command, deadline, method, session)
             except OutcomeUnknownError as error:
                 if isinstance(error.__cause__, UpgradeNeededError):  # The leader can tell if another attempt ran.
                     with suppress(TimeoutError):
@@ -307,7 +251,7 @@ class ObjectClient:
                             raise error.__cause__ from None
                 raise
             finally:
-                session.in_flight.pop(number).set()
+                session.finish(number)
             session.confirm(command.confirmed)
             if response.error == RESPONSE_DROPPED:
                 raise CommandError(f"{name} ran, but the nodes have dropped its result")
@@ -332,7 +276,7 @@ class ObjectClient:
                 while fences and last >= session.confirmed:
                     fence = msgspec.structs.replace(fences.pop(), number=last, confirmed=session.unconfirmed)
                     with suppress(UpgradeNeededError, ValueError):  # The leader may lack this method.
-                        await self._send("Command", fence, deadline)
+                        await self._send(fence, deadline)
                         session.confirm(fence.confirmed)
                 if last >= session.confirmed:
                     await self._close_session(session, deadline)
@@ -345,7 +289,7 @@ class ObjectClient:
         """Returns the numbers of the unconfirmed commands that have run; None if the nodes do not tell."""
         ran: list[int] | None = None
         with suppress(ValueError):  # The first format cannot close sessions.
-            response, _ = await self._send("Command", End(session.token, session.opened), deadline)
+            response, _ = await self._send(End(session.token, session.opened), deadline)
             ran = msgspec.msgpack.decode(response.result)
             self._session = None if self._session is session else self._session
         return ran
@@ -361,18 +305,27 @@ class ObjectClient:
             return self._channel.diagnosis
         return otherwise
 
-    async def _open_session(self, deadline: float) -> ClientSession:
-        session = self._session
-        is_idle = session is not None and not session.in_flight and not session.fences
-        if session is None or (is_idle and system.monotonic() - session.used_at > SESSION_TIMEOUT / 2):
-            session = ClientSession()
-            response, _ = await self._send("Command", Command(session.token), deadline)
-            session.opened = msgspec.msgpack.decode(response.result) or 0
-            self._session = session
-        return session
+    async def _wait_for_session(self, name: str, deadline: float) -> ClientSession:
+        """Returns a session that has room for another command."""
+        self._opening += 1
+        try:
+            async with asyncio.timeout_at(deadline), self._turn:
+                session = self._session
+                if session is None or session.may_have_expired:
+                    session = ClientSession()
+                    response, _ = await self._send(Command(session.token), deadline)
+                    session.opened = msgspec.msgpack.decode(response.result) or 0
+                    self._session = session
+                await session.wait_finished(session.must_finish)
+                return session
+        except TimeoutError as error:
+            raise TimeoutError(str(error) or self._not_sent(name)) from None
+        finally:
+            self._opening -= 1
 
-    def _method(self, name: str) -> Callable[..., Awaitable[bytes]]:
-        return self._channel.unary_unary(f"/{self._kind.__name__}/{name}")
+    def _attempt(self, name: str, request: bytes, timeout: float) -> Coroutine[Any, Any, bytes]:
+        metadata = ((REPORT_EFFECTS, "1"),) if name == "Commands" else ()
+        return self._channel.attempt(f"/{self._kind.__name__}/{name}", request, timeout, metadata)
 
     def _leader(self) -> str:
         with suppress(CallError):
@@ -397,7 +350,6 @@ class ObjectClient:
 
     async def _send(
         self,
-        name: str,
         request: Command | End,
         deadline: float,
         method: Method | None = None,
@@ -413,16 +365,16 @@ class ObjectClient:
             OutcomeUnknownError: There is no response, and an attempt may run the command. After all other errors, no
                 attempt can (G3).
         """
-        send = self._commands.send if name == "Command" else partial(self._method(name), attempts=1)
+        sender = self._commands
+        if method is not None and not method.is_command:
+            sender = self._local_queries if method.is_local else self._queries
         data = msgspec.msgpack.encode(request)
-        clock = asyncio.get_running_loop().time
-        attempts, pause = 0, SHORTEST_PAUSE
+        attempts, backoff = 0, None
         try:
             while True:
                 attempts += 1
                 try:
-                    response = await send(data, timeout=max(deadline - clock(), 0))
-                    return decode_response(response), attempts
+                    return decode_response(await sender.send(data, deadline)), attempts
                 except CallError as error:
                     attempts -= error.had_no_effect
                     if method is not None and isinstance(request, Command) and error.code() in REJECTIONS:
@@ -430,14 +382,14 @@ class ObjectClient:
                         request = msgspec.structs.replace(request, arguments=msgspec.Raw(older))
                         data = msgspec.msgpack.encode(request)
                         continue
-                    if error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED:
-                        pause = max(pause, FIRST_PAUSE)
+                    backoff = backoff or Backoff()
+                    pause = backoff.after(error)
                     if isinstance(error, RefusedError) and not attempts:
                         raise TimeoutError(f"the call was not sent: {error.details()}") from None
-                    if failure := self._final_error(error, is_late=clock() + 2 * pause > deadline):
+                    is_late = asyncio.get_running_loop().time() + 2 * pause > deadline
+                    if failure := self._final_error(error, is_late=is_late):
                         raise failure from None
-                await asyncio.sleep(pause * random.uniform(1, 1.25))
-                pause = min(2 * pause, LAST_PAUSE)
+                await asyncio.sleep(pause)
         except BaseException as error:
             if attempts and session is not None and isinstance(request, Command):
                 session.abandon(request)

@@ -1,24 +1,25 @@
-"""Sends the commands of a client that begin in the same turn of the event loop in one request."""
+"""Sends the calls of a client that start in the same turn of the event loop in one request."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from typing import NamedTuple
 
 import grpc
 import msgspec
 
 from grpc_lite.status import CallError
 from pyraft_lite.core.errors import NotLeaderError, TransferInProgressError
-from pyraft_lite.objects.messages import REPORT_EFFECTS, Outcome
+from pyraft_lite.objects.messages import Outcome
 
-MOST_COMMANDS = 64
-LARGE_COMMAND = 32 * 1024
-"""Bytes above which a command is sent alone. So a request has at most 2 MiB."""
+MOST_CALLS = 64
+LARGE_CALL = 32 * 1024
+"""Bytes above which a call is sent alone. So a request has at most 2 MiB."""
 
 GRACE = 0.1
 """Seconds after its timeout in which a request may still say whether it was sent."""
 
 UPGRADE = 10.0
-"""Seconds in which each command is sent alone, after a leader of an earlier version has refused several together."""
+"""Seconds in which each call is sent alone, after a leader of a previous release has rejected a batch."""
 
 _CODES = {code.value[0]: code for code in grpc.StatusCode}
 
@@ -34,87 +35,109 @@ REJECTIONS = (
 _NO_EFFECT = (NotLeaderError.message, TransferInProgressError.message, "overloaded: ", "the log's disk is full on ")
 """How the details of other rejections start. This is all that the gRPC server and nodes up to 0.11 tell."""
 
+_decode = msgspec.msgpack.Decoder(tuple[int, list[Outcome]]).decode
 
-class CommandSender:
-    """Each command has an outcome of its own, as if it was sent alone.
+Attempt = Callable[[str, bytes, float], Awaitable[bytes]]
+"""Calls a method of the leader's service once, with a request and a timeout."""
+
+
+class _Call(NamedTuple):
+    request: bytes
+    deadline: float
+    outcome: asyncio.Future[bytes]
+
+
+class Sender:
+    """Batches commands, or queries. Each has an outcome of its own, as if it was sent alone.
 
     Args:
-        method: Returns the coroutine function for a method of the service.
+        single, batch: The methods of the service for one call, and for several.
         node: The id of the node in this process, which wants to know soon that a command is committed; or "".
 
     Attributes:
-        index: The greatest index of a command that has ended.
+        index: The greatest index of a command that has finished.
     """
 
-    def __init__(self, method: Callable[[str], Callable[..., Awaitable[bytes]]], node: str = "") -> None:
-        self._method = method
+    def __init__(self, attempt: Attempt, single: str, batch: str, node: str = "") -> None:
+        self._attempt = attempt
+        self._single, self._batch = single, batch
         self._node = node
-        self._waiting: list[tuple[bytes, float, asyncio.Future[bytes]]] = []
+        self._waiting: list[_Call] = []
         self._sending: set[asyncio.Task[None]] = set()
         self._alone_until = 0.0
         self.index = 0
 
-    async def send(self, command: bytes, *, timeout: float) -> bytes:
-        """Returns the response.
-
-        Raises:
-            CallError: There was none. ``had_no_effect`` is set if this attempt cannot run.
-        """
+    def send(self, request: bytes, deadline: float) -> Awaitable[bytes]:
+        """Returns the response, or raises a CallError whose ``had_no_effect`` is set if this attempt cannot run."""
         loop = asyncio.get_running_loop()
-        if loop.time() < self._alone_until:
-            try:
-                return await self._method("Command")(command, timeout=timeout, attempts=1)
-            except CallError as error:
-                raise _with_effect(error) from None
-        outcome: asyncio.Future[bytes] = loop.create_future()
-        if len(command) > LARGE_COMMAND:
-            self._start([(command, timeout, outcome)])
-        else:
-            if not self._waiting:
-                loop.call_soon(self._flush)
-            self._waiting.append((command, timeout, outcome))
+        if self._alone_until and loop.time() < self._alone_until:
+            return self._send_single(request, deadline)
+        call = _Call(request, deadline, loop.create_future())
+        if len(request) > LARGE_CALL:
+            self._start([call])
+            return call.outcome
+        if not 0 < len(self._waiting) < MOST_CALLS:
+            self._waiting = []
+            self._start(self._waiting)  # The task runs in the next turn, and the list grows until then.
+        self._waiting.append(call)
+        return call.outcome
+
+    async def _send_single(self, request: bytes, deadline: float) -> bytes:
         try:
-            async with asyncio.timeout(timeout + GRACE):
-                return await outcome
-        except TimeoutError:
-            raise CallError(grpc.StatusCode.DEADLINE_EXCEEDED, "no response in time") from None
+            return await self._attempt(self._single, request, max(deadline - asyncio.get_running_loop().time(), 0))
+        except CallError as error:
+            raise _with_effect(error) from None
 
-    def _flush(self) -> None:
-        waiting, self._waiting = self._waiting, []
-        for first in range(0, len(waiting), MOST_COMMANDS):
-            self._start(waiting[first : first + MOST_COMMANDS])
-
-    def _start(self, batch: list[tuple[bytes, float, asyncio.Future[bytes]]]) -> None:
-        task = asyncio.get_running_loop().create_task(self._send_all(batch))
+    def _start(self, batch: list[_Call]) -> None:
+        task = asyncio.get_running_loop().create_task(self._send_batch(batch))
         self._sending.add(task)
         task.add_done_callback(self._sending.discard)
 
-    async def _send_all(self, batch: list[tuple[bytes, float, asyncio.Future[bytes]]]) -> None:
-        commands, timeouts, waiting = zip(*batch, strict=True)
-        outcomes: Sequence[Outcome | CallError]
+    async def _send_batch(self, batch: list[_Call]) -> None:
+        if batch is self._waiting:
+            self._waiting = []
+        loop, last = asyncio.get_running_loop(), max(call.deadline for call in batch)
+        # A timer for each call would cost more than the call. Most have the deadline of the request.
+        timers = [loop.call_at(x.deadline + GRACE, _time_out, x.outcome) for x in batch if x.deadline + GRACE < last]
+        outcomes: Sequence[Outcome | Exception]
         try:
-            request = msgspec.msgpack.encode((self._node, commands))
-            send = self._method("Commands")
-            response = await send(request, timeout=max(timeouts), metadata=((REPORT_EFFECTS, "1"),), attempts=1)
-            index, outcomes = msgspec.msgpack.decode(response, type=tuple[int, list[Outcome]])
+            request = msgspec.msgpack.encode((self._node, [call.request for call in batch]))
+            index, outcomes = _decode(await self._attempt(self._batch, request, max(last - loop.time(), 0)))
             self.index = max(self.index, index)
         except CallError as error:
-            if error.code() is grpc.StatusCode.UNIMPLEMENTED:  # An earlier version. No command has run.
-                self._alone_until = asyncio.get_running_loop().time() + UPGRADE
+            if error.code() is grpc.StatusCode.UNIMPLEMENTED:  # A previous release. No call has run.
+                self._alone_until = loop.time() + UPGRADE
                 error = CallError(grpc.StatusCode.UNAVAILABLE, NotLeaderError.message)
             outcomes = [_with_effect(error)] * len(batch)
         except msgspec.DecodeError as error:
             outcomes = [CallError(grpc.StatusCode.INTERNAL, f"malformed response: {error}")] * len(batch)
-        for outcome, future in zip(outcomes, waiting, strict=True):
-            if future.done():  # Its caller has given up.
-                continue
-            if isinstance(outcome, bytes):
-                future.set_result(outcome)
-            elif isinstance(outcome, CallError):
-                future.set_exception(outcome)
+        except Exception as error:  # No timer would wake the callers.
+            outcomes = [error] * len(batch)
+        finally:
+            for timer in timers:
+                timer.cancel()
+        for outcome, call in zip(outcomes, batch, strict=False):
+            _finish(call.outcome, outcome)
+        for call in batch[len(outcomes) :]:  # The results of these queries did not fit into the response.
+            if outcomes:
+                self._start([call])
             else:
-                failure = CallError(_CODES[outcome.code], outcome.details)
-                future.set_exception(_with_effect(failure, outcome.had_no_effect))
+                _finish(call.outcome, CallError(grpc.StatusCode.INTERNAL, "malformed response: no results"))
+
+
+def _finish(future: asyncio.Future[bytes], outcome: Outcome | Exception) -> None:
+    if future.done():  # Its caller has given up.
+        return
+    if isinstance(outcome, bytes):
+        future.set_result(outcome)
+    elif isinstance(outcome, Exception):
+        future.set_exception(outcome)
+    else:
+        future.set_exception(_with_effect(CallError(_CODES[outcome.code], outcome.details), outcome.had_no_effect))
+
+
+def _time_out(future: asyncio.Future[bytes]) -> None:
+    _finish(future, CallError(grpc.StatusCode.DEADLINE_EXCEEDED, "no response in time"))
 
 
 def _with_effect(error: CallError, had_no_effect: bool | None = None) -> CallError:

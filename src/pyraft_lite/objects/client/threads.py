@@ -8,10 +8,11 @@ from concurrent.futures import FIRST_COMPLETED, CancelledError, Future, InvalidS
 from contextlib import suppress
 from copy import copy
 from functools import partial
-from typing import Any, Protocol, Self, TypeVar
+from typing import Any, Protocol, Self, TypeVar, cast
 from weakref import WeakSet
 
 from grpc_lite import system
+from pyraft_lite.objects.client.call_queue import CallQueue
 from pyraft_lite.objects.methods import Method
 
 with suppress(RuntimeError):  # A node needs this module, which cannot be imported after the main thread has exited.
@@ -52,6 +53,10 @@ class LoopThread:
 
     def submit(self, work: Coroutine[Any, Any, T]) -> "Future[T]":
         """Runs a coroutine on the event loop. Any thread may call this."""
+        return asyncio.run_coroutine_threadsafe(work, self._start(work))
+
+    def _start(self, work: Coroutine[Any, Any, Any]) -> asyncio.AbstractEventLoop:
+        """Returns the event loop. Closes ``work`` if its thread cannot start."""
         with self._lock:
             loop, is_new = self._loop or asyncio.new_event_loop(), self._loop is None
             if is_new:
@@ -59,7 +64,9 @@ class LoopThread:
                 if self._default_executor is not None:
                     loop.set_default_executor(self._default_executor())
                 self._exited: Future[None] = Future()
-                self._thread = threading.Thread(target=_run, args=(loop, self._exited), name="raft-object", daemon=True)
+                self._calls = CallQueue(loop)
+                run = partial(_run, self._calls, self._exited)
+                self._thread = threading.Thread(target=run, name="raft-object", daemon=True)
                 self._loop = loop
         if is_new:  # Without the lock: gevent lets others run meanwhile.
             try:
@@ -68,8 +75,9 @@ class LoopThread:
                 self._loop = None
                 work.close()
                 loop.close()
+                self._calls.close()
                 raise
-        return asyncio.run_coroutine_threadsafe(work, loop)
+        return loop
 
     async def wait(self, work: Coroutine[Any, Any, T]) -> T:
         """Runs a coroutine for another event loop, and waits for its result there."""
@@ -80,9 +88,13 @@ class LoopThread:
         if self._loop is not None and threading.current_thread() is self._thread:
             work.close()
             raise RuntimeError("this call would wait for itself: it runs on the event loop that has to send it")
+        if not stops:
+            if self._loop is None:
+                self._start(work)
+            return cast(T, self._calls.run(work))
         future = self.submit(work)
         try:
-            if stops and wait([future, *stops], return_when=FIRST_COMPLETED).done != {future}:
+            if wait([future, *stops], return_when=FIRST_COMPLETED).done != {future}:
                 raise CancelledError
             return future.result()
         finally:
@@ -115,12 +127,13 @@ def _forget_all() -> None:
 os.register_at_fork(after_in_child=_forget_all)
 
 
-def _run(loop: asyncio.AbstractEventLoop, exited: "Future[None]") -> None:
+def _run(calls: CallQueue, exited: "Future[None]") -> None:
     try:
         # The runner cancels the tasks that are left. Then it joins the idle executor on a thread, which may not start.
-        with suppress(RuntimeError), asyncio.Runner(loop_factory=lambda: loop) as runner:
+        with suppress(RuntimeError), asyncio.Runner(loop_factory=lambda: calls.loop) as runner:
             runner.get_loop().run_forever()
     finally:
+        calls.close()
         exited.set_result(None)
 
 
@@ -163,6 +176,7 @@ class BlockingCalls:
         self.nodes = client.nodes
         self._client = client
         self._thread = thread
+        self._query_here = getattr(client, "query_here", None)  # Only a client with a node has it.
         self.disconnected: Future[None] = Future()
 
     def for_coroutines(self, connected: T) -> tuple[T, LoopThread]:
@@ -172,6 +186,8 @@ class BlockingCalls:
         return twin, self._thread
 
     def call(self, method: Method, arguments: bytes) -> Any:
+        if self._query_here and (found := self._query_here(method, arguments)):
+            return found[0]
         return self._thread.run(self._client.call(method, arguments))
 
     def watch(self, method: Method, arguments: bytes) -> BlockingWatch[Any]:
@@ -185,8 +201,11 @@ class AwaitedCalls:
         self.nodes = client.nodes
         self._client = client
         self._thread = thread
+        self._query_here = getattr(client, "query_here", None)  # Only a client with a node has it.
 
     async def call(self, method: Method, arguments: bytes) -> Any:
+        if self._query_here and (found := self._query_here(method, arguments)):
+            return found[0]
         return await self._thread.wait(self._client.call(method, arguments))
 
     async def watch(self, method: Method, arguments: bytes) -> AsyncGenerator[Any, None]:

@@ -6,9 +6,10 @@ confirmed, and returns them to repeated commands (see "Client interaction" in th
 """
 
 import logging
+import threading
 from collections.abc import Callable, Sized
 from copy import copy
-from typing import Any, BinaryIO, get_type_hints
+from typing import Any, BinaryIO, TypeVar, get_type_hints
 
 import msgspec
 from msgspec.msgpack import Decoder
@@ -46,6 +47,8 @@ from pyraft_lite.program.logs import escape_control
 SECONDS_PER_OBJECT = 2e-6
 """About how long it takes to encode a small object."""
 
+T = TypeVar("T")
+
 logger = logging.getLogger("node")
 
 _encode = msgspec.msgpack.encode
@@ -71,6 +74,8 @@ class ObjectMachine:
         version: The cluster version in effect.
         codec: Encodes and decodes the object.
         runner: Runs the methods of the object.
+        lock: Held while the state is used. Threads of the program take it for local queries, unless ``is_busy``.
+        is_busy: The node has the lock, or waits for it.
         last_runs: The index at which each command last ran in this process.
         on_check: Receives the entries that compare the replicas. They do not change the state.
         on_interrupt: Receives the index and the name of a command that was interrupted.
@@ -99,6 +104,8 @@ class ObjectMachine:
         self._index = self._term = 0  # Of the last entry that this process has applied.
         self._sessions = Sessions()
         self.runner = Runner(lambda command: self.on_interrupt(self._index, command))
+        self.lock = threading.Lock()
+        self.is_busy = False
         self.last_runs: dict[str, int] = {}
         self.on_check: Callable[[Entry, CheckEntry], None] = lambda entry, check: None
         self.on_interrupt: Callable[[int, str], None] = lambda index, command: None
@@ -126,15 +133,30 @@ class ObjectMachine:
         Args:
             applied: The node's applied index, which this machine does not know after a restore.
         """
+        return self._locked(self.query_locked, method, arguments, applied)
+
+    def query_locked(self, method: Method, arguments: msgspec.Raw | bytes, applied: int) -> bytes:
+        """The same as :meth:`query`, for a caller that holds the lock."""
         self.state.log = _log(max(self._index, applied), self._time)
         data = bytes(arguments)
         return self.runner.run(method, self.state, method.decode_arguments(data), is_legacy=is_legacy(data))
+
+    def _locked(self, function: Callable[..., T], *arguments: Any) -> T:
+        self.is_busy = True  # Locks are not fair: a thread that makes query after query would keep this one.
+        try:
+            with self.lock:
+                return function(*arguments)
+        finally:
+            self.is_busy = False
 
     def decode_entry(self, data: bytes) -> Any:
         """Returns an entry of the log, if the cluster version in effect has its kind."""
         return _ENTRIES[self.version].decode(add_tag(data) if self.version < ClusterVersion.EXACT_CALLS else data)
 
     def apply(self, entry: Entry) -> bytes:
+        return self._locked(self._apply, entry)
+
+    def _apply(self, entry: Entry) -> bytes:
         try:
             command = self.decode_entry(entry.data)
         except msgspec.DecodeError as error:  # From ``raftadmin apply_log``, which checks nothing.
@@ -184,10 +206,12 @@ class ObjectMachine:
         timed = [each for each in self.methods.values() if each.every]
         begins = {each: int(time // each.every * each.every * 1000) for each in timed}
         due = [each for each in timed if begins[each] > self._timers.get(each.name, 0)]
-        if due:
-            self.state.log = _log(self._index, time)
-        due = [each for each in due if self.runner.has_work(each, self.state)]
+        due = [each for each in due if self._locked(self._has_work, each, time)]
         return [Command(0, begins[each], 0, each.name, NO_ARGUMENTS) for each in due]
+
+    def _has_work(self, method: Method, time: float) -> bool:
+        self.state.log = _log(self._index, time)
+        return self.runner.has_work(method, self.state)
 
     def _run_timed(self, command: Command, index: int) -> bytes:
         """Runs a timed command once per period, though several leaders may propose it."""
@@ -226,10 +250,13 @@ class ObjectMachine:
 
     def install(self, found: Contents, codec: StateCodec) -> None:
         """Replaces the state."""
+        self._locked(self._install, found, codec)
+
+    def _install(self, found: Contents, codec: StateCodec) -> None:
         self.codec = codec
         self.version, self.members, self._timers = found.version, found.members, found.timers
         self._time, self._time_from = found.time, system.monotonic()
-        self.state = found.state  # After the time, since queries run on another thread meanwhile.
+        self.state = found.state
         self._sessions = Sessions(found.sessions)
         self.on_restore()
 

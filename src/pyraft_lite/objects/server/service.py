@@ -9,6 +9,7 @@ from typing import Any, cast
 import grpc
 import msgspec
 
+from grpc_lite import system
 from grpc_lite.messages import MAX_MESSAGE_BYTES
 from grpc_lite.server.interface import CallContext, HandlerRegistry
 from grpc_lite.status import CallError
@@ -33,6 +34,7 @@ from pyraft_lite.objects.server.machine import ObjectMachine, limit_response
 from pyraft_lite.objects.server.versions import Versions
 from pyraft_lite.objects.server.watching import WatchedQueries
 from pyraft_lite.runtime import Applied, Raft
+from pyraft_lite.runtime.fsm_runner import TURN_TIME
 from pyraft_lite.runtime.operations import resolve_future
 from pyraft_lite.transport.error_codes import status_code
 
@@ -60,7 +62,7 @@ class ObjectService:
         assert isinstance(applied.response, bytes)
         return limit_response(applied.response, "command")
 
-    async def commands(self, request: bytes, context: CallContext) -> bytes:
+    async def commands(self, request: bytes, context: CallContext | None) -> bytes:
         """Runs commands that a client sends together. Each has an entry of the log and an outcome of its own.
 
         The client may name the node in its process, which then learns at once that the commands are committed.
@@ -130,8 +132,42 @@ class ObjectService:
         query = _decode(add_tag(request), Command)
         method = self._check(query)
         if not method.is_local:
-            await self._leadership.admit_query()
-            await self._raft.read_index()
+            await self._confirm_leadership()
+        return self._run_query(method, query)
+
+    async def queries(self, request: bytes, context: object) -> bytes:
+        """Runs queries that a client sends together, after one confirmation of leadership.
+
+        The response omits the last ones if it would be too large. The client sends these again.
+        """
+        _, requests = _decode(request, tuple[str, list[bytes]])
+        outcomes: list[Outcome] = []
+        is_confirmed, size, turn_end = False, 0, system.monotonic() + TURN_TIME
+        for each in requests:
+            try:
+                query = _decode(add_tag(each), Command)
+                method = self._check(query)
+            except (CallError, ValueError) as error:
+                outcomes.append(_failure(error, had_no_effect=True))
+                continue
+            if not (is_confirmed or method.is_local):
+                await self._confirm_leadership()
+                is_confirmed = True
+            elif system.monotonic() > turn_end:  # Heartbeats must not wait for all of them.
+                await asyncio.sleep(0)
+                turn_end = system.monotonic() + TURN_TIME
+            response = self._run_query(method, query)
+            size += len(response)
+            if size > MAX_MESSAGE_BYTES // 2 and outcomes:
+                break
+            outcomes.append(response)
+        return msgspec.msgpack.encode((0, outcomes))
+
+    async def _confirm_leadership(self) -> None:
+        await self._leadership.admit_query()
+        await self._raft.read_index()
+
+    def _run_query(self, method: Method, query: Command) -> bytes:
         return limit_response(self._machine.query(method, query.arguments, self._raft.applied_index), "query")
 
     async def watch(self, request: bytes, context: object) -> AsyncIterator[bytes]:
@@ -158,8 +194,9 @@ def _upgrade_needed(error: Exception) -> CallError:
     return CallError(grpc.StatusCode.FAILED_PRECONDITION, str(error))
 
 
-def _knows_effects(context: CallContext) -> bool:
-    return any(name == REPORT_EFFECTS for name, _ in context.invocation_metadata() or ())
+def _knows_effects(context: CallContext | None) -> bool:
+    """``context`` is None for a client in this process."""
+    return context is None or any(name == REPORT_EFFECTS for name, _ in context.invocation_metadata() or ())
 
 
 def _failure(error: Exception, *, had_no_effect: bool) -> Failure:
@@ -197,6 +234,7 @@ def add_to_server(name: str, service: ObjectService, server: HandlerRegistry) ->
         "Command": grpc.unary_unary_rpc_method_handler(service.command),
         "Commands": grpc.unary_unary_rpc_method_handler(service.commands),
         "Compare": grpc.unary_unary_rpc_method_handler(service.compare),
+        "Queries": grpc.unary_unary_rpc_method_handler(service.queries),
         "Query": grpc.unary_unary_rpc_method_handler(service.query),
         "State": grpc.unary_stream_rpc_method_handler(service.state),
         "Watch": grpc.unary_stream_rpc_method_handler(service.watch),

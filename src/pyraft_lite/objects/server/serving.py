@@ -41,12 +41,14 @@ async def run(kind: type[Base], options: NodeOptions, inspector: Inspector | Non
     """Runs a node of the object until it stops."""
     machine = ObjectMachine(kind, ClusterVersion.FIRST)
     machine.runner.inspector = inspector or machine.runner.inspector
-    async with serving(kind, options, machine) as node:
+    async with serving(kind, options, machine) as (node, _):
         await node.run()
 
 
 @asynccontextmanager
-async def serving(kind: type[Base], options: NodeOptions, machine: ObjectMachine) -> AsyncIterator[Node]:
+async def serving(
+    kind: type[Base], options: NodeOptions, machine: ObjectMachine
+) -> AsyncIterator[tuple[Node, ObjectService]]:
     """Starts a node of the object, whose :meth:`Node.run` then serves it."""
     node = Node(options, machine)
     comparison = Comparison(machine, options.state_checks, lambda: node.raft.last_index)  # Before the log is replayed.
@@ -76,7 +78,7 @@ async def serving(kind: type[Base], options: NodeOptions, machine: ObjectMachine
         node.raft.notice = lambda: "; ".join(filter(None, (timers.notice(), service.versions.notice())))
         node.raft.supervise("announcing this node's version", announce())
         node.raft.supervise("running timed commands", timers.run())
-        yield node
+        yield node, service
 
 
 @asynccontextmanager

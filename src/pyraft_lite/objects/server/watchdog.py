@@ -6,7 +6,7 @@ import threading
 import time
 import traceback
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from importlib.util import find_spec
 from typing import Any
 
@@ -14,6 +14,8 @@ from grpc_lite import system
 
 SLOW_CALL = 1.0
 """Seconds after which a call is logged with its stack."""
+
+_clock_of = getattr(time, "pthread_getcpuclockid", lambda _: time.CLOCK_PROCESS_CPUTIME_ID)
 
 _CAN_INTERRUPT = find_spec("_ctypes") is not None
 
@@ -70,16 +72,21 @@ class Watchdog:
             if (call := self._call) is None:
                 continue
             name, thread = call
-            clock = getattr(time, "pthread_getcpuclockid", lambda _: time.CLOCK_PROCESS_CPUTIME_ID)(thread)
-            deadline, slow_at, is_logged = time.clock_gettime(clock) + limit, system.monotonic() + SLOW_CALL, False
+            deadline, slow_at, is_logged = self._cpu_time(call) + limit, system.monotonic() + SLOW_CALL, False
             while not stop.wait(0.02) and self._call is call:
-                is_overdue = time.clock_gettime(clock) > deadline
+                is_overdue = self._cpu_time(call) > deadline
                 if not is_logged and (is_overdue or system.monotonic() > slow_at):
                     is_logged = True
                     stack = "".join(traceback.format_stack(sys._current_frames().get(thread), 10)).rstrip()
                     logger.warning("%s is slow and blocks this node (--max_command_time=%gs):\n%s", name, limit, stack)
                 if is_overdue and _CAN_INTERRUPT:
                     self._interrupt(call)
+
+    def _cpu_time(self, call: tuple[str, int]) -> float:
+        """Returns the CPU time of a call's thread; 0 after the call, since that thread may have exited."""
+        with suppress(OSError):
+            return time.clock_gettime(_clock_of(call[1])) if self._call is call else 0
+        return 0
 
     def _interrupt(self, call: tuple[str, int]) -> None:
         import ctypes  # Python can be built without it.
