@@ -7,7 +7,7 @@ import pytest
 
 from examples.jobs import JobQueue
 from pyraft_lite import OutcomeUnknownError
-from pyraft_lite.objects.client.calls import ClientSession
+from pyraft_lite.objects.client.session import ClientSession
 from pyraft_lite.objects.server import serving
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
@@ -69,7 +69,7 @@ def test_a_call_without_a_quorum_says_why() -> None:
 
 
 def test_an_idle_client_opens_a_new_session(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("pyraft_lite.objects.client.calls.SESSION_TIMEOUT", 0)
+    monkeypatch.setattr("pyraft_lite.objects.client.session.SESSION_TIMEOUT", 0)
 
     async def story(world: World) -> None:
         await world.form()
@@ -81,12 +81,13 @@ def test_an_idle_client_opens_a_new_session(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 async def test_a_command_waits_until_the_nodes_can_keep_its_response(monkeypatch):
-    monkeypatch.setattr("pyraft_lite.objects.client.calls.MAX_UNCONFIRMED", 3)
+    monkeypatch.setattr("pyraft_lite.objects.client.session.MAX_UNCONFIRMED", 3)
     session = ClientSession()
-    assert [await session.next_number() for _ in range(3)] == [1, 2, 3]
-    fourth = asyncio.create_task(session.next_number())
-    session.in_flight.pop(2).set()
+    assert [session.start() for _ in range(3)] == [1, 2, 3]
+    fourth = asyncio.create_task(session.wait_finished(session.must_finish))
+    session.finish(2)
     await asyncio.sleep(0)
     assert not fourth.done()
-    session.in_flight.pop(1).set()
-    assert await fourth == 4
+    session.finish(1)
+    await fourth
+    assert session.start() == 4

@@ -2,6 +2,7 @@
 
 import asyncio
 
+import msgspec
 import pytest
 
 from pyraft_lite.objects.client.calls import MAX_IN_FLIGHT
@@ -35,13 +36,10 @@ class BusyLeader:
 
     def connection(self): ...
 
-    def unary_unary(self, path):
-        async def call(data, timeout, attempts):
-            self.sent += 1
-            await asyncio.sleep(timeout)
-            raise TimeoutError
-
-        return call
+    async def attempt(self, path, data, timeout, metadata):
+        self.sent += len(msgspec.msgpack.decode(data)[1])
+        await asyncio.sleep(timeout)
+        raise TimeoutError
 
 
 @pytest.mark.virtual_time

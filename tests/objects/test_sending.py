@@ -1,21 +1,119 @@
-"""Commands that a client sends together."""
+"""Calls that a client sends together."""
 
 import asyncio
+from dataclasses import dataclass
+from functools import partial
+from unittest.mock import patch
 
 import grpc
 import pytest
 
+from grpc_lite.status import CallError
+from pyraft_lite import Replicated, call_timeout, command, query
 from pyraft_lite.clients.leader_channel import NotSentError
-from pyraft_lite.objects.client.sending import CommandSender
+from pyraft_lite.objects.client.sending import Sender
+from pyraft_lite.objects.server import serving
+from pyraft_lite.objects.server.service import ObjectService
+from pyraft_lite.testing.simulation import play
 
 
-async def test_a_command_that_was_not_sent_in_time_says_so() -> None:
-    def method(name: str):
-        async def call(request: bytes, *, timeout: float, attempts: int, metadata) -> bytes:
-            await asyncio.sleep(timeout)
-            raise NotSentError(grpc.StatusCode.DEADLINE_EXCEEDED, "no node leads")
+@dataclass
+class Shelf(Replicated):
+    count: int = 0
 
-        return call
+    @command
+    def add(self) -> int:
+        self.count += 1
+        return self.count
+
+    @query
+    def divide(self, by: int) -> float:
+        return self.count / by
+
+    @query
+    def blob(self, fill: int, size: int) -> bytes:
+        return bytes([fill]) * size
+
+    @query(local=True)
+    def glance(self) -> int:
+        return self.count
+
+
+def with_shelf(story):
+    async def run(world):
+        await world.form()
+        async with Shelf.connect(world.target) as shelf:
+            assert await shelf.add() == 1
+            await story(world, shelf)
+
+    assert not play(run, [partial(serving.run, Shelf)]).loop.errors
+
+
+async def test_a_call_that_was_not_sent_in_time_says_so():
+    async def attempt(name, request, timeout):
+        await asyncio.sleep(timeout)
+        raise NotSentError(grpc.StatusCode.DEADLINE_EXCEEDED, "no node leads")
 
     with pytest.raises(NotSentError):
-        await CommandSender(method).send(b"", timeout=0.01)
+        await Sender(attempt, "Command", "Commands").send(b"", asyncio.get_running_loop().time() + 0.01)
+
+
+def test_queries_share_a_confirmation_but_not_their_outcomes():
+    async def story(world, shelf):
+        await asyncio.sleep(1)
+        before = world.leader.raft.reads["quorum"]
+        failed, *results = await asyncio.gather(*map(shelf.divide, range(50)), return_exceptions=True)
+        assert isinstance(failed, ZeroDivisionError)
+        assert results == [1 / by for by in range(1, 50)]
+        assert world.leader.raft.reads["quorum"] == before + 1
+
+    with_shelf(story)
+
+
+def test_large_results_need_no_backoff():
+    async def story(world, shelf):
+        with call_timeout(2):
+            blobs = await asyncio.gather(*(shelf.blob(fill, 1_100_000) for fill in range(12)))
+        assert blobs == [bytes([fill]) * 1_100_000 for fill in range(12)]
+
+    with_shelf(story)
+
+
+def test_each_call_of_a_batch_keeps_its_own_timeout():
+    async def story(world, shelf):
+        async def divide(seconds):
+            with call_timeout(seconds):
+                return await shelf.divide(1)
+
+        leader = world.leader.process
+        leader.pause()
+        patient, hasty = asyncio.create_task(divide(30)), asyncio.create_task(divide(0.2))
+        await asyncio.wait([hasty], timeout=0.4)
+        assert isinstance(hasty.exception(), TimeoutError)
+        leader.resume()
+        assert await patient == 1
+
+    with_shelf(story)
+
+
+def test_a_local_query_does_not_wait_for_a_quorum_with_its_batch():
+    async def story(world, shelf):
+        for follower in world.followers:
+            follower.process.pause()
+        waiting = asyncio.create_task(shelf.divide(1))
+        assert await asyncio.wait_for(asyncio.create_task(shelf.glance()), 0.2) == 1
+        assert not waiting.done()
+        waiting.cancel()
+
+    with_shelf(story)
+
+
+def test_a_leader_of_a_previous_release_gets_each_query_alone():
+    async def unknown(*_):
+        raise CallError(grpc.StatusCode.UNIMPLEMENTED, "unknown method")
+
+    async def story(world, shelf):
+        assert await asyncio.gather(shelf.divide(1), shelf.divide(2), shelf.glance()) == [1, 0.5, 1]
+
+    with patch.object(ObjectService, "queries", unknown):
+        with_shelf(story)

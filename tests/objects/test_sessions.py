@@ -132,21 +132,17 @@ class Channel:
 
     async def __aexit__(self, *_): ...
 
-    def unary_unary(self, path):
-        async def call(data, timeout, attempts, metadata=()):
-            assert attempts == 1
-            if not path.endswith("Commands"):
-                return answer(data)
-            _, commands = msgspec.msgpack.decode(data, type=tuple[str, list[bytes]])
-            return msgspec.msgpack.encode((1, [answer(each) for each in commands]))
+    async def attempt(self, path, data, timeout, metadata):
+        if not path.endswith("Commands"):
+            return self.answer(data)
+        _, commands = msgspec.msgpack.decode(data, type=tuple[str, list[bytes]])
+        return msgspec.msgpack.encode((1, [self.answer(each) for each in commands]))
 
-        def answer(data):
-            request = msgspec.msgpack.decode(data, type=Command | SessionCommand | End)
-            if not isinstance(request, End) and request.number and self.outcomes:
-                raise self.outcomes.pop(0)
-            return msgspec.msgpack.encode(self.log.apply_data(data))
-
-        return call
+    def answer(self, data):
+        request = msgspec.msgpack.decode(data, type=Command | SessionCommand | End)
+        if not isinstance(request, End) and request.number and self.outcomes:
+            raise self.outcomes.pop(0)
+        return msgspec.msgpack.encode(self.log.apply_data(data))
 
 
 async def connected(machine, *outcomes):

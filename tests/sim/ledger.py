@@ -17,7 +17,7 @@ from grpc_lite.server.server import AcceptedConnection
 from grpc_lite.status import CallError
 from pyraft_lite import OutcomeUnknownError
 from pyraft_lite.core.entry import NANOSECONDS
-from pyraft_lite.objects.client import calls
+from pyraft_lite.objects.client import session
 from pyraft_lite.objects.messages import Command
 from pyraft_lite.objects.server import sessions
 from pyraft_lite.sim import Violation
@@ -140,7 +140,7 @@ def idle_sessions_end() -> Iterator[None]:
     """Lets sessions end after SESSION_TIMEOUT."""
     with (
         patch.object(sessions, "SESSION_TIMEOUT", SESSION_TIMEOUT),
-        patch.object(calls, "SESSION_TIMEOUT", SESSION_TIMEOUT),
+        patch.object(session, "SESSION_TIMEOUT", SESSION_TIMEOUT),
     ):
         yield
 

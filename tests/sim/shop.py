@@ -14,7 +14,7 @@ from pyraft_lite.core import State
 from pyraft_lite.locks import LockLostError, Locks
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.client.proxy import make_proxy
-from pyraft_lite.objects.client.sending import LARGE_COMMAND
+from pyraft_lite.objects.client.sending import LARGE_CALL
 from pyraft_lite.objects.embedded import NodeClient
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.sim import Violation
@@ -175,7 +175,7 @@ class Customers:
             self.require("G5", age >= 0, f"a query runs {-age} s before the last order")
             await asyncio.sleep(self.random.expovariate(0.5))
             if self.is_open and not client._running.done():
-                order, padding = next(self._numbers), bytes(LARGE_COMMAND if self.random.random() < 0.2 else 0)
+                order, padding = next(self._numbers), bytes(LARGE_CALL if self.random.random() < 0.2 else 0)
                 with suppress(OutcomeUnknownError):
                     written = await self._acknowledged(order, shop.order(order, padding))
 

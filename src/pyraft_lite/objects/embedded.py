@@ -118,10 +118,10 @@ class NodeClient:
         with machine.lock:  # Unlike with ``acquire``, Ctrl-C cannot leak the lock.
             try:
                 self._querying = thread
-                response = machine.query_locked(method, arguments, self._node.raft.applied_index)
+                found = machine.query_here(method, arguments, self._node.raft.applied_index)
             finally:
                 self._querying = 0
-        return (method.result_of(self._kind, decode_response(response)),)
+        return (method.result_of(self._kind, decode_response(found)),) if isinstance(found, bytes) else found
 
     async def call(self, method: Method, arguments: bytes) -> Any:
         if os.getpid() != self._process:  # Its copy of the state is not updated.

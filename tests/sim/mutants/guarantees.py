@@ -92,14 +92,14 @@ def every_failure_has_no_effect(patch: pytest.MonkeyPatch) -> None:
 @shop_mutant("G4")
 def a_large_command_has_no_index(patch: pytest.MonkeyPatch) -> None:
     """A node inside of a program does not wait for a large command, so its next local query lacks it."""
-    original = sending.CommandSender.send
+    original = sending.Sender.send
 
-    async def send(sender: sending.CommandSender, command: bytes, *, timeout: float) -> bytes:
-        if len(command) > sending.LARGE_COMMAND:
-            return await sender._method("Command")(command, timeout=timeout, attempts=1)
-        return await original(sender, command, timeout=timeout)
+    def send(sender: sending.Sender, request: bytes, deadline: float):
+        return (sending.Sender._send_single if len(request) > sending.LARGE_CALL else original)(
+            sender, request, deadline
+        )
 
-    patch.setattr(sending.CommandSender, "send", send)
+    patch.setattr(sending.Sender, "send", send)
 
 
 @shop_mutant("G5")

@@ -133,13 +133,16 @@ class ObjectMachine:
         Args:
             applied: The node's applied index, which this machine does not know after a restore.
         """
-        return self._locked(self.query_locked, method, arguments, applied)
+        return self._locked(self._query, method, bytes(arguments), applied)
 
-    def query_locked(self, method: Method, arguments: msgspec.Raw | bytes, applied: int) -> bytes:
-        """The same as :meth:`query`, for a caller that holds the lock."""
+    def _query(self, method: Method, data: bytes, applied: int) -> bytes:
         self.state.log = _log(max(self._index, applied), self._time)
-        data = bytes(arguments)
         return self.runner.run(method, self.state, method.decode_arguments(data), is_legacy=is_legacy(data))
+
+    def query_here(self, method: Method, data: bytes, applied: int) -> tuple[Any] | bytes:
+        """The same as :meth:`query`, for a thread of the program that holds the lock; see :meth:`Runner.run_here`."""
+        self.state.log = _log(max(self._index, applied), self._time)
+        return self.runner.run_here(method, self.state, method.decode_arguments(data))
 
     def _locked(self, function: Callable[..., T], *arguments: Any) -> T:
         self.is_busy = True  # Locks are not fair: a thread that makes query after query would keep this one.
