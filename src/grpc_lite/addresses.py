@@ -101,7 +101,9 @@ async def resolve(address: str) -> Sequence[AddressInfo]:
 
 
 def _remember(address: str, lookup: Future[Sequence[AddressInfo]]) -> None:
-    _previous[address] = () if lookup.exception() else lookup.result()
+    error = lookup.exception()
+    if getattr(error, "errno", None) != socket.EAI_AGAIN:  # A temporary failure says nothing about the name.
+        _previous[address] = () if error else lookup.result()
     _lookups.pop(address, None)
 
 

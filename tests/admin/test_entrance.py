@@ -2,6 +2,7 @@
 
 import itertools
 import re
+import shutil
 import tarfile
 from functools import partial
 
@@ -159,16 +160,30 @@ def test_status_verify_and_a_stale_backup_of_a_class(tmp_path, caplog):
     assert "is stale: it may lack the last writes" in caplog.text
 
 
-def test_a_stale_backup_comes_from_the_most_advanced_node(tmp_path):
-    first, second, empty = (f"127.0.0.1:{port}" for port in free_ports(3))
+def test_a_stale_backup_rejects_nodes_of_several_clusters(tmp_path):
+    first, second = (f"127.0.0.1:{port}" for port in free_ports(2))
     assert "no node can send a backup: 127" in run(first, "backup", "--stale", tmp_path / "saved")
     with (
-        node(first, data=tmp_path / "a", bootstrap=True) as behind,
-        node(second, data=tmp_path / "b", bootstrap=True) as ahead,
+        node(first, data=tmp_path / "a", bootstrap=True) as one,
+        node(second, data=tmp_path / "b", bootstrap=True) as other,
     ):
-        assert (behind.add(), ahead.add(), ahead.add(), ahead.add(), ahead.add()) == (1, 1, 2, 3, 4)
-        for order in itertools.permutations([first, second, empty]):
-            assert f"taken from {second}" in run(",".join(order), "backup", "--stale", tmp_path / "saved")
+        assert (one.add(), other.add()) == (1, 1)
+        assert "several clusters" in run(f"{first},{second}", "backup", "--stale", tmp_path / "saved")
+    assert not (tmp_path / "saved").exists()
+
+
+def test_a_stale_backup_comes_from_the_most_advanced_node_that_can_send_one(tmp_path):
+    with Cluster(tmp_path, names=("a", "b"), flags=STEADY) as cluster:
+        cluster.form()
+        cluster.operate("a", "RemoveServer", id="b")  # So it stays behind.
+        cluster.operate("a", "Barrier")
+        addresses = cluster.addresses.split(",")
+        shutil.rmtree(tmp_path / "a" / "snapshots")
+        (tmp_path / "a" / "snapshots").touch()
+        for order in itertools.permutations(addresses):
+            text = run(",".join(order), "backup", "--stale", tmp_path / "saved")
+            assert "no backup from a, trying the next node" in text
+            assert "taken from b" in text
 
 
 def test_a_stale_backup_counts_the_entries_that_it_omits(tmp_path):

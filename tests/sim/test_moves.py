@@ -1,5 +1,6 @@
 """Members that return at new addresses, and copies of their directories (R27)."""
 
+from dataclasses import replace
 from itertools import permutations
 
 import pytest
@@ -77,28 +78,89 @@ def a_copy_starts_while_its_original_restarts(seed):
     cluster.end()
 
 
+def move_and_leave_behind(cluster, moved):
+    """Moves a node. Returns its old machine, which is down and still has the directory."""
+    cluster.stop(moved)
+    old, network = full_copy(cluster, moved), cluster.simulation.network
+    del network.nodes[old.address]
+    old.address, old.first_start = moved.address, None
+    move(cluster, moved)
+    network.nodes[old.address] = old
+    cluster.start(moved)
+    cluster.must("the address is recorded", lambda: is_recorded(cluster, moved))
+    return old
+
+
 @trace(moves.a_node_trusts_its_own_configuration)
 def the_old_machine_returns_after_a_move(seed):
     cluster = Cluster(seed)
     _, moved, _ = cluster.wait_for_leader()
-    cluster.stop(moved)
-    left_behind, network = full_copy(cluster, moved), cluster.simulation.network
-    del network.nodes[left_behind.address]
-    left_behind.address, left_behind.first_start = moved.address, None
-    move(cluster, moved)
-    cluster.start(moved)
-    cluster.must("the address is recorded", lambda: is_recorded(cluster, moved))
-    network.nodes[left_behind.address] = left_behind
-    cluster.start(left_behind)
-    cluster.must("the old directory stops", lambda: left_behind.core.state is State.SHUTDOWN)
+    old = move_and_leave_behind(cluster, moved)
+    cluster.start(old)
+    cluster.must("the old directory stops", lambda: old.core.state is State.SHUTDOWN)
     assert moved.core.leader
+
+
+@trace(moves.only_a_moved_node_checks_itself)
+def the_old_machine_meets_a_node_that_missed_the_move(seed):
+    """Together they would be a majority. The moved node answers, but cannot be elected."""
+    cluster = Cluster(seed)
+    leader, moved, lagging = cluster.wait_for_leader()
+    cluster.stop(lagging)
+    old = move_and_leave_behind(cluster, moved)
+    cluster.must_accept_writes()
+    cluster.stop(leader, moved)
+    cluster.simulation.network.cut.update(between(moved, lagging))
+    old.list_all()
+    cluster.start(moved, lagging, old)
+    cluster.must_not("a node that lacks writes leads", lambda: cluster.leader)
+    assert old.core.state is State.SHUTDOWN
+
+
+def behind_a_proxy(cluster, node):
+    """Restarts a member with an address of its own. Its recorded address still leads to it, and is returned."""
+    recorded = node.address
+    move(cluster, node)
+    cluster.simulation.network.nodes[recorded] = node
+    cluster.start(node)
+    return recorded
+
+
+@trace(moves.a_leader_trusts_its_own_searches)
+def a_leader_runs_behind_a_nat(seed):
+    cluster = Cluster(seed)
+    _, hidden, _ = cluster.wait_for_leader()
+    public = behind_a_proxy(cluster, hidden)
+    unreachable = [(node.address, hidden.address) for node in cluster.nodes if node is not hidden]
+    network, send = cluster.simulation.network, cluster.simulation.network.send
+
+    def translate(sender, rpc_id, to, *request):
+        is_lost = (sender.address, to.address) in (*unreachable, (hidden.address, public))
+        send(sender, rpc_id, replace(to, address="nowhere") if is_lost else to, *request)
+
+    network.send = translate
+    cluster.sleep(10)
+    cluster.transfer_leadership(hidden)
+    assert cluster.leader is hidden
+    cluster.must_not("the private address is recorded", lambda: cluster.member(hidden, hidden).address != public)
+
+
+@trace(moves.a_proxy_that_is_down_counts_as_a_move)
+def a_proxy_restarts(seed):
+    cluster = Cluster(seed)
+    leader, hidden, _ = cluster.wait_for_leader()
+    proxy = behind_a_proxy(cluster, hidden)
+    cluster.sleep(3)
+    del cluster.simulation.network.nodes[proxy]
+    cluster.must_not("the address is replaced", lambda: cluster.member(hidden, leader).address != proxy)
 
 
 @trace(moves.a_member_is_followed_by_its_id)
 def a_node_moves_without_its_disk(seed):
     cluster = Cluster(seed)
-    _, moved, _ = cluster.wait_for_leader()
+    leader, moved, _ = cluster.wait_for_leader()
     move(cluster, moved)
+    leader.step(moved.first_start)  # The leader gets the new list, too.
     cluster.lose_disk(moved)
     cluster.must_not("the leader sends it entries", moved.disk.last_index)
     assert cluster.has_logged(moved, "cannot join the cluster")

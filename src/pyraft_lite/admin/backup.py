@@ -83,12 +83,23 @@ async def save_stale(target: str, tls: Tls | None, timeout: float, file: Path) -
         if not usable:
             reasons = (f"{x.address}: {y if isinstance(y, Exception) else 'no data'}" for x, y in answers.items())
             raise RaftError(f"no node can send a backup: {'; '.join(reasons)}")
-        node, best = max(usable.items(), key=lambda pair: (pair[1].commit_index, pair[1].last_index))
-        note = f"it may lack the last writes, since it was taken from {best.id} without confirmation by a quorum"
-        if (later := best.last_index - best.commit_index) > 0:
-            note += f"; the node's log has more entries ({later}), which only a recovery with peers.json keeps"
-        await _receive(node, best.commit_index, file, stale_note(note))
-        click.echo(escape_control(f"{file} is stale: {note}"), err=True)
+        if len({each.cluster_id for each in usable.values()} - {""}) > 1:
+            owners = ", ".join(f"{node.address} of {each.cluster_id}" for node, each in usable.items())
+            raise RaftError(f"the listed nodes belong to several clusters: {owners}; list only the nodes of one")
+        ranked = sorted(usable.items(), key=lambda pair: (pair[1].commit_index, pair[1].last_index), reverse=True)
+        for node, state in ranked:
+            note = f"it may lack the last writes, since it was taken from {state.id} without confirmation by a quorum"
+            if (later := state.last_index - state.commit_index) > 0:
+                note += f"; the node's log has more entries ({later}), which only a recovery with peers.json keeps"
+            try:
+                await _receive(node, state.commit_index, file, stale_note(note))
+            except CallError as error:
+                if node is ranked[-1][0]:
+                    raise
+                click.echo(escape_control(f"no backup from {state.id}, trying the next node: {error}"), err=True)
+            else:
+                click.echo(escape_control(f"{file} is stale: {note}"), err=True)
+                return
 
 
 async def save(target: str, tls: Tls | None, timeout: float, file: Path) -> None:

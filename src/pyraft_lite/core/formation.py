@@ -179,13 +179,13 @@ class Formation:
         known, neighbour = configuration.get(me.id), configuration.at_address(me.address)
         if known is not None and known.address != me.address and known.disk_id == me.disk_id:
             self._node.locator.search()  # The leader follows this node, unless it is a copy (R27).
+        elif neighbour is not None and neighbour.id != me.id:
+            text = f"{me.address} belongs to member {neighbour.id}: remove it, or start this node empty, with that id"
+            self._report(Level.ERROR, "cannot join the cluster", text)
         elif known is not None and known.address != me.address:
             add = "add_voter" if known.is_voter else "add_nonvoter"
             command = f"raftadmin --leader {shlex.join([member.sender.address, add, me.id, me.address])} 0"
             text = f"{me.id} is a member at {known.address}: choose another id, or replace that node: {command}"
-            self._report(Level.ERROR, "cannot join the cluster", text)
-        elif neighbour is not None and neighbour.id != me.id:
-            text = f"{me.address} belongs to member {neighbour.id}: remove it, or start this node with its id"
             self._report(Level.ERROR, "cannot join the cluster", text)
         elif known is not None and (lost := self._find_lost_voters(configuration)):
             text = f"{', '.join(lost)} lost their disks: recover with peers.json on the others"

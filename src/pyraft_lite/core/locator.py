@@ -15,7 +15,7 @@ from pyraft_lite.core.configuration import Configuration, Server
 from pyraft_lite.core.effects import Level
 from pyraft_lite.core.events import RpcFailed, RpcResponse
 from pyraft_lite.core.leader import Leader
-from pyraft_lite.core.messages import IntroduceRequest, IntroduceResponse, Peer
+from pyraft_lite.core.messages import AppendEntriesRequest, IntroduceRequest, IntroduceResponse, Peer, Request
 
 if TYPE_CHECKING:
     from pyraft_lite.core.raw_node import RawNode
@@ -31,7 +31,7 @@ class Locator:
     """Asks who answers at the known addresses, in rounds.
 
     Attributes:
-        is_checking: The node has started at a new address, and may be a copy. It takes no part in the protocol yet.
+        is_checking: The node has just started, and may be a copy. It takes no part in the protocol yet.
         due: When to call :meth:`tick`.
         asked: The addresses whose answers the current round awaits, by rpc id.
     """
@@ -43,15 +43,18 @@ class Locator:
         self._claimed: dict[str, str] = {}  # Where members say that they run, by id.
         self._found: dict[tuple[str, str], str] = {}  # New addresses, by recorded address and disk.
         self._newest = Configuration()  # Of all nodes that answered in the last round.
-        self._aliases = {node.me.address}  # Addresses that lead to this process.
+        self._leads_to = {node.me.address: node.me.address}  # The own address of the node that last answered there.
+        self._is_expected = False  # A different node looks for members at this node's address.
         self.start(())
 
     def start(self, listed: tuple[str, ...]) -> None:
-        """Starts the check, if this node runs at a new address. Called again when peers can reach the node."""
-        self._listed = tuple(address for address in listed if address != self._node.me.address)
+        """Starts the check for a copy. Called again when peers can reach the node."""
+        node, latest = self._node, self._node.configurations.latest
+        self._listed = {*listed} - {node.me.address}
         self._absences: Counter[str] = Counter()
-        self.is_checking = bool(self.former_address)
-        self.due = self._node.now if self.is_checking and not self.asked else inf
+        is_named = any(server.disk_id and server.disk_id == node.me.disk_id for server in latest)
+        self.is_checking = is_named and any(server.address != node.me.address for server in latest)
+        self.due = node.now if self.is_checking else inf
 
     def stop(self) -> None:
         self.asked.clear()
@@ -64,21 +67,30 @@ class Locator:
 
     @property
     def has_moved(self) -> bool:
-        """True if this node may record its own address. Without a list, the operator may have added it under another
-        name on purpose, for example because it runs with the default ``localhost``."""
-        node = self._node
-        is_reachable = self._listed or node.configurations.latest.at_address(node.me.address)
-        return bool(is_reachable) and self._absences[self.former_address] >= CHECKS
+        """True if this node may record its own address. Its own searches do not suffice: behind a NAT, it may not reach
+        the address at which all others do."""
+        return self._is_expected and self._absences[self.former_address] >= CHECKS
 
     def locate(self, server: Server) -> Server:
         """Returns a member with the address to which its requests go."""
         address = self._found.get((server.address, server.disk_id))
         return replace(server, address=address) if address else server
 
+    def admits(self, request: Request) -> bool:
+        """Returns whether the node may answer during its check. A leader that calls the recorded address ends it."""
+        is_from_leader = isinstance(request, AppendEntriesRequest) and request.term >= self._node.term
+        self.is_checking = not is_from_leader or bool(self._doubted_address)
+        return not self.is_checking
+
     def note(self, request: IntroduceRequest) -> None:
-        """Remembers the address of a member that was started with a list, for the next round."""
-        if request.nodes and self._node.configurations.latest.get(request.sender.id):
-            self._claimed[request.sender.id] = request.sender.address
+        """Learns from the search of a different node. Searches soon if that is a member at a new address."""
+        node, sender = self._node, request.sender
+        self._is_expected |= node.me.address in request.nodes and sender.disk_id != node.me.disk_id
+        known = node.configurations.latest.names(sender.id, sender.disk_id)
+        if known and known.disk_id and sender.address not in (known.address, self._leads_to.get(known.address)):
+            self.due = min(self.due, node.now + INTERVAL * node.settings.election_timeout)
+            if request.nodes:  # Otherwise its address may be the default, which the operator has never chosen.
+                self._claimed[sender.id] = sender.address
 
     def tick(self) -> None:
         if self._node.now >= self.due:
@@ -87,12 +99,13 @@ class Locator:
     def search(self) -> None:
         """Starts a round, unless one is in progress."""
         node, latest = self._node, self._node.configurations.latest
+        self.due = inf
         if self.asked or (latest and not any(server.disk_id for server in latest)):
             return
-        self.due = inf
+        request = IntroduceRequest(node.me, tuple(sorted({*self._listed, *self._found.values()})))
         recorded = [server.address for server in (*latest, *self._newest)]
         for address in sorted({*recorded, *self._listed, *self._claimed.values()} - {node.me.address}):
-            self.asked[node.send(Server("", address), IntroduceRequest(node.me, self._listed))] = address
+            self.asked[node.send(Server("", address), request)] = address
 
     def rpc_ended(self, event: RpcResponse | RpcFailed) -> None:
         """Receives the outcome of a question, and decides after the last one."""
@@ -107,6 +120,7 @@ class Locator:
         _, self._newest = max([own, *known], key=lambda each: each[0])
         senders = {address: answer.sender for address, answer in self._answers.items()}
         self._answers.clear()
+        self._leads_to |= {address: sender.address for address, sender in senders.items()}
         self._follow_members(senders)
         self._check_self(senders)
 
@@ -118,11 +132,11 @@ class Locator:
                 continue
             key = server.address, server.disk_id
             previous = self._found.get(key)
-            # Not at an address that only leads to the member, such as that of a load balancer.
+            # Not at the address of a load balancer, and not past a proxy that is down.
             addresses = [at for at, sender in places.items() if (sender.id, sender.address) == (server.id, at)]
             if previous and (previous in addresses or not (addresses or previous in senders)):
                 found[key] = previous
-            elif len(addresses) == 1:
+            elif len(addresses) == 1 and addresses[0] != self._leads_to.get(server.address):
                 found[key] = addresses[0]
                 node.log_message(Level.WARNING, "member has moved", id=server.id, old=server.address, new=addresses[0])
         has_changed, self._found = found != self._found, found
@@ -131,21 +145,26 @@ class Locator:
 
     def _check_self(self, senders: dict[str, Peer]) -> None:
         node, me = self._node, self._node.me
-        same_disk = {at: sender for at, sender in senders.items() if sender.disk_id == me.disk_id}
-        self._aliases |= {at for at, sender in same_disk.items() if sender.address == me.address}
-        if (copies := sorted(same_disk.keys() - self._aliases)) and self._former_address_in(self._newest):
+        copies = [at for at, sender in senders.items() if sender.disk_id == me.disk_id and sender.address != me.address]
+        if copies and self._former_address_in(self._newest):
             step = "to add a node, start it with an empty directory and an id of its own"
-            node.stop(f"this node's directory is a copy of that of {me.id}, which runs at {copies[0]}: {step}")
+            node.stop(f"this node's directory is a copy of that of {me.id}, which runs at {min(copies)}: {step}")
             return
-        if former := self.former_address:
-            self._absences[former] = 0 if copies else self._absences[former] + 1
-        self.is_checking = self.is_checking and bool(former) and self._absences[former] < CHECKS
+        doubted = self._doubted_address
+        for address in {doubted, self.former_address} - {""}:
+            self._absences[address] = 0 if copies else self._absences[address] + 1
+        self.is_checking = self.is_checking and bool(doubted) and self._absences[doubted] < CHECKS
         if self.is_checking:
             self.due = node.now + INTERVAL * node.settings.election_timeout
+
+    @property
+    def _doubted_address(self) -> str:
+        """Where the original would run, if this node is a copy."""
+        return self._former_address_in(self._newest or self._node.configurations.latest)
 
     def _former_address_in(self, configuration: Configuration) -> str:
         me = self._node.me
         server = configuration.names(me.id, me.disk_id)
-        return (
-            server.address if server and server.disk_id and me.disk_id and server.address not in self._aliases else ""
-        )
+        if server is None or not (server.disk_id and me.disk_id) or self._leads_to.get(server.address) == me.address:
+            return ""
+        return server.address

@@ -464,8 +464,8 @@ class RawNode:
             self.locator.note(event.request)
             self.respond(event.rpc, self.own_membership.introduce(sender), after_log=False)
             return
-        if self.locator.is_checking:
-            self.refuse(event.rpc, RaftError("it runs at a new address, and is checking whether it is a copy"))
+        if self.locator.is_checking and not self.locator.admits(event.request):
+            self.refuse(event.rpc, RaftError("it has just started, and is checking whether it is a copy"))
             return
         if sender.is_foreign_to(self.me):
             error = f"{self.me} refuses the requests of {sender}"

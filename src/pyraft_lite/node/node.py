@@ -37,7 +37,7 @@ from pyraft_lite.node.services.interceptor import Interceptor
 from pyraft_lite.node.services.reflection import add_reflection
 from pyraft_lite.node.services.replicated_service import ReplicatedService
 from pyraft_lite.node.services.router import Router
-from pyraft_lite.node.start import can_be_spared, choose_start, introduce, recover, report_membership
+from pyraft_lite.node.start import can_be_spared, choose_start, find_id, introduce, recover, report_membership
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub, add_RaftAdminServicer_to_server
 from pyraft_lite.pb.raft_backup_pb2_grpc import RaftBackupStub, add_RaftBackupServicer_to_server
 from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub, add_RaftStatusServicer_to_server
@@ -274,7 +274,7 @@ class Node:
         async with contextlib.AsyncExitStack() as started:
             # An id that is an address remains the node's id when it moves (R27).
             named_by_address = config.local_id == config.local_address
-            store = JournaledStore(self._options.directory, config.local_id, keeps_id=named_by_address)
+            store = JournaledStore(self._options.directory, await find_id(self._options), keeps_id=named_by_address)
             started.callback(store.close)
             config = replace(config, local_id=store.node_id)
             self._options = replace(self._options, raft=config)

@@ -94,12 +94,15 @@ def report_membership(options: NodeOptions, raft: Raft) -> None:
     if stored.address == me.address:
         return
     known = f"the cluster knows this node as {me.id} at {stored.address}"
-    if not others or (stored.disk_id and (options.peers or options.join)):
-        logger.warning("%s: unless it still runs there, the cluster will record %s", known, me.address)
-        return
     command = f"{admin} {'add_voter' if stored.is_voter else 'add_nonvoter'} {shlex.join([me.id, me.address])} 0"
-    step = "restart the nodes with --peers" if stored.disk_id else "recover with peers.json"
-    logger.warning("%s; if there is no leader, %s; otherwise tell it the new address: %s", known, step, command)
+    if not others:
+        logger.warning("%s: unless it still runs there, it will record %s", known, me.address)
+    elif stored.disk_id and (options.peers or options.join):
+        text = "%s: unless it still runs there, the leader will record %s; a leader with version 0.11 needs: %s"
+        logger.warning(text, known, me.address, command)
+    else:
+        step = "restart the nodes with --peers" if stored.disk_id else "recover with peers.json"
+        logger.warning("%s; if there is no leader, %s; otherwise tell it the new address: %s", known, step, command)
 
 
 async def _stage(backup: Path, raft: Raft, *, is_alone: bool) -> StagedBackup:
@@ -118,6 +121,27 @@ async def _stage(backup: Path, raft: Raft, *, is_alone: bool) -> StagedBackup:
     return StagedBackup(str(backup), restored_id(meta))
 
 
+async def find_id(options: NodeOptions) -> str:
+    """Returns the id for a node without data. If its address is its id, a moved member may have run there (R27)."""
+    config = options.raft
+    nodes = {*options.peers, *options.join} - {config.local_address}
+    if config.local_id != config.local_address or (options.directory / "data.mdb").exists():
+        return config.local_id
+    transport = GrpcTransport(tls=options.security.outgoing)
+    try:
+        request = IntroduceRequest(Peer(config.local_id, config.local_address))
+        return _recorded_id(options, await introduce(transport, request, nodes))
+    finally:
+        await transport.close()
+
+
+def _recorded_id(options: NodeOptions, answers: Collection[IntroduceResponse]) -> str:
+    config = options.raft
+    newest = max(answers, key=lambda each: each.configuration_index, default=IntroduceResponse(Peer())).configuration
+    member = newest.at_address(config.local_address) if config.local_id == config.local_address else None
+    return member.id if member and ":" in member.id else config.local_id  # Not an id that an operator has chosen.
+
+
 async def can_be_spared(options: NodeOptions, error: DamagedError) -> bool:
     """Asks the listed nodes for a leader that has a quorum without this node, until one answers (R23)."""
     config = options.raft
@@ -131,8 +155,11 @@ async def can_be_spared(options: NodeOptions, error: DamagedError) -> bool:
     try:
         async with asyncio.timeout(SPARE_TIMEOUT):
             while True:
-                for answer in await introduce(transport, request, nodes):
-                    if answer.can_spare_sender:
+                answers = await introduce(transport, request, nodes)
+                asked, me = request.sender, Peer(_recorded_id(options, answers), config.local_address)
+                request = IntroduceRequest(me) if answers else request
+                for answer in answers:
+                    if answer.can_spare_sender and asked == me:
                         return True
                     nodes |= {answer.leader} - {"", config.local_address}
                 await asyncio.sleep(PAUSE)

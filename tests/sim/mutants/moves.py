@@ -67,3 +67,35 @@ def a_member_is_followed_by_its_id(patch: pytest.MonkeyPatch) -> None:
         original(self, {at: sender._replace(disk_id=disks.get(sender.id, "")) for at, sender in senders.items()})
 
     patch.setattr(Locator, "_follow_members", follow)
+
+
+@mutant("R27", budget=0)
+def only_a_moved_node_checks_itself(patch: pytest.MonkeyPatch) -> None:
+    """A node at the address in its own configuration campaigns without a search."""
+    original = Locator.start
+
+    def start(self: Locator, listed: tuple[str, ...]) -> None:
+        original(self, listed)
+        if not self.former_address:
+            self.is_checking = False
+            self.stop()
+
+    patch.setattr(Locator, "start", start)
+
+
+@mutant("R27", budget=0)
+def a_leader_trusts_its_own_searches(patch: pytest.MonkeyPatch) -> None:
+    """A leader that cannot reach its recorded address records its own."""
+    patch.setattr(Locator, "_is_expected", property(lambda _: True, lambda _, value: None), raising=False)
+
+
+@mutant("R27", budget=0)
+def a_proxy_that_is_down_counts_as_a_move(patch: pytest.MonkeyPatch) -> None:
+    """A node forgets where a recorded address has led."""
+    original = Locator._follow_members
+
+    def follow(self: Locator, senders: dict[str, Peer]) -> None:
+        self._leads_to = {self._node.me.address: self._node.me.address}
+        original(self, senders)
+
+    patch.setattr(Locator, "_follow_members", follow)

@@ -31,9 +31,9 @@ def start(world):
         machine.start()
 
 
-async def follow_advice(world, caplog):
-    """Runs the first command of raftadmin that a node has logged."""
-    found = partial(re.search, r"raftadmin --leader (\S+) (\w+) (\S+) (?:(\S+) )?0")
+async def follow_advice(world, caplog, after=""):
+    """Runs the first command of raftadmin that a node has logged after some text."""
+    found = partial(re.search, after + r"raftadmin --leader (\S+) (\w+) (\S+) (?:(\S+) )?0")
     await world.wait_for(lambda: found(caplog.text))
     target, command, name, address = found(caplog.text).groups()
     fields = {"address": address} if address else {}
@@ -56,6 +56,27 @@ def test_nodes_of_a_class_keep_their_ids_at_new_addresses(hosts):
         await world.wait_for(lambda: world.is_settled)
         recorded = {server.id: server.address for server in world.leader.raft.configuration}
         assert recorded == dict(zip(ids, world.machines[0].peers, strict=True))
+
+    assert not play(story, [partial(serving.run, Counter)]).loop.errors
+
+
+@pytest.mark.parametrize("is_corrupt", [False, True], ids=["lost", "corrupt"])
+def test_a_moved_node_of_a_class_replaces_its_disk(is_corrupt):
+    async def story(world):
+        await world.form()
+        first, second, _ = world.machines
+        world.move([first, second], [second.host, first.host])
+        ids, first.id, second.id = (first.id, second.id), first.address, second.address
+        start(world)
+        await world.wait_for(lambda: world.is_settled)
+        first.kill()
+        if is_corrupt:
+            (first.directory / "journal").unlink()
+        else:
+            shutil.rmtree(first.directory)
+        first.start()
+        await world.wait_for(lambda: world.is_settled and members(world.leader)[first.address])
+        assert (first.raft.id, second.raft.id) == ids
 
     assert not play(story, [partial(serving.run, Counter)]).loop.errors
 
@@ -128,7 +149,7 @@ def test_the_leader_names_the_member_that_blocks_an_address(caplog):
         lost.kill()
         world.move([moved], [lost.host])
         moved.start()
-        await follow_advice(world, caplog)
+        await follow_advice(world, caplog, "start that one, or run ")
         await world.wait_for(lambda: moved.raft.configuration.get(moved.id).address == moved.address)
 
     play_tracker(story)
