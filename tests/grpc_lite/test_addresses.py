@@ -224,3 +224,27 @@ async def test_a_slow_lookup_delays_only_the_first_call(monkeypatch: pytest.Monk
         while await found() != "127.0.0.2":  # noqa: ASYNC110  # The lookup ends in its own thread.
             await asyncio.sleep(0)
     answers.put("127.0.0.2")  # Ends a lookup that is still waiting.
+
+
+@pytest.mark.parametrize(("failure", "is_kept"), [(socket.EAI_AGAIN, True), (socket.EAI_NONAME, False)])
+async def test_only_a_temporary_failure_keeps_the_previous_result(monkeypatch, failure, is_kept):
+    really, answers, name = socket.getaddrinfo, queue.Queue(), f"flaky{-failure}.test:1"
+
+    def look_up(_host, *others, **more):
+        if answers.get():
+            raise socket.gaierror(failure, "no answer")
+        return really("127.0.0.1", *others, **more)
+
+    monkeypatch.setattr(socket, "getaddrinfo", look_up)
+    answers.put(False)
+    first = await resolve(name)
+    answers.put(True)
+    with contextlib.suppress(socket.gaierror):  # On a busy machine, the previous result comes first.
+        await resolve(name)
+    while name in addresses._lookups:  # noqa: ASYNC110  # The lookup ends in its own thread.
+        await asyncio.sleep(0)
+    waiting = asyncio.create_task(resolve(name))
+    await asyncio.wait([waiting], timeout=10 if is_kept else 3 * addresses.SLOW_LOOKUP)
+    assert waiting.done() == is_kept
+    answers.put(False)
+    assert await waiting == first
