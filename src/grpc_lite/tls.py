@@ -46,6 +46,7 @@ class Tls:
         server_name: The name that servers must have; by default the host of their address.
 
     Attributes:
+        files: The three files.
         failures: Counts and logs the clients that did not establish a connection.
 
     Raises:
@@ -55,9 +56,8 @@ class Tls:
     def __init__(self, certificate: Path, key: Path, authority: Path, server_name: str = "") -> None:
         self.server_name = server_name
         self.failures = LimitedLog(logger)
-        self._certificate, self._key, self._authority = (
-            Path(each).absolute() for each in (certificate, key, authority)
-        )
+        self.files = [Path(each).absolute() for each in (certificate, key, authority)]
+        self._certificate, self._key, self._authority = self.files
         self._versions = self._read_versions()
         self._contexts = self._load()
         self._refused = LimitedLog(logger)
@@ -108,7 +108,7 @@ class Tls:
     def _read_versions(self) -> Sequence[object]:
         """Returns a value that differs when a file, or the right to read it, has changed."""
         versions: list[object] = []
-        for path in (self._certificate, self._key, self._authority):
+        for path in self.files:
             try:
                 found = os.stat(path)
                 versions.append((found.st_ino, found.st_ctime_ns, found.st_size))

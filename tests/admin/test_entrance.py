@@ -117,6 +117,14 @@ def test_a_backup_comes_from_a_follower_behind_the_entrance(cluster, administer,
         assert meta.index > index
 
 
+def test_advice_repeats_the_tls_flags(cluster):
+    flags, name = cluster.tls_flags(cluster.authority.issue("admin", file="advised")), follower_of(cluster)
+    remark = run(*flags, "--leader", cluster.addresses, "add_nonvoter", name, cluster.nodes[name].address, "0")
+    (command,) = re.findall("run: raftadmin (.*)", remark)
+    assert run(*command.split()).endswith("\n0")
+    cluster.operate(cluster.leader(), "AddVoter", id=name, address=cluster.nodes[name].address)
+
+
 def test_await_and_forget_reach_the_former_leader(cluster, administer):
     leader = cluster.leader()
     output = administer("leadership_transfer")
@@ -152,6 +160,8 @@ def test_status_verify_and_a_stale_backup_of_a_class(tmp_path, caplog):
         refusal = run(f"--timeout={10 * PATIENCE}", cluster.addresses, "backup", file)
         (command,) = re.findall(r"no quorum: 1 of 3 voters .* run: raftadmin (.* --stale .*)\n1$", refusal)
         assert run(*command.split()).endswith("\n0")
+        with Balancer([cluster.nodes[name] for name in (behind, other, survivor)]) as entrance:
+            assert run(entrance.address, "backup", "--stale", file).endswith("\n0")
         assert f"is stale: it may lack the last writes, since it was taken from {address}" in run(file, "check")
     with tarfile.open(file) as archive:
         assert b"may lack the last writes" in archive.extractfile("STALE.txt").read()

@@ -128,6 +128,11 @@ def test_the_last_voter_recovers(caplog, return_empty, pattern):
         last.kill()
         (last.directory / file).write_text(json.dumps([{"id": last.address, "address": last.address}]))
         last.start()
+        if any(machine.raft and machine.raft.last_index for machine in lost):  # The old leader has just reached it.
+            await printed(world, caplog, "start the other nodes with empty directories")
+            for machine in lost:
+                wipe(machine)
+                machine.start()
         await wait_until_healthy(world)
         assert await add(world) == 2
 

@@ -148,7 +148,7 @@ TWIN = introduction("C")
     ("answers", "more", "state"),
     [
         ((member("B"), member("C", OTHER)), {}, "the listed nodes belong to several clusters, joining none"),
-        ((member("B", with_me("x:1", "x")), TWIN), {}, "A is a member at x:1: choose another id, or replace that node"),
+        ((member("B", with_me("x:1", "x")), TWIN), {}, "A is a member at x:1: start this node empty"),
         ((member("B", with_me("x:1")), TWIN), {}, ""),
         (
             (member("B", replace(CLUSTER, servers=(*CLUSTER.servers, Server("X", "a:1")))), TWIN),

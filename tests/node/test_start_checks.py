@@ -38,7 +38,8 @@ def warnings(caplog, text):
 
 
 @pytest.mark.parametrize(
-    "value", ["disk  # fast", "disk\t#fast", '"disk" # fast', " # none", "disk # see a/b", '"disk']
+    "value",
+    ["disk  # fast", "disk\t#fast", '"disk" # fast', " # none", "disk # see a/b", '"disk', "disk ; fast", "$HOME/d"],
 )
 def test_a_new_data_directory_with_stray_text_is_rejected(value, tmp_path):
     result = CliRunner(env={"RAFT_ID": "a", "RAFT_DATA_DIR": value}).invoke(PROGRAMS["raft-example"], ["--restore=x"])

@@ -81,7 +81,7 @@ def test_a_new_node_does_not_take_the_id_of_another(caplog):
         before, taken = world.leader.raft.configuration, members[1].address
         new.program = changed(NODE, peers=(), join=(members[0].address,), local_id=taken)
         new.start()
-        await world.wait_for(lambda: f"{taken} is a member at {taken}: choose another id" in caplog.text)
+        await world.wait_for(lambda: f"{taken} is a member at {taken}: start this node empty" in caplog.text)
         assert world.leader.raft.configuration == before
 
     play_members(story)

@@ -117,6 +117,27 @@ def the_old_machine_meets_a_node_that_missed_the_move(seed):
     assert old.core.state is State.SHUTDOWN
 
 
+@trace(moves.former_addresses_are_searched)
+def an_old_machine_returns_after_all_have_moved(seed):
+    """It reaches no node, so it cannot stop. A follower that later loses its leader must not find it."""
+    cluster = Cluster(seed)
+    first, *_ = members = cluster.wait_for_leader()
+    cluster.stop(*members)
+    old, network = first.copy(), cluster.simulation.network
+    del network.nodes[old.address]
+    old.address, old.first_start = first.address, None
+    move(cluster, *members)
+    cluster.start(*members)
+    cluster.must("the addresses are recorded", lambda: is_recorded(cluster, *members))
+    cluster.sleep(0.3)
+    survivor = next(node for node in members if node not in (first, cluster.leader))
+    cluster.stop(*(node for node in members if node is not survivor))
+    network.nodes[old.address] = old
+    cluster.nodes.append(old)
+    cluster.start(old)
+    cluster.must_not("the old directory is part of a quorum", lambda: cluster.leader)
+
+
 def behind_a_proxy(cluster, node):
     """Restarts a member with an address of its own. Its recorded address still leads to it, and is returned."""
     recorded = node.address

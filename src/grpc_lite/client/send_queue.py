@@ -42,7 +42,7 @@ class SendQueue:
             (acknowledged,) = struct.unpack_from("=Q", info, _ACKNOWLEDGED)
             (delivered,) = struct.unpack_from("=I", info, _DELIVERED)
             (queued,) = struct.unpack("=i", fcntl.ioctl(self._connection.fileno(), termios.TIOCOUTQ, bytes(4)))
-        except (OSError, struct.error):  # An old kernel, or a sandbox that lacks this.
+        except (OSError, ValueError, struct.error):  # A closed socket, or a kernel or sandbox that lacks this.
             return False
         self._acknowledged = acknowledged
         # While the kernel has no room, the event loop keeps more data.

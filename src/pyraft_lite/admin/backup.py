@@ -16,6 +16,7 @@ from typing import BinaryIO, cast
 import click
 import grpc
 
+from grpc_lite import system
 from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.status import CallError
 from grpc_lite.tls import Tls
@@ -34,9 +35,13 @@ from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.program.flags import UserPath
 from pyraft_lite.program.logs import escape_control
 from pyraft_lite.program.process import run_process
+from pyraft_lite.program.security import flags_for
 from pyraft_lite.program.signals import stop_signals
 from pyraft_lite.storage.backups import open_backup, stale_note
 from pyraft_lite.storage.files import begin_writeback, sync_directory, sync_file
+
+STALE_ATTEMPTS = 10
+"""A load balancer may send the first connections to nodes that are down."""
 
 
 @click.command("raftadmin TARGET backup")
@@ -74,12 +79,16 @@ async def _save_until_signal(target: str, tls: Tls | None, timeout: float, file:
 
 async def save_stale(target: str, tls: Tls | None, timeout: float, file: Path) -> None:
     """Writes the entries that the most advanced node at ``target`` knows to be committed. Needs no leader."""
+    deadline = system.monotonic() + timeout
     with ExitStack() as opened:
-        # A connection stays with its node, even behind a load balancer.
-        nodes = [opened.enter_context(GrpcConnection(each, tls)) for each in parse_target(target)]
-        calls = (RaftStatusStub(each).Node(NodeRequest(), timeout=timeout) for each in nodes)
-        answers = dict(zip(nodes, await asyncio.gather(*calls, return_exceptions=True), strict=True))
-        usable = {node: each for node, each in answers.items() if isinstance(each, NodeResponse) and each.commit_index}
+        for _ in range(STALE_ATTEMPTS):
+            # A connection stays with its node, even behind a load balancer.
+            nodes = [opened.enter_context(GrpcConnection(each, tls)) for each in parse_target(target)]
+            calls = (RaftStatusStub(each).Node(NodeRequest(), timeout=timeout) for each in nodes)
+            answers = dict(zip(nodes, await asyncio.gather(*calls, return_exceptions=True), strict=True))
+            usable = {node: x for node, x in answers.items() if isinstance(x, NodeResponse) and x.commit_index}
+            if usable or system.monotonic() > deadline:
+                break
         if not usable:
             reasons = (f"{x.address}: {y if isinstance(y, Exception) else 'no data'}" for x, y in answers.items())
             raise RaftError(f"no node can send a backup: {'; '.join(reasons)}")
@@ -143,7 +152,7 @@ async def _require_quorum(target: str, tls: Tls | None, timeout: float, file: Pa
     voters = [each for each in status.members if each.suffrage == "Voter"]
     running = sum(each.node.role in ("Follower", "Candidate", "Leader") for each in voters)
     if status.health == ClusterResponse.UNAVAILABLE and voters and 2 * running <= len(voters):
-        command = shlex.join(["raftadmin", target, "backup", "--stale", str(file)])
+        command = shlex.join(["raftadmin", *flags_for(tls), target, "backup", "--stale", str(file)])
         step = f"to save what a node has, which may lack the last writes, run: {command}"
         raise RaftError(f"no quorum: {running} of {len(voters)} voters can be reached; {step}")
 

@@ -11,11 +11,11 @@ Server = GetConfigurationResponse.Server
 CHANGES = ("AddVoter", "AddNonvoter", "DemoteVoter", "RemoveServer")
 
 
-def explain(method: str, request: Any, before: Sequence[Server], target: str) -> str:
+def explain(method: str, request: Any, before: Sequence[Server], *target: str) -> str:
     """Returns why a change of the members ``before`` has no effect, and what would; otherwise an empty string."""
 
     def command(name: str, server: Server) -> str:
-        return shlex.join(["raftadmin", "--leader", target, name, server.id, "0"])
+        return shlex.join(["raftadmin", "--leader", *target, name, server.id, "0"])
 
     known = next((each for each in before if each.id == request.id), None)
     if known is None:

@@ -1,6 +1,7 @@
 """Parts of verdicts that nodes and ``raftadmin`` share. ``raftadmin`` also finds them in verdicts of 0.11."""
 
 NO_CLUSTER = "no cluster: "
+CANNOT_JOIN = "cannot join the cluster"
 
 IDLE_STEPS = ADD_IT, REMOVED = "add it to its cluster", "removed from the cluster"
 """The steps of nodes that are no members, and do not try to join."""

@@ -27,7 +27,7 @@ from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
 from pyraft_lite.program.flags import Program, Seconds, client_option
 from pyraft_lite.program.logs import escape_control
 from pyraft_lite.program.process import run_process
-from pyraft_lite.program.security import tls_flags
+from pyraft_lite.program.security import flags_for, tls_flags
 
 SERVICE = pb.DESCRIPTOR.services_by_name["RaftAdmin"]
 MAX_UINT64 = 2**64 - 1
@@ -122,7 +122,7 @@ async def administer(
                 await admin.Forget(token, timeout=SHORT_TIMEOUT)
         if isinstance(response, pb.AwaitResponse) and response.error:
             sys.exit(1)
-        if members and (remark := explain(method.name, request, members, target)):
+        if members and (remark := explain(method.name, request, members, *flags_for(tls), target)):
             log(remark)
 
 

@@ -1,6 +1,7 @@
 """``raftadmin TARGET status``: the members of a cluster as a table, and what to do about them."""
 
 import asyncio
+import shlex
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -15,13 +16,14 @@ from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.status import CallError
 from grpc_lite.tls import Tls
 from pyraft_lite.admin.comparison import compare, find_leader
-from pyraft_lite.admin.phrases import IDLE_STEPS, IF_BLOCKED, NO_CLUSTER
+from pyraft_lite.admin.phrases import CANNOT_JOIN, IDLE_STEPS, IF_BLOCKED, NO_CLUSTER
 from pyraft_lite.admin.status_json import to_json
 from pyraft_lite.clients.targets import endpoints_of, parse_target
 from pyraft_lite.pb.raft_status_pb2 import ClusterRequest, ClusterResponse, Member
 from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.program.logs import escape_control
 from pyraft_lite.program.process import run_process
+from pyraft_lite.program.security import flags_for
 
 EXIT_CODES = {ClusterResponse.HEALTHY: 0, ClusterResponse.DEGRADED: 3, ClusterResponse.UNAVAILABLE: 4}
 COLOURS = {ClusterResponse.HEALTHY: "green", ClusterResponse.DEGRADED: "yellow", ClusterResponse.UNAVAILABLE: "red"}
@@ -112,6 +114,7 @@ async def ask_all(target: str, tls: Tls | None, timeout: float) -> ClusterRespon
     if not found.verdict.startswith(NO_CLUSTER):
         for answer in answers:
             _mention_outsider(found, answer)
+        found.verdict = found.verdict.replace("--leader TARGET", shlex.join([*flags_for(tls), "--leader", target]))
     return found
 
 
@@ -121,7 +124,7 @@ def _mention_outsider(found: ClusterResponse, answer: ClusterResponse) -> None:
     step = answer.verdict.partition("; ")[2] if answer.verdict.startswith(NO_CLUSTER) else ""
     if ours and theirs and ours.isdisjoint(theirs):
         remark, needs_attention = f"belongs to a different cluster, {min(theirs)}", True
-    elif answer.source and all(member.id != answer.source for member in found.members):
+    elif answer.source and (step.startswith(CANNOT_JOIN) or all(each.id != answer.source for each in found.members)):
         remark = f"is no member: {step}" if step else "is no member"
         needs_attention = bool(step) and not step.startswith(IDLE_STEPS)
     else:

@@ -183,9 +183,11 @@ class Formation:
             text = f"{me.address} belongs to member {neighbour.id}: remove it, or start this node empty, with that id"
             self._report(Level.ERROR, "cannot join the cluster", text)
         elif known is not None and known.address != me.address:
-            add = "add_voter" if known.is_voter else "add_nonvoter"
-            command = f"raftadmin --leader {shlex.join([member.sender.address, add, me.id, me.address])} 0"
-            text = f"{me.id} is a member at {known.address}: choose another id, or replace that node: {command}"
+            text = f"{me.id} is a member at {known.address}: start this node empty, with a different id"
+            if known.address not in self._answers and me.id != me.address:  # Otherwise it was hardly meant.
+                add = "add_voter" if known.is_voter else "add_nonvoter"
+                command = f"raftadmin --leader {shlex.join([member.sender.address, add, me.id, me.address])} 0"
+                text += f"; or, if that member is lost, replace it: {command}"
             self._report(Level.ERROR, "cannot join the cluster", text)
         elif known is not None and (lost := self._find_lost_voters(configuration)):
             text = f"{', '.join(lost)} lost their disks: recover with peers.json on the others"
@@ -193,6 +195,8 @@ class Formation:
         elif not member.leader:
             self._report(Level.INFO, "waiting for a leader", self._describe_nodes())
         elif known is not None:
+            if known.is_voter and self._is_nonvoter:
+                self._node.log_state(Level.WARNING, "--nonvoter has no effect: this node replaces a voter's lost disk")
             self._report(Level.INFO, f"waiting until {member.leader} has sent all data to this node")
         else:
             self._ask_to_join(member.leader, member.configuration_index)

@@ -42,7 +42,7 @@ class Locator:
         self._answers: dict[str, IntroduceResponse] = {}
         self._claimed: dict[str, str] = {}  # Where members say that they run, by id.
         self._found: dict[tuple[str, str], str] = {}  # New addresses, by recorded address and disk.
-        self._newest = Configuration()  # Of all nodes that answered in the last round.
+        self._heard = 0, Configuration()  # The newest configuration among the last answers, after its index.
         self._leads_to = {node.me.address: node.me.address}  # The own address of the node that last answered there.
         self._is_expected = False  # A different node looks for members at this node's address.
         self.start(())
@@ -104,8 +104,9 @@ class Locator:
             return
         request = IntroduceRequest(node.me, tuple(sorted({*self._listed, *self._found.values()})))
         recorded = [server.address for server in (*latest, *self._newest)]
-        for address in sorted({*recorded, *self._listed, *self._claimed.values()} - {node.me.address}):
+        for address in sorted({*recorded, *request.nodes, *self._claimed.values()} - {node.me.address}):
             self.asked[node.send(Server("", address), request)] = address
+        self._claimed.clear()
 
     def rpc_ended(self, event: RpcResponse | RpcFailed) -> None:
         """Receives the outcome of a question, and decides after the last one."""
@@ -116,8 +117,7 @@ class Locator:
         if self.asked:
             return
         known = [(each.configuration_index, each.configuration) for each in self._answers.values()]
-        own = node.configurations.latest_index, node.configurations.latest
-        _, self._newest = max([own, *known], key=lambda each: each[0])
+        self._heard = max(known, key=lambda each: each[0], default=(0, Configuration()))
         senders = {address: answer.sender for address, answer in self._answers.items()}
         self._answers.clear()
         self._leads_to |= {address: sender.address for address, sender in senders.items()}
@@ -158,9 +158,15 @@ class Locator:
             self.due = node.now + INTERVAL * node.settings.election_timeout
 
     @property
+    def _newest(self) -> Configuration:
+        """Never an older one than the node's own: a directory may have been left behind at its addresses."""
+        index, heard = self._heard
+        return heard if index > self._node.configurations.latest_index else self._node.configurations.latest
+
+    @property
     def _doubted_address(self) -> str:
         """Where the original would run, if this node is a copy."""
-        return self._former_address_in(self._newest or self._node.configurations.latest)
+        return self._former_address_in(self._newest)
 
     def _former_address_in(self, configuration: Configuration) -> str:
         me = self._node.me

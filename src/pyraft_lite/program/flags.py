@@ -19,9 +19,9 @@ from pyraft_lite.program.addresses import check_address
 
 A_DAY = 86_400.0
 
-_STRAY_TEXT = re.compile(r"""\s#|^# |^['"]|\s$""")
+_STRAY_TEXT = re.compile(r"""\s[#;]|^# |^['"]|\s$|^\$[{A-Z]""")
 """Text that systemd or ``docker --env-file`` leave in a value. Never strip it: data may exist under that name."""
-_STRAY_PROBLEM = "seems to include a comment, quotes or trailing whitespace"
+_STRAY_PROBLEM = "seems to include a comment, quotes, a variable or trailing whitespace"
 
 
 class Seconds(click.FloatRange):

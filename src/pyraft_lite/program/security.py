@@ -108,6 +108,15 @@ def tls_from_environment() -> Tls | None:
     return read_tls(*[Path(os.path.expanduser(path)) if path else None for path in paths])
 
 
+def flags_for(tls: Tls | None) -> list[str]:
+    """Returns the flags that give a different command of this shell the same TLS, for advice."""
+    if tls is None:
+        return []
+    typed = {name: file for name, file in zip(_FILES, tls.files, strict=True) if name not in os.environ}
+    files = [f"--{name.removeprefix('RAFT_').lower()}={file}" for name, file in typed.items()]
+    return [*files, f"--tls_server_name={tls.server_name}"] if tls.server_name else files
+
+
 def tls_flags(command: Callable[..., Any]) -> Callable[..., Any]:
     """Adds the flags of a client to a click command. Its parameter ``tls`` receives the result of :func:`read_tls`."""
 

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from pyraft_lite.core import RawNode, State, effects, events
 from pyraft_lite.core.configuration import Change, ChangeCommand
 from pyraft_lite.core.errors import StorageError
+from pyraft_lite.core.leader import Leader
 from pyraft_lite.core.messages import Peer, SnapshotMeta
 from pyraft_lite.sim.disk import Disk
 from pyraft_lite.sim.earlier_version import EarlierVersion
@@ -282,7 +283,7 @@ class SimulatedNode:
         leader = self.simulation.network.nodes.get(effect.address)
         change = Change(ChangeCommand.ADD_VOTER, self.name, self.address, effect.previous_index)
         change = replace(change, has_data=self.disk.last_index() > 0, disk_id=self.disk.disk_id)
-        if leader is not None and leader.is_running:
+        if leader is not None and leader.is_running and not _is_queued(leader, self.name):
             leader.step(events.ChangeMembership(self.simulation.oracle.begin(leader), change))
         self.simulation.clock.call_soon(JOIN_TIME, self.deliver, epoch, events.JoinEnded())
 
@@ -313,3 +314,9 @@ class SimulatedNode:
             self.step(events.SnapshotReceiveFailed(effect.rpc, "the stream broke"))
         else:
             self.step(events.SnapshotReceived(effect.rpc, self.disk.store_snapshot(effect.snapshot, state)))
+
+
+def _is_queued(leader: SimulatedNode, name: str) -> bool:
+    """Returns whether a request to add a server still waits. A real node awaits its outcome before it asks again."""
+    role = leader.core.role
+    return isinstance(role, Leader) and any(event.change.server_id == name for event in role.membership.queue)

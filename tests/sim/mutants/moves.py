@@ -51,7 +51,7 @@ def a_node_trusts_its_own_configuration(patch: pytest.MonkeyPatch) -> None:
     original = Locator._check_self
 
     def check(self: Locator, senders: dict[str, Peer]) -> None:
-        self._newest = self._node.configurations.latest
+        self._heard = 0, Configuration()
         original(self, senders)
 
     patch.setattr(Locator, "_check_self", check)
@@ -99,3 +99,9 @@ def a_proxy_that_is_down_counts_as_a_move(patch: pytest.MonkeyPatch) -> None:
         original(self, senders)
 
     patch.setattr(Locator, "_follow_members", follow)
+
+
+@mutant("R27", budget=0)
+def former_addresses_are_searched(patch: pytest.MonkeyPatch) -> None:
+    """A node looks for members at the addresses that they had before their move."""
+    patch.setattr(Locator, "_newest", property(lambda self: self._heard[1] or self._node.configurations.latest))

@@ -136,10 +136,31 @@ def test_a_node_that_moved_without_its_disk_prints_the_command(caplog):
         world.move([moved], NEW_HOSTS[:1])
         shutil.rmtree(moved.directory)
         moved.start()
-        await follow_advice(world, caplog)
+        await follow_advice(world, caplog, "if that member is lost, replace it: ")
         await world.wait_for(lambda: world.is_settled and members(world.leader).get(moved.address))
 
     play_tracker(story)
+
+
+def test_a_new_node_at_the_first_address_of_a_member_is_not_told_to_replace_it(caplog):
+    async def story(world):
+        *founders, new = world.machines
+        world.machines, new.peers = founders, ()
+        world.move([], [])
+        await world.form()
+        moved = world.followers[0]
+        new.host = moved.host
+        world.move([moved], NEW_HOSTS[:1])
+        moved.start()
+        await world.wait_for(lambda: world.is_settled)
+        caplog.clear()
+        new.id, new.program = new.address, tracker(join=(world.leader.address,))
+        new.start()
+        await world.wait_for(lambda: "with a different id" in caplog.text)
+        new.kill()
+        assert "add_voter" not in caplog.text
+
+    play_tracker(story, 4)
 
 
 def test_the_leader_names_the_member_that_blocks_an_address(caplog):
