@@ -51,7 +51,7 @@ def a_node_trusts_its_own_configuration(patch: pytest.MonkeyPatch) -> None:
     original = Locator._check_self
 
     def check(self: Locator, senders: dict[str, Peer]) -> None:
-        self._newest = self._node.configurations.latest
+        self._heard = 0, Configuration()
         original(self, senders)
 
     patch.setattr(Locator, "_check_self", check)
@@ -67,3 +67,41 @@ def a_member_is_followed_by_its_id(patch: pytest.MonkeyPatch) -> None:
         original(self, {at: sender._replace(disk_id=disks.get(sender.id, "")) for at, sender in senders.items()})
 
     patch.setattr(Locator, "_follow_members", follow)
+
+
+@mutant("R27", budget=0)
+def only_a_moved_node_checks_itself(patch: pytest.MonkeyPatch) -> None:
+    """A node at the address in its own configuration campaigns without a search."""
+    original = Locator.start
+
+    def start(self: Locator, listed: tuple[str, ...]) -> None:
+        original(self, listed)
+        if not self.former_address:
+            self.is_checking = False
+            self.stop()
+
+    patch.setattr(Locator, "start", start)
+
+
+@mutant("R27", budget=0)
+def a_leader_trusts_its_own_searches(patch: pytest.MonkeyPatch) -> None:
+    """A leader that cannot reach its recorded address records its own."""
+    patch.setattr(Locator, "_is_expected", property(lambda _: True, lambda _, value: None), raising=False)
+
+
+@mutant("R27", budget=0)
+def a_proxy_that_is_down_counts_as_a_move(patch: pytest.MonkeyPatch) -> None:
+    """A node forgets where a recorded address has led."""
+    original = Locator._follow_members
+
+    def follow(self: Locator, senders: dict[str, Peer]) -> None:
+        self._leads_to = {self._node.me.address: self._node.me.address}
+        original(self, senders)
+
+    patch.setattr(Locator, "_follow_members", follow)
+
+
+@mutant("R27", budget=0)
+def former_addresses_are_searched(patch: pytest.MonkeyPatch) -> None:
+    """A node looks for members at the addresses that they had before their move."""
+    patch.setattr(Locator, "_newest", property(lambda self: self._heard[1] or self._node.configurations.latest))
