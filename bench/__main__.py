@@ -2,24 +2,28 @@
 
 import json
 import os
+import platform
 import signal
 import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from datetime import date
+from importlib.metadata import version
 from pathlib import Path
 from typing import Any
 
 import click
 
 from bench import chart
+from bench.base import extract, on_sources
 from bench.calls import reads, streamed, unary
+from bench.classes import CounterCluster, SyncObjCluster, class_failover, classes
 from bench.clusters import ROOT, BenchCluster, EtcdCluster, GoCluster
 from bench.failover import failover
 from bench.idle_clients import idle_clients
 from bench.log_size import log_size
-from bench.objects import ObjectCluster, commands, records
+from bench.objects import ObjectCluster, records
 from bench.overload import overload
 from bench.results import Measurement, Samples, table
 from bench.snapshot import LargeStateCluster, snapshot
@@ -39,9 +43,13 @@ WORKLOADS: dict[str, tuple[Workload, Sequence[Any]]] = {
     "snapshot": (snapshot, [LargeStateCluster]),
     "idle-clients": (idle_clients, [BenchCluster]),
     "log-size": (log_size, [BenchCluster]),
-    "commands": (commands, [ObjectCluster]),
+    "classes": (classes, [CounterCluster, SyncObjCluster]),
+    "class-failover": (class_failover, [CounterCluster, SyncObjCluster]),
     "records": (records, [ObjectCluster]),
 }
+
+COMPARABLE = ("unary", "streamed", "reads", "classes")
+"""The workloads that ``--base`` supports."""
 
 
 @click.command(context_settings={"show_default": True})
@@ -49,8 +57,9 @@ WORKLOADS: dict[str, tuple[Workload, Sequence[Any]]] = {
 @click.option("--rounds", type=click.IntRange(min=1), default=3, help="Number of measurements of each case.")
 @click.option("--seconds", type=click.FloatRange(min=0.1), default=2.0, help="Duration of a measurement of calls.")
 @click.option("--output", type=click.Path(path_type=Path), default=BUILD / "results", help="Directory of the results.")
-def main(only: tuple[str, ...], rounds: int, seconds: float, output: Path) -> None:
-    """Measures raft-example beside hashicorp/raft and etcd.
+@click.option("--base", metavar="COMMIT", help="Compare with this commit instead of other systems, and print ratios.")
+def main(only: tuple[str, ...], rounds: int, seconds: float, output: Path, base: str | None) -> None:
+    """Measures raft-example beside hashicorp/raft and etcd, and a replicated class beside PySyncObj.
 
     Prints tables in Markdown. Writes results.json and, if unary writes were measured, unary.svg.
     """
@@ -59,24 +68,46 @@ def main(only: tuple[str, ...], rounds: int, seconds: float, output: Path) -> No
     output.mkdir(parents=True, exist_ok=True)
     samples = Samples()
     succeeded = True
-    for number in range(1, rounds + 1):
-        for name in only or WORKLOADS:
-            print(f"round {number} of {rounds}: {name}", file=sys.stderr)
-            succeeded &= measure(name, seconds, samples)
+    with tempfile.TemporaryDirectory(dir=BUILD) as directory:
+        if base is None:
+            plan = {name: WORKLOADS[name][1] for name in only or WORKLOADS}
+        else:
+            plan = plan_comparison(only or COMPARABLE, base, Path(directory))
+        for number in range(1, rounds + 1):
+            for name, systems in plan.items():
+                print(f"round {number} of {rounds}: {name}", file=sys.stderr)
+                # The two commits take turns to go first, so that the order favors neither.
+                ordered = systems[::-1] if base and number % 2 == 0 else systems
+                succeeded &= measure(name, ordered, seconds, samples)
     results = samples.summary()
     (output / "results.json").write_text(
         json.dumps({"run": describe_run(), **results}, indent=1, ensure_ascii=False) + "\n"
     )
     for name, cases in results.items():
         print(f"## {name}\n\n{table(cases)}\n")
+        if base and succeeded:  # After a failure, the rounds no longer pair up.
+            print(f"Ratios to {base}:\n\n{samples.ratios(name, *(system.title for system in plan[name]))}\n")
     if "unary" in results:
         chart.draw(results["unary"], output / "unary.svg")
     sys.exit(not succeeded)
 
 
-def measure(name: str, seconds: float, samples: Samples) -> bool:
-    """Runs a workload once on each of its systems; returns False if one of them failed."""
-    workload, systems = WORKLOADS[name]
+def plan_comparison(names: Sequence[str], base: str, directory: Path) -> dict[str, Sequence[Any]]:
+    """Returns two systems for each workload: this library in the working tree, and at the commit ``base``."""
+    for name in names:
+        if name not in COMPARABLE:
+            raise click.UsageError(f"--base does not support {name}; choose from {', '.join(COMPARABLE)}")
+    try:
+        sources = extract(base, directory)
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--base") from None
+    ours = {name: WORKLOADS[name][1][0] for name in names}
+    return {name: [system, on_sources(system, sources, f"{system.title} at {base}")] for name, system in ours.items()}
+
+
+def measure(name: str, systems: Sequence[Any], seconds: float, samples: Samples) -> bool:
+    """Runs a workload once on each system; returns False if one of them failed."""
+    workload, _ = WORKLOADS[name]
     succeeded = True
     for system in systems:
         try:
@@ -90,11 +121,13 @@ def measure(name: str, seconds: float, samples: Samples) -> bool:
 
 
 def describe_run() -> dict[str, str | int]:
-    """Returns the date, the commit, the machine's cores and the versions of the other systems."""
+    """Returns the date, the commit, the machine's cores and the versions of Python and the other systems."""
     return {
         "date": date.today().isoformat(),
         "commit": subprocess.getoutput("git describe --always --dirty"),
         "cores": os.cpu_count() or 0,
+        "Python": platform.python_version(),
+        "PySyncObj": version("pysyncobj"),
         "hashicorp/raft": subprocess.getoutput("dpkg-query -W -f '${Version}' golang-github-hashicorp-raft-dev"),
         "etcd": subprocess.getoutput("etcd --version | head -1"),
     }

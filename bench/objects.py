@@ -1,4 +1,4 @@
-"""Replicated classes: the rate of commands, and the waits of clients while a large state is stored."""
+"""The waits of clients while the nodes of a replicated class store a large state."""
 
 import asyncio
 import time
@@ -29,12 +29,6 @@ class Record:
 @dataclass
 class Records(Replicated):
     records: dict[int, Record] = field(default_factory=dict)
-    total: int = 0
-
-    @command
-    def add(self) -> int:
-        self.total += 1
-        return self.total
 
     @command
     def fill(self, start: int, count: int) -> None:
@@ -52,28 +46,6 @@ class ObjectCluster(LocalCluster):
 
     def __init__(self, directory: Path) -> None:
         super().__init__(Records, directory)
-
-
-def commands(system: type[ObjectCluster], directory: Path, seconds: float) -> Iterator[Measurement]:
-    """Measures small commands, each of which waits for the one before."""
-
-    async def call(callers: int) -> float:
-        async with Records.connect(cluster.addresses) as records:
-            await records.add()
-            end = time.perf_counter() + seconds
-
-            async def repeat() -> int:
-                count = 0
-                while time.perf_counter() < end:
-                    await records.add()
-                    count += 1
-                return count
-
-            return sum(await asyncio.gather(*(repeat() for _ in range(callers)))) / seconds
-
-    with system(directory) as cluster:
-        for callers in (1, 64):
-            yield f"{callers} caller{'s' * (callers > 1)}", {"commands/s": asyncio.run(call(callers))}
 
 
 def records(system: type[ObjectCluster], directory: Path, seconds: float) -> Iterator[Measurement]:

@@ -2,7 +2,7 @@
 
 import statistics
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 Measurement = tuple[str, Mapping[str, float]]
 """A case, such as "10 callers", and its metrics by name and unit."""
@@ -31,18 +31,39 @@ class Samples:
             metrics[metric] = [round(value, 3) for value in (statistics.median(values), min(values), max(values))]
         return results
 
+    def ratios(self, workload: str, system: str, base: str) -> str:
+        """Returns a table of the ratios of ``system`` to ``base``: their median and range over the rounds.
+
+        Each ratio is of two measurements in the same round, so a machine whose speed drifts affects both alike.
+        """
+        cases: defaultdict[str, dict[str, str]] = defaultdict(dict)
+        for (name, case, title, metric), values in self._values.items():
+            if (name, title) == (workload, system):
+                pairs = zip(values, self._values[name, case, base, metric], strict=True)
+                ratios = sorted(value / divisor for value, divisor in pairs if divisor)
+                cases[case][metric] = (
+                    f"{statistics.median(ratios):.2f} × ({ratios[0]:.2f}–{ratios[-1]:.2f})" if ratios else ""
+                )
+        names = next(iter(cases.values()))
+        return markdown(["", *names], [[case, *cells.values()] for case, cells in cases.items()])
+
 
 def table(cases: Cases) -> str:
     """Returns the medians of a workload as a table in Markdown."""
     rows = [(case, system, metrics) for case, systems in cases.items() for system, metrics in systems.items()]
     names = dict.fromkeys(name for _, _, metrics in rows for name in metrics)
-    lines = [["", "", *names], ["---"] * (2 + len(names))]
-    lines += [
-        [case, system, *(_shown(metrics[name][0]) if name in metrics else "" for name in names)]
+    lines = [
+        [case, system, *(shown(metrics[name][0]) if name in metrics else "" for name in names)]
         for case, system, metrics in rows
     ]
-    return "\n".join(f"| {' | '.join(line)} |" for line in lines)
+    return markdown(["", "", *names], lines)
 
 
-def _shown(value: float) -> str:
-    return f"{value:,.0f}" if value >= 10 else f"{value:.2g}"
+def markdown(header: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
+    """Returns a table in Markdown."""
+    return "\n".join(f"| {' | '.join(line)} |" for line in (header, ["---"] * len(header), *rows))
+
+
+def shown(value: float) -> str:
+    """Formats a figure as an integer, or with two significant digits if it is small."""
+    return f"{value:,.0f}" if abs(value) >= 10 else f"{value:.2g}"

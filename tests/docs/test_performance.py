@@ -1,15 +1,72 @@
-"""The tables in docs/performance.md are those of the kept benchmark result."""
+"""The benchmark's figures in the docs are those of the reference run, and `python -m bench.reference` updates them."""
 
 import json
+import shutil
 
+import click
 import pytest
 
+from bench.reference import PAGES, REFERENCE, adopt, rewritten
 from bench.results import table
 from tests.docs.walk_through import ROOT
 
-KEPT = json.loads((ROOT / "bench/results/reference/results.json").read_text())
+KEPT = json.loads((ROOT / REFERENCE / "results.json").read_text())
 
 
-@pytest.mark.parametrize("workload", [name for name in KEPT if name != "run"])
-def test_the_guide_shows_the_kept_result(workload):
-    assert table(KEPT[workload]) in (ROOT / "docs/performance.md").read_text()
+@pytest.mark.parametrize("name", PAGES)
+def test_a_page_shows_the_reference_run(name):
+    page = (ROOT / name).read_text()
+    assert rewritten(page, KEPT) == page
+
+
+def test_every_workload_of_the_reference_run_has_a_table():
+    pages = "".join((ROOT / name).read_text() for name in PAGES)
+    assert [name for name in KEPT if name != "run" and table(KEPT[name]) not in pages] == []
+
+
+@pytest.fixture
+def repository(tmp_path):
+    root = tmp_path / "repository"
+    (root / "docs").mkdir(parents=True)
+    shutil.copytree(ROOT / REFERENCE, root / REFERENCE)
+    for name in PAGES:
+        shutil.copyfile(ROOT / name, root / name)
+    return root
+
+
+def save_run(directory, results):
+    (directory / "results.json").write_text(json.dumps(results))
+    (directory / "unary.svg").write_text("<svg/>")
+
+
+def test_adopting_a_run_replaces_the_figures_and_keeps_the_text(tmp_path, repository):
+    def rate(value):
+        return {"calls/s": [value, 0, 2 * value]}
+
+    classes = {
+        "client, 1 task, command": {"Replicated": rate(123)},
+        "client, 64 tasks, command": {"Replicated": rate(45_678)},
+        "in both": {"Replicated": rate(11), "PySyncObj": rate(22)},
+    }
+    results = KEPT | {"classes": classes, "class-failover": {"kill -9": {"Replicated": {"lost": [-1234, 0, 0]}}}}
+    save_run(tmp_path, results)
+    adopt(tmp_path, repository)
+
+    pages = {name: (repository / name).read_text() for name in PAGES}
+    assert "that is 120 and 46,000 a second with a replicated class" in pages["README.md"]
+    assert "| --- | --- | --- |\n| in both | 11 | 22 |\n\n" in pages["docs/choosing.md"]
+    assert "| kill -9 | Replicated | -1,234 |\n\n" in pages["docs/choosing.md"]
+    assert f"-->\n\n{table(classes)}\n\n" in pages["docs/performance.md"]
+    assert json.loads((repository / REFERENCE / "results.json").read_text()) == results
+    for name, page in pages.items():
+        assert rewritten(page, results) == page
+        text = [line for line in (ROOT / name).read_text().splitlines() if line and not line.startswith("|")]
+        assert text == [line for line in page.splitlines() if line and not line.startswith("|")]
+
+
+def test_a_partial_run_is_rejected_and_changes_nothing(tmp_path, repository):
+    save_run(tmp_path, {"unary": KEPT["unary"]})
+    with pytest.raises(click.ClickException, match="no results for 'classes'"):
+        adopt(tmp_path, repository)
+    for name in (*PAGES, REFERENCE / "results.json", REFERENCE / "unary.svg"):
+        assert (repository / name).read_text() == (ROOT / name).read_text()

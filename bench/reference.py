@@ -1,0 +1,76 @@
+"""Makes a run the reference: ``python -m bench.reference [DIRECTORY]`` copies its results, and rewrites the docs.
+
+A table in the docs follows a line ``<!-- bench: NAME -->``, which names its workload.
+"""
+
+import json
+import re
+import shutil
+from pathlib import Path
+
+import click
+
+from bench.clusters import ROOT
+from bench.results import Cases, markdown, shown, table
+
+REFERENCE = Path("bench/results/reference")
+PAGES = ("README.md", "docs/choosing.md", "docs/performance.md")
+
+TABLE = re.compile(r"^(<!-- bench: (.+) -->\n)(?:\n(?:\|.*\n)+)?", re.MULTILINE)
+HEADLINE = re.compile(r"(?<=For one caller and for 64, that is ).*? in streams")
+
+
+def rewritten(page: str, results: dict[str, Cases]) -> str:
+    """Returns the text of a page with the figures of ``results``; raises KeyError if they lack one."""
+
+    def replace(match: re.Match[str]) -> str:
+        marker, name = match.groups()
+        return f"{marker}\n{_beside(results['classes']) if name == 'beside PySyncObj' else table(results[name])}\n"
+
+    return HEADLINE.sub(lambda _: _headline(results), TABLE.sub(replace, page))
+
+
+def _beside(classes: Cases) -> str:
+    rows = [
+        [case, *(shown(systems[system]["calls/s"][0]) for system in ("Replicated", "PySyncObj"))]
+        for case, systems in classes.items()
+        if "PySyncObj" in systems
+    ]
+    return markdown(["calls/s", "pyraft-lite", "PySyncObj"], rows)
+
+
+def _headline(results: dict[str, Cases]) -> str:
+    def rate(workload: str, case: str) -> str:
+        system, metric = ("Replicated", "calls/s") if workload == "classes" else ("raft-example", "ops/s")
+        return shown(float(f"{results[workload][case][system][metric][0]:.2g}"))
+
+    return (
+        f"{rate('classes', 'client, 1 task, command')} and {rate('classes', 'client, 64 tasks, command')} a second "
+        f"with a replicated class, {rate('unary', '1 caller')} and {rate('unary', '64 callers')} with a gRPC service, "
+        f"and {rate('streamed', '1 stream')} in streams"
+    )
+
+
+def adopt(run: Path, root: Path) -> None:
+    """Makes the run in the directory ``run`` the reference of the repository at ``root``."""
+    results = json.loads((run / "results.json").read_text())
+    try:
+        pages = {name: rewritten((root / name).read_text(), results) for name in PAGES}
+    except KeyError as missing:
+        raise click.ClickException(f"{run} has no results for {missing}; run scripts/bench without --only") from None
+    if run.resolve() != (root / REFERENCE).resolve():
+        for name in ("unary.svg", "results.json"):
+            shutil.copyfile(run / name, root / REFERENCE / name)
+    for name, text in pages.items():
+        (root / name).write_text(text)
+
+
+@click.command()
+@click.argument("run", type=click.Path(exists=True, path_type=Path), default=ROOT / "build/bench/results")
+def main(run: Path) -> None:
+    """Makes the results in the directory RUN the reference, by default those of the last run of scripts/bench."""
+    adopt(run, ROOT)
+
+
+if __name__ == "__main__":
+    main()
