@@ -29,10 +29,10 @@ def test_an_observer_sees_every_step() -> None:
 def test_an_exception_is_a_violation(monkeypatch: pytest.MonkeyPatch) -> None:
     """So that its seed is known, and its faults are shrunk."""
 
-    def fail(core: RawNode, event: object) -> None:
+    def fail(core: RawNode) -> None:
         raise KeyError("no such peer")
 
-    monkeypatch.setattr(RawNode, "_dispatch", fail)
+    monkeypatch.setattr(RawNode, "become_leader", fail)
     with pytest.raises(Violation, match="NoException: KeyError") as found:
         Simulation(1).run()
     assert found.value.at > 0
