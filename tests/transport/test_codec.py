@@ -1,5 +1,6 @@
 """The core's messages on the wire."""
 
+from itertools import product
 from typing import Any
 
 import pytest
@@ -246,6 +247,14 @@ def test_an_entry_without_a_time_stays_without() -> None:
     encoded = pb.Log()
     codec.encode_entry(entry, encoded)
     assert encoded == log
+
+
+def test_entries_that_share_only_some_fields_arrive_unchanged() -> None:
+    fields = product((1, 2), EntryType, (b"", b"data"), (b"", b"more"), (0, 1, 1_700_000_000_123_456_789))
+    for index, rest in enumerate(fields, 1):
+        entry, log = Entry(index, *rest), pb.Log()
+        codec.encode_entry(entry, log)
+        assert codec.decode_entry(pb.Log.FromString(log.SerializeToString())) == entry
 
 
 def test_a_snapshot_lists_the_voters_for_old_peers() -> None:

@@ -147,7 +147,7 @@ class ServicerContext:
     def finish(self, body: bytes | None) -> None:
         """Sends the response, if the method has one, and the status."""
         code = self.code or grpc.StatusCode.OK
-        self._method.outcomes[code] += 1
+        self._method.outcomes[code._name_] += 1
         if self._stream.sent_all:  # The client has gone, perhaps with thousands of calls.
             return
         if code is grpc.StatusCode.OK and not self.details:

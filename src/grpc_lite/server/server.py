@@ -225,13 +225,13 @@ class AcceptedConnection(Http2Protocol[ServerConnection]):
         elif isinstance(method := self._server.find(request.by_name[b":path"]), Refusal):
             stream.send_headers(method, ended=True)
         elif method.clients is not None and (denial := self._deny(method, method.clients)):
-            method.outcomes[grpc.StatusCode.PERMISSION_DENIED] += 1
+            method.outcomes["PERMISSION_DENIED"] += 1
             stream.send_headers(denial, ended=True)
         elif method.limit.is_reached:
-            method.outcomes[grpc.StatusCode.RESOURCE_EXHAUSTED] += 1
+            method.outcomes["RESOURCE_EXHAUSTED"] += 1
             stream.send_headers(method.limit.refusal, ended=True)
         elif (places := self._missing_places(method)) and not self._server.connections.give_place(self, places):
-            method.outcomes[grpc.StatusCode.RESOURCE_EXHAUSTED] += 1
+            method.outcomes["RESOURCE_EXHAUSTED"] += 1
             stream.send_headers(places.refusal, ended=True)
             self._refused(places)
         else:

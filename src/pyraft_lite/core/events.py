@@ -86,7 +86,7 @@ class TellCommit(Event):
     server_id: str
 
 
-class Proposal(NamedTuple):
+class Proposal(Message):
     """A command or barrier to append to the log."""
 
     token: Token

@@ -7,6 +7,7 @@ Seconds and nanoseconds are separate because Go's zero time, in nanoseconds, doe
 """
 
 import struct
+from functools import lru_cache
 from zlib import crc32
 
 from pyraft_lite.core.entry import NANOSECONDS, Entry, EntryType
@@ -26,10 +27,15 @@ def encode_index(index: int) -> bytes:
 
 
 def encode_entry(entry: Entry) -> bytes:
-    """Returns the record of an entry."""
-    seconds, nanoseconds = divmod(entry.appended_at, NANOSECONDS)
-    head = _HEAD.pack(entry.term, entry.type, seconds, nanoseconds, len(entry.extensions))
-    return seal(encode_index(entry.index), head + entry.extensions + entry.data)
+    """Returns the record of an entry. It inlines :func:`seal`, since every node encodes every entry."""
+    head = _encode_head(entry.term, entry.type, entry.appended_at, len(entry.extensions))
+    value = head + entry.extensions + entry.data
+    return crc32(value, crc32(entry.index.to_bytes(8, "big"))).to_bytes(CHECKSUM_BYTES, "big") + value
+
+
+@lru_cache(16)  # The entries of a batch share their head.
+def _encode_head(term: int, type: EntryType, appended_at: int, extensions_size: int) -> bytes:
+    return _HEAD.pack(term, type, *divmod(appended_at, NANOSECONDS), extensions_size)
 
 
 def decode_entry(index: int, record: bytes | memoryview) -> Entry:

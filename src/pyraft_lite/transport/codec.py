@@ -186,14 +186,20 @@ def _decode_configuration(data: bytes) -> Configuration:
 
 def encode_entry(entry: Entry, log: pb.Log) -> None:
     """Fills the empty message ``log``. A time of 0 is omitted."""
+    log.MergeFromString(_shared_fields(entry.term, entry.type, entry.appended_at))
     log.index = entry.index
-    log.term = entry.term
-    log.type = entry.type  # type: ignore[assignment]
     log.data = entry.data
-    log.extensions = entry.extensions
-    if entry.appended_at:
-        appended_at = log.appended_at
-        appended_at.seconds, appended_at.nanos = divmod(entry.appended_at, NANOSECONDS)
+    if entry.extensions:
+        log.extensions = entry.extensions
+
+
+@lru_cache(16)
+def _shared_fields(term: int, type: Any, appended_at: int) -> bytes:
+    """Serializes the fields that the entries of a batch share. Protobuf parses them faster than it sets them."""
+    log = pb.Log(term=term, type=type)
+    if appended_at:
+        log.appended_at.seconds, log.appended_at.nanos = divmod(appended_at, NANOSECONDS)
+    return log.SerializeToString()
 
 
 def decode_entry(log: pb.Log) -> Entry:
