@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 import grpc
 import msgspec
@@ -14,6 +14,9 @@ from pyraft_lite.objects.messages import Outcome
 MOST_CALLS = 64
 LARGE_CALL = 32 * 1024
 """Bytes above which a call is sent alone. So a request has at most 2 MiB."""
+
+LINGER = 0.005
+"""Seconds for which a batch waits for the previous one. Threads call one by one, and would send many small batches."""
 
 GRACE = 0.1
 """Seconds after its timeout in which a request may still say whether it was sent."""
@@ -64,6 +67,7 @@ class Sender:
         self._node = node
         self._waiting: list[_Call] = []
         self._sending: set[asyncio.Task[None]] = set()
+        self._in_flight: set[asyncio.Task[None]] = set()
         self._alone_until = 0.0
         self.index = 0
 
@@ -94,8 +98,12 @@ class Sender:
         task.add_done_callback(self._sending.discard)
 
     async def _send_batch(self, batch: list[_Call]) -> None:
+        if batch is self._waiting and self._in_flight:
+            await asyncio.wait(self._in_flight, timeout=LINGER, return_when=asyncio.FIRST_COMPLETED)
         if batch is self._waiting:
             self._waiting = []
+        self._in_flight.add(task := cast(asyncio.Task[None], asyncio.current_task()))
+        task.add_done_callback(self._in_flight.discard)
         loop, last = asyncio.get_running_loop(), max(call.deadline for call in batch)
         # A timer for each call would cost more than the call. Most have the deadline of the request.
         timers = [loop.call_at(x.deadline + GRACE, _time_out, x.outcome) for x in batch if x.deadline + GRACE < last]

@@ -8,6 +8,7 @@ from concurrent.futures import FIRST_COMPLETED, CancelledError, Future, InvalidS
 from contextlib import suppress
 from copy import copy
 from functools import partial
+from inspect import isbuiltin
 from typing import Any, Protocol, Self, TypeVar, cast
 from weakref import WeakSet
 
@@ -58,7 +59,7 @@ class LoopThread:
     def _start(self, work: Coroutine[Any, Any, Any]) -> asyncio.AbstractEventLoop:
         """Returns the event loop. Closes ``work`` if its thread cannot start."""
         with self._lock:
-            loop, is_new = self._loop or asyncio.new_event_loop(), self._loop is None
+            loop, is_new = self._loop or _new_loop(), self._loop is None
             if is_new:
                 system.use_real_clock(loop)
                 if self._default_executor is not None:
@@ -125,6 +126,14 @@ def _forget_all() -> None:
 
 
 os.register_at_fork(after_in_child=_forget_all)
+
+
+def _new_loop() -> asyncio.AbstractEventLoop:
+    if not isbuiltin(threading.get_ident):  # gevent has made threads greenlets, all of which uvloop would block.
+        return asyncio.new_event_loop()
+    import uvloop
+
+    return uvloop.new_event_loop()
 
 
 def _run(calls: CallQueue, exited: "Future[None]") -> None:

@@ -53,6 +53,9 @@ logger = logging.getLogger("node")
 
 _encode = msgspec.msgpack.encode
 
+_SHORT_RESPONSE = _encode(Response())[:1]
+"""Starts a response without the fields of ExactResponse."""
+
 _ENTRIES = {
     ClusterVersion.FIRST: Decoder(Command | Announcement),
     ClusterVersion.EXACT_STATE: Decoder(Command | Announcement | SessionCommand | End),
@@ -164,19 +167,15 @@ class ObjectMachine:
             command = self.decode_entry(entry.data)
         except msgspec.DecodeError as error:  # From ``raftadmin apply_log``, which checks nothing.
             command = Response(error="ValueError", details=(f"malformed command: {error}",))
-        if isinstance(command, CheckEntry):
+        is_command = isinstance(command, Command)
+        if not is_command and isinstance(command, CheckEntry):
             self.on_check(entry, command)
             return _encode(Response())
         self._time, self._time_from = max(self._time, entry.appended_at / NANOSECONDS), system.monotonic()
         self._index, self._term = entry.index, entry.term
         self._sessions.end_idle(self._time)
-        if type(command) is Response:
-            return _encode(command)
-        if isinstance(command, Member | Announcement):
-            self.members[command.node] = command if isinstance(command, Member) else to_member(command)
-            return _encode(Response())
-        if isinstance(command, End):
-            return _encode(Response(msgspec.Raw(_encode(self._sessions.end(command.session, command.opened)))))
+        if not is_command:
+            return self._apply_other(command)
         if not command.session:
             return self._run_timed(command, entry.index)
         is_first = self.version is ClusterVersion.FIRST
@@ -195,6 +194,14 @@ class ObjectMachine:
             response = self.run_command(command, entry.index, self._time)
             self._sessions.keep(session, command.number, _without_trace(response), may_drop=not is_first)
         return response or _encode(Response(error=RESPONSE_DROPPED))
+
+    def _apply_other(self, entry: Response | Member | Announcement | End) -> bytes:
+        if isinstance(entry, Response):
+            return _encode(entry)
+        if isinstance(entry, End):
+            return _encode(Response(msgspec.Raw(_encode(self._sessions.end(entry.session, entry.opened)))))
+        self.members[entry.node] = entry if isinstance(entry, Member) else to_member(entry)
+        return _encode(Response())
 
     @property
     def time(self) -> float:
@@ -291,6 +298,8 @@ def _log(index: int, time: float, may_call: int = QUERIES) -> Log:
 
 
 def _without_trace(response: bytes) -> bytes:
+    if response.startswith(_SHORT_RESPONSE):
+        return response
     found = decode_response(response)
     return _encode(msgspec.structs.replace(found, trace="")) if found.trace else response
 

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import aclosing
-from functools import partial
+from functools import cache, partial
 from typing import Any, cast
 
 import grpc
@@ -39,6 +39,8 @@ from pyraft_lite.runtime.operations import resolve_future
 from pyraft_lite.transport.error_codes import status_code
 
 _REQUEST = Command | SessionCommand | End
+
+_decoder = cache(msgspec.msgpack.Decoder)
 
 _REFUSALS = CallError, RaftError, ValueError
 """What a command may raise before it is in the log."""
@@ -222,7 +224,7 @@ def _fitting(outcomes: list[Outcome]) -> list[Outcome]:
 
 def _decode(request: bytes, kind: Any) -> Any:
     try:
-        return msgspec.msgpack.decode(request, type=kind)
+        return _decoder(kind).decode(request)
     except (msgspec.DecodeError, RecursionError) as error:
         raise ValueError(f"malformed request: {error}") from None
 

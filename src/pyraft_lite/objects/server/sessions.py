@@ -74,9 +74,10 @@ class Sessions:
     def confirm(self, session: Session, number: int) -> None:
         """Deletes the responses to the commands below ``number``."""
         if number > session.confirmed:
-            session.confirmed = number
-            for each in [each for each in session.responses if each < number]:
-                self._size -= len(session.responses.pop(each))
+            newly, session.confirmed = range(session.confirmed, number), number
+            is_short = number - newly.start <= len(session.responses)  # Most commands confirm one of many.
+            for each in newly if is_short else [each for each in session.responses if each < number]:
+                self._size -= len(session.responses.pop(each, b""))
 
     def keep(self, session: Session, number: int, response: bytes, *, may_drop: bool) -> None:
         """Keeps the response to a command. If there are too many, drops the content of others."""
