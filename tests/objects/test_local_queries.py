@@ -1,6 +1,7 @@
 """A node inside a program runs local queries on their callers' threads, and calls itself without the network."""
 
 import asyncio
+import multiprocessing
 import os
 import signal
 import threading
@@ -44,6 +45,12 @@ class Accounts(Replicated):
     def all(self) -> list[int]:
         hook("all")
         return self.balances
+
+    @query(local=True)
+    def halves(self) -> tuple[int, int]:
+        first = self.balances[0]
+        hook("halves")
+        return first, self.balances[1]
 
     @query(local=True)
     def thread(self) -> int:
@@ -157,11 +164,34 @@ def test_the_exception_of_a_signal_handler_reaches_the_program_and_frees_the_sta
     assert accounts.move() == 2
 
 
-def test_a_call_from_within_a_local_query_fails_instead_of_blocking_the_node(accounts):
-    hooks["all"] = accounts.move
-    with pytest.raises(RuntimeError, match="would wait for itself"):
-        accounts.all()
-    assert accounts.move() == 2
+def test_a_signal_handler_may_call_a_command_during_a_local_query(accounts):
+    def interrupt():
+        hooks.clear()
+        os.kill(os.getpid(), signal.SIGUSR1)
+
+    previous = signal.signal(signal.SIGUSR1, lambda *_: accounts.move())
+    hooks["halves"] = interrupt
+    try:
+        assert accounts.halves() == (98, 2)
+    finally:
+        signal.signal(signal.SIGUSR1, previous)
+
+
+@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
+def test_a_fork_during_a_local_query_can_call_from_any_thread(accounts):
+    def read_in_threads():
+        with ThreadPoolExecutor(8) as threads:
+            assert [*threads.map(accounts.balance, [1] * 32)] == [1] * 32
+
+    reached, resume = stop_at("all")
+    with ThreadPoolExecutor() as threads:
+        threads.submit(accounts.all)
+        assert reached.wait(30)
+        child = multiprocessing.get_context("fork").Process(target=read_in_threads)
+        child.start()
+        resume.set()
+    child.join()
+    assert child.exitcode == 0
 
 
 def test_an_endless_local_query_is_interrupted(accounts):

@@ -70,6 +70,25 @@ def test_queries_share_a_confirmation_but_not_their_outcomes():
     with_shelf(story)
 
 
+def test_commands_run_in_the_order_of_their_calls():
+    async def story(world, shelf):
+        first = asyncio.create_task(shelf.add())
+        await asyncio.sleep(0.0001)  # The next batch lingers.
+        assert await asyncio.gather(first, *(shelf.add() for _ in range(200))) == [*range(2, 203)]
+
+    with_shelf(story)
+
+
+async def test_a_call_fails_if_the_program_cancels_the_task_of_its_batch():
+    before = asyncio.all_tasks()
+    outcome = Sender(lambda *_: asyncio.Event().wait(), "Command", "Commands").send(bytes(100_000), 1e9)
+    (task,) = asyncio.all_tasks() - before
+    task.cancel()
+    with pytest.raises(CallError, match="CANCELLED") as failed:
+        await outcome
+    assert not failed.value.had_no_effect
+
+
 def test_large_results_need_no_backoff():
     async def story(world, shelf):
         with call_timeout(2):

@@ -2,7 +2,6 @@
 
 import asyncio
 import os
-import threading
 from collections.abc import AsyncGenerator
 from contextlib import AsyncExitStack, suppress
 from datetime import timedelta
@@ -21,15 +20,12 @@ from pyraft_lite.objects.client.calls import ObjectClient
 from pyraft_lite.objects.keywords import Duration
 from pyraft_lite.objects.messages import ClusterVersion, decode_response
 from pyraft_lite.objects.methods import Method
+from pyraft_lite.objects.server.local_queries import LocalQueries
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.objects.server.service import ObjectService
 from pyraft_lite.objects.server.serving import serving
 from pyraft_lite.runtime import Raft, State
 from pyraft_lite.transport.error_codes import status_code
-
-QUERIES_PER_TURN = 500
-"""After so many local queries on their callers' threads, one goes through the node's event loop. So a loop that polls
-lets other tasks, threads and greenlets run."""
 
 
 class _InsideClient(ObjectClient):
@@ -40,13 +36,16 @@ class _InsideClient(ObjectClient):
 
     async def _attempt(self, name: str, request: bytes, timeout: float) -> bytes:
         is_here = os.getpid() == self._connected_in and self.raft.state is State.LEADER
-        if not is_here or name not in ("Commands", "Queries"):
+        methods = {"Commands": self.service.commands, "Queries": self.service.queries, "Query": self.service.query}
+        if not is_here or name not in methods:
             return await super()._attempt(name, request, timeout)
         try:
             async with asyncio.timeout(timeout):
-                return await (self.service.commands if name == "Commands" else self.service.queries)(request, None)
+                return await methods[name](request, None)
         except RaftError as error:
             raise CallError(status_code(error, retriable=True), str(error)) from None
+        except ValueError as error:
+            raise CallError(grpc.StatusCode.INVALID_ARGUMENT, str(error)) from None
         except TimeoutError:
             raise CallError(grpc.StatusCode.DEADLINE_EXCEEDED, "no response in time") from None
 
@@ -62,14 +61,14 @@ class NodeClient:
         self._timeout = limit.total_seconds() if isinstance(limit, timedelta) else limit
         self._exit = AsyncExitStack()
         self._process = os.getpid()
-        self._queries = 0
-        self._querying = 0  # The thread that runs a local query.
 
     async def __aenter__(self) -> Self:
         async with self._exit as starting:
             self._machine = ObjectMachine(self._kind, ClusterVersion.FIRST)
             self._node, service = await starting.enter_async_context(serving(self._kind, self._options, self._machine))
             self._running = asyncio.create_task(self._node.run())
+            self.local_queries = LocalQueries(self._kind, self._machine, self._node.raft)
+            self._running.add_done_callback(lambda _: setattr(self.local_queries, "is_open", False))
             serves = asyncio.create_task(self._node.is_serving.wait())
             await asyncio.wait((self._running, serves), return_when=asyncio.FIRST_COMPLETED)
             serves.cancel()
@@ -104,24 +103,6 @@ class NodeClient:
 
     def watch(self, method: Method, arguments: bytes) -> AsyncGenerator[Any, None]:
         return self._client.watch(method, arguments)
-
-    def query_here(self, method: Method, arguments: bytes) -> tuple[Any] | None:
-        """Runs a local query on the calling thread. Returns None if the event loop must make this call."""
-        machine, thread = self._machine, threading.get_ident()
-        if self._querying == thread:  # From a query or a signal handler. The event loop waits for the lock.
-            raise RuntimeError(f"{method.name} would wait for itself: a local query is running on this thread")
-        if not method.is_local or machine.is_busy or machine.lock.locked():
-            return None
-        self._queries += 1
-        if not self._queries % QUERIES_PER_TURN or self._running.done() or os.getpid() != self._process:
-            return None
-        with machine.lock:  # Unlike with ``acquire``, Ctrl-C cannot leak the lock.
-            try:
-                self._querying = thread
-                found = machine.query_here(method, arguments, self._node.raft.applied_index)
-            finally:
-                self._querying = 0
-        return (method.result_of(self._kind, decode_response(found)),) if isinstance(found, bytes) else found
 
     async def call(self, method: Method, arguments: bytes) -> Any:
         if os.getpid() != self._process:  # Its copy of the state is not updated.

@@ -1,8 +1,8 @@
 """Sends the calls of a client that start in the same turn of the event loop in one request."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
-from typing import NamedTuple, cast
+from collections.abc import Awaitable, Callable
+from typing import NamedTuple
 
 import grpc
 import msgspec
@@ -66,8 +66,8 @@ class Sender:
         self._single, self._batch = single, batch
         self._node = node
         self._waiting: list[_Call] = []
-        self._sending: set[asyncio.Task[None]] = set()
-        self._in_flight: set[asyncio.Task[None]] = set()
+        self._flushing: asyncio.Handle | None = None
+        self._sending: dict[asyncio.Task[None], list[_Call]] = {}
         self._alone_until = 0.0
         self.index = 0
 
@@ -76,15 +76,35 @@ class Sender:
         loop = asyncio.get_running_loop()
         if self._alone_until and loop.time() < self._alone_until:
             return self._send_single(request, deadline)
-        call = _Call(request, deadline, loop.create_future())
-        if len(request) > LARGE_CALL:
-            self._start([call])
-            return call.outcome
-        if not 0 < len(self._waiting) < MOST_CALLS:
-            self._waiting = []
-            self._start(self._waiting)  # The task runs in the next turn, and the list grows until then.
+        call, is_large = _Call(request, deadline, loop.create_future()), len(request) > LARGE_CALL
+        if is_large:
+            self._flush()
         self._waiting.append(call)
+        if is_large or len(self._waiting) == MOST_CALLS:
+            self._flush()
+        elif self._flushing is None:
+            self._flushing = loop.call_later(LINGER, self._flush) if self._sending else loop.call_soon(self._flush)
         return call.outcome
+
+    def _flush(self) -> None:
+        if self._flushing is not None:
+            self._flushing.cancel()
+        batch, self._waiting, self._flushing = self._waiting, [], None
+        if batch:
+            self._start(batch)
+
+    def _start(self, batch: list[_Call]) -> None:
+        task = asyncio.get_running_loop().create_task(self._send_batch(batch))
+        self._sending[task] = batch
+        task.add_done_callback(self._sent)
+
+    def _sent(self, task: asyncio.Task[None]) -> None:
+        batch = self._sending.pop(task)
+        error = CallError(grpc.StatusCode.CANCELLED, "cancelled") if task.cancelled() else task.exception()
+        if isinstance(error, Exception):  # No timer would wake the callers.
+            for call in batch:
+                _finish(call.outcome, error)
+        self._flush()
 
     async def _send_single(self, request: bytes, deadline: float) -> bytes:
         try:
@@ -92,45 +112,31 @@ class Sender:
         except CallError as error:
             raise _with_effect(error) from None
 
-    def _start(self, batch: list[_Call]) -> None:
-        task = asyncio.get_running_loop().create_task(self._send_batch(batch))
-        self._sending.add(task)
-        task.add_done_callback(self._sending.discard)
-
     async def _send_batch(self, batch: list[_Call]) -> None:
-        if batch is self._waiting and self._in_flight:
-            await asyncio.wait(self._in_flight, timeout=LINGER, return_when=asyncio.FIRST_COMPLETED)
-        if batch is self._waiting:
-            self._waiting = []
-        self._in_flight.add(task := cast(asyncio.Task[None], asyncio.current_task()))
-        task.add_done_callback(self._in_flight.discard)
+        if len(batch) == 1 and self._single == "Query":  # Only the response to a batch has the index of a command.
+            _finish(batch[0].outcome, await self._send_single(batch[0].request, batch[0].deadline))
+            return
         loop, last = asyncio.get_running_loop(), max(call.deadline for call in batch)
         # A timer for each call would cost more than the call. Most have the deadline of the request.
         timers = [loop.call_at(x.deadline + GRACE, _time_out, x.outcome) for x in batch if x.deadline + GRACE < last]
-        outcomes: Sequence[Outcome | Exception]
         try:
             request = msgspec.msgpack.encode((self._node, [call.request for call in batch]))
             index, outcomes = _decode(await self._attempt(self._batch, request, max(last - loop.time(), 0)))
-            self.index = max(self.index, index)
         except CallError as error:
-            if error.code() is grpc.StatusCode.UNIMPLEMENTED:  # A previous release. No call has run.
-                self._alone_until = loop.time() + UPGRADE
-                error = CallError(grpc.StatusCode.UNAVAILABLE, NotLeaderError.message)
-            outcomes = [_with_effect(error)] * len(batch)
+            if error.code() is not grpc.StatusCode.UNIMPLEMENTED:
+                raise _with_effect(error) from None
+            self._alone_until = loop.time() + UPGRADE  # A previous release. No call has run.
+            raise _with_effect(CallError(grpc.StatusCode.UNAVAILABLE, NotLeaderError.message)) from None
         except msgspec.DecodeError as error:
-            outcomes = [CallError(grpc.StatusCode.INTERNAL, f"malformed response: {error}")] * len(batch)
-        except Exception as error:  # No timer would wake the callers.
-            outcomes = [error] * len(batch)
+            raise CallError(grpc.StatusCode.INTERNAL, f"malformed response: {error}") from None
         finally:
             for timer in timers:
                 timer.cancel()
+        self.index = max(self.index, index)
         for outcome, call in zip(outcomes, batch, strict=False):
             _finish(call.outcome, outcome)
         for call in batch[len(outcomes) :]:  # The results of these queries did not fit into the response.
-            if outcomes:
-                self._start([call])
-            else:
-                _finish(call.outcome, CallError(grpc.StatusCode.INTERNAL, "malformed response: no results"))
+            self._start([call])
 
 
 def _finish(future: asyncio.Future[bytes], outcome: Outcome | Exception) -> None:

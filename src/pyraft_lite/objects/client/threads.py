@@ -8,7 +8,6 @@ from concurrent.futures import FIRST_COMPLETED, CancelledError, Future, InvalidS
 from contextlib import suppress
 from copy import copy
 from functools import partial
-from inspect import isbuiltin
 from typing import Any, Protocol, Self, TypeVar, cast
 from weakref import WeakSet
 
@@ -40,7 +39,13 @@ class Client(Protocol):
 
 
 class LoopThread:
-    """An event loop on a thread of its own. A forked process gets a new one with its first call."""
+    """An event loop on a thread of its own. A forked process gets a new one with its first call.
+
+    Attributes:
+        local_queries: The ``LocalQueries`` of the node that runs on this thread, if there is one.
+    """
+
+    local_queries: Any = None
 
     def __init__(self, default_executor: "Callable[[], ThreadPoolExecutor] | None" = None) -> None:
         self._default_executor = default_executor
@@ -59,7 +64,7 @@ class LoopThread:
     def _start(self, work: Coroutine[Any, Any, Any]) -> asyncio.AbstractEventLoop:
         """Returns the event loop. Closes ``work`` if its thread cannot start."""
         with self._lock:
-            loop, is_new = self._loop or _new_loop(), self._loop is None
+            loop, is_new = self._loop or asyncio.new_event_loop(), self._loop is None
             if is_new:
                 system.use_real_clock(loop)
                 if self._default_executor is not None:
@@ -89,6 +94,9 @@ class LoopThread:
         if self._loop is not None and threading.current_thread() is self._thread:
             work.close()
             raise RuntimeError("this call would wait for itself: it runs on the event loop that has to send it")
+        if self.local_queries is not None and self.local_queries.is_inside:
+            with self.local_queries.suspended():
+                return self.run(work, *stops)
         if not stops:
             if self._loop is None:
                 self._start(work)
@@ -126,14 +134,6 @@ def _forget_all() -> None:
 
 
 os.register_at_fork(after_in_child=_forget_all)
-
-
-def _new_loop() -> asyncio.AbstractEventLoop:
-    if not isbuiltin(threading.get_ident):  # gevent has made threads greenlets, all of which uvloop would block.
-        return asyncio.new_event_loop()
-    import uvloop
-
-    return uvloop.new_event_loop()
 
 
 def _run(calls: CallQueue, exited: "Future[None]") -> None:
@@ -185,7 +185,7 @@ class BlockingCalls:
         self.nodes = client.nodes
         self._client = client
         self._thread = thread
-        self._query_here = getattr(client, "query_here", None)  # Only a client with a node has it.
+        self._local = thread.local_queries = getattr(client, "local_queries", None)  # Only a node has them.
         self.disconnected: Future[None] = Future()
 
     def for_coroutines(self, connected: T) -> tuple[T, LoopThread]:
@@ -195,7 +195,7 @@ class BlockingCalls:
         return twin, self._thread
 
     def call(self, method: Method, arguments: bytes) -> Any:
-        if self._query_here and (found := self._query_here(method, arguments)):
+        if method.is_local and self._local and (found := self._local.run(method, arguments)):
             return found[0]
         return self._thread.run(self._client.call(method, arguments))
 
@@ -210,10 +210,10 @@ class AwaitedCalls:
         self.nodes = client.nodes
         self._client = client
         self._thread = thread
-        self._query_here = getattr(client, "query_here", None)  # Only a client with a node has it.
+        self._local = thread.local_queries = getattr(client, "local_queries", None)  # Only a node has them.
 
     async def call(self, method: Method, arguments: bytes) -> Any:
-        if self._query_here and (found := self._query_here(method, arguments)):
+        if method.is_local and self._local and (found := self._local.run(method, arguments)):
             return found[0]
         return await self._thread.wait(self._client.call(method, arguments))
 

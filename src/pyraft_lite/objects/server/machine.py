@@ -107,7 +107,7 @@ class ObjectMachine:
         self._index = self._term = 0  # Of the last entry that this process has applied.
         self._sessions = Sessions()
         self.runner = Runner(lambda command: self.on_interrupt(self._index, command))
-        self.lock = threading.Lock()
+        self.lock = threading.RLock()  # Unlike a plain lock, it knows its owner.
         self.is_busy = False
         self.last_runs: dict[str, int] = {}
         self.on_check: Callable[[Entry, CheckEntry], None] = lambda entry, check: None

@@ -140,7 +140,7 @@ class ObjectService:
     async def queries(self, request: bytes, context: object) -> bytes:
         """Runs queries that a client sends together, after one confirmation of leadership.
 
-        The response omits the last ones if it would be too large. The client sends these again.
+        The response omits the last ones if it would be too large. The client sends each of these alone.
         """
         _, requests = _decode(request, tuple[str, list[bytes]])
         outcomes: list[Outcome] = []
@@ -160,7 +160,7 @@ class ObjectService:
                 turn_end = system.monotonic() + TURN_TIME
             response = self._run_query(method, query)
             size += len(response)
-            if size > MAX_MESSAGE_BYTES // 2 and outcomes:
+            if size > MAX_MESSAGE_BYTES // 2:
                 break
             outcomes.append(response)
         return msgspec.msgpack.encode((0, outcomes))

@@ -1,0 +1,67 @@
+"""Runs the local queries of a node inside a program on their callers' threads, which saves two thread switches."""
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from pyraft_lite.objects.base import Base
+from pyraft_lite.objects.messages import decode_response
+from pyraft_lite.objects.methods import Method
+from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.runtime import Raft
+
+QUERIES_PER_TURN = 500
+"""After so many queries, one goes through the node's event loop. So a loop that polls lets other tasks, threads and
+greenlets run."""
+
+
+class LocalQueries:
+    """Never waits for the lock of the state, since its caller may be an event loop.
+
+    Attributes:
+        is_open: The node runs.
+    """
+
+    def __init__(self, kind: type[Base], machine: ObjectMachine, raft: Raft) -> None:
+        self._kind, self._machine, self._raft = kind, machine, raft
+        self._lock: Any = machine.lock
+        self._process = os.getpid()
+        self._count = self._suspensions = 0
+        self.is_open = True
+
+    def run(self, method: Method, arguments: bytes) -> tuple[Any] | None:
+        """Returns the result of a query; None if the node's event loop must run it."""
+        self._count += 1
+        if not self._count % QUERIES_PER_TURN or self._machine.is_busy or not self.is_open:
+            return None
+        if os.getpid() != self._process or self._lock._is_owned():
+            return None
+        suspensions = self._suspensions
+        try:  # Not ``with``, in which Ctrl-C can leak a lock on Python 3.14.
+            if not self._lock.acquire(False):
+                return None
+            found = self._machine.query_here(method, arguments, self._raft.applied_index)
+        finally:
+            try:  # noqa: SIM105  # Ctrl-C could interrupt ``suppress`` before the release.
+                self._lock.release()
+            except RuntimeError:  # This thread does not have it.
+                pass
+        if suspensions != self._suspensions:  # The state may have changed halfway.
+            return None
+        return (method.result_of(self._kind, decode_response(found)),) if isinstance(found, bytes) else found
+
+    @property
+    def is_inside(self) -> bool:
+        """A signal handler has interrupted a query on this thread."""
+        return bool(self._lock._is_owned()) and os.getpid() == self._process
+
+    @contextmanager
+    def suspended(self) -> Iterator[None]:
+        """Frees the state while the handler waits for the node. The interrupted query then runs again."""
+        self._suspensions += 1
+        self._lock.release()
+        try:
+            yield
+        finally:
+            self._lock.acquire()
