@@ -13,6 +13,7 @@ import pytest
 
 from pyraft_lite import CommandError, Replicated, command, query
 from pyraft_lite.clients.leader_channel import LeaderChannel
+from pyraft_lite.objects.codec.packing import Packer
 from pyraft_lite.testing.processes import free_ports
 
 hooks = {}
@@ -162,6 +163,17 @@ def test_the_exception_of_a_signal_handler_reaches_the_program_and_frees_the_sta
     finally:
         signal.signal(signal.SIGUSR1, previous)
     assert accounts.move() == 2
+
+
+def test_a_time_limit_that_interrupts_the_copy_of_a_result_arrives_as_itself(accounts, monkeypatch):
+    def interrupt(*_):
+        monkeypatch.undo()
+        raise TimeoutError("soft limit")
+
+    accounts.all()
+    monkeypatch.setattr(Packer, "encode", interrupt)
+    with pytest.raises(TimeoutError, match="soft limit"):
+        accounts.all()
 
 
 def test_a_signal_handler_may_call_a_command_during_a_local_query(accounts):

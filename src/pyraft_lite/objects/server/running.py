@@ -73,17 +73,18 @@ class Runner:
                 raise
             return self._fail(method, type(state), error, term, is_legacy=is_legacy)
         finish(None)
-        return _encode_result(method, type(state), result, is_legacy=is_legacy)
+        try:
+            return method.encode_result(result, is_legacy=is_legacy)
+        except CommandError as failure:
+            return encode_error(type(state), failure, is_legacy=True)
 
     def run_here(self, method: Method, state: Base, arguments: dict[str, Any]) -> tuple[Any] | bytes:
-        """Runs a query on its caller's thread. Returns a result that needs no copy as it is, otherwise the response."""
+        """Runs a query on its caller's thread. Returns a copy of the result, or the response with an exception."""
         try:
             result = self._queries.run(method.name, method.function, state, arguments)
         except (Exception, CallInterrupted) as error:  # Not SystemExit, which a signal handler may raise here.
             return self._fail(method, type(state), error, 0, is_legacy=False)
-        if type(result) in method.scalar_results:
-            return (result,)
-        return _encode_result(method, type(state), result, is_legacy=False)
+        return (method.copy_result(type(state), result),)
 
     def has_work(self, method: Method, state: Base) -> bool:
         """Evaluates the condition of a timed command."""
@@ -121,13 +122,6 @@ class Runner:
             text = escape_control("".join(format_exception_only(error)).strip()[:500])
             self._bugs.write(f"the command {method.name} raised {text}; its changes remain:\n{format_frames(error)}")
         return encode_error(kind, error, is_legacy=is_legacy)
-
-
-def _encode_result(method: Method, kind: type, result: object, *, is_legacy: bool) -> bytes:
-    try:
-        return method.encode_result(result, is_legacy=is_legacy)
-    except CommandError as failure:
-        return encode_error(kind, failure, is_legacy=True)
 
 
 def _is_deliberate(error: BaseException, module: str) -> bool:
