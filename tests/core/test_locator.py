@@ -65,6 +65,7 @@ def a_copy_cannot_reach_its_original(seed):
     assert cluster.leader is leader
 
 
+@trace(moves.a_copy_takes_part_during_its_check)
 @trace(moves.one_lost_message_makes_a_copy_a_member)
 def a_copy_starts_while_its_original_restarts(seed):
     cluster = Cluster(seed)
@@ -187,12 +188,12 @@ def a_node_moves_without_its_disk(seed):
     assert cluster.has_logged(moved, "cannot join the cluster")
 
 
-@pytest.mark.parametrize("trace", [trace for trace, _ in TRACES], ids=lambda trace: trace.__name__)
+@pytest.mark.parametrize("trace", dict(TRACES), ids=lambda trace: trace.__name__)
 def test_the_rule_holds(trace):
     trace(0)
 
 
-@pytest.mark.parametrize(("trace", "bug"), TRACES, ids=[trace.__name__ for trace, _ in TRACES])
+@pytest.mark.parametrize(("trace", "bug"), TRACES, ids=[bug.name for _, bug in TRACES])
 def test_the_trace_reveals_the_bug(trace, bug):
     with bug.put_back():
         assert bug.is_shown_by(0, trace)

@@ -10,10 +10,10 @@ from pyraft_lite.core.messages import Peer
 from tests.sim.mutants.mutant import mutant
 
 
-@mutant("R27", profile="moves")
+@mutant("R27", budget=0)
 def a_copy_takes_part_during_its_check(patch: pytest.MonkeyPatch) -> None:
     """A node at a new address answers the leader before it knows whether it is a copy."""
-    patch.setattr(Locator, "is_checking", property(lambda _: False, lambda _, value: None), raising=False)
+    patch.setattr(Locator, "admits", lambda *_: True)
 
 
 @mutant("R27", profile="moves")
