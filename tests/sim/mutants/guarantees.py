@@ -192,7 +192,7 @@ def a_backup_trusts_the_applied_index(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(fsm_runner, "BATCH_ENTRIES", 1)  # With these three, the replay of a short log takes time.
     patch.setattr(loop, "THREAD_DELAY", 0.005)
 
-    async def acknowledged(leader, timeout: float) -> int:
+    async def acknowledged(leader, timeout: float, _check) -> int:
         admin = RaftAdminStub(leader)
         applied = await admin.AppliedIndex(AppliedIndexRequest(), timeout=timeout)
         await admin.Await(await admin.VerifyLeader(VerifyLeaderRequest(), timeout=timeout), timeout=timeout)
