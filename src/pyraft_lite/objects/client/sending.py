@@ -69,6 +69,7 @@ class Sender:
         self._flushing: asyncio.Handle | None = None
         self._sending: dict[asyncio.Task[None], list[_Call]] = {}
         self._alone_until = 0.0
+        self._has_one_caller = False  # The last batch had one call, which has finished.
         self.index = 0
 
     def send(self, request: bytes, deadline: float) -> Awaitable[bytes]:
@@ -77,6 +78,8 @@ class Sender:
         if self._alone_until and loop.time() < self._alone_until:
             return self._send_single(request, deadline)
         call, is_large = _Call(request, deadline, loop.create_future()), len(request) > LARGE_CALL
+        if self._has_one_caller and not self._waiting and not self._sending:
+            return self._send_now(call)
         if is_large:
             self._flush()
         self._waiting.append(call)
@@ -85,6 +88,13 @@ class Sender:
         elif self._flushing is None:
             self._flushing = loop.call_later(LINGER, self._flush) if self._sending else loop.call_soon(self._flush)
         return call.outcome
+
+    async def _send_now(self, call: _Call) -> bytes:
+        """Sends a call from the caller's task, which saves a task and three turns of the event loop."""
+        self._has_one_caller = False
+        await self._send_batch([call])
+        self._has_one_caller = not self._waiting and not self._sending
+        return await call.outcome
 
     def _flush(self) -> None:
         if self._flushing is not None:
@@ -100,6 +110,7 @@ class Sender:
 
     def _sent(self, task: asyncio.Task[None]) -> None:
         batch = self._sending.pop(task)
+        self._has_one_caller = len(batch) == 1
         error = CallError(grpc.StatusCode.CANCELLED, "cancelled") if task.cancelled() else task.exception()
         if isinstance(error, Exception):  # No timer would wake the callers.
             for call in batch:
