@@ -14,6 +14,7 @@ import msgspec
 from grpc_lite.status import CallError
 from pyraft_lite import LeaderChannel
 from pyraft_lite.objects.messages import ClusterVersion, Member
+from pyraft_lite.objects.methods import methods_of
 from pyraft_lite.objects.server.legacy import to_announcement
 from pyraft_lite.sim import Violation
 from pyraft_lite.sim.faults import Fault
@@ -146,7 +147,7 @@ class ShopSimulation:
             await asyncio.sleep(0.5)
         if self._scenario == "silent standby":
             return
-        commands = {name: each.parameters for name, each in self._world.machines[0].fsm.methods.items()}
+        commands = {name: each.parameters for name, each in methods_of(Shop).items()}
 
         async def announce() -> None:
             version = commands | {"rush_order": self._random.choice((0, 1))}
