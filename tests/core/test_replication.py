@@ -13,7 +13,7 @@ from pyraft_lite.core.messages import (
     RequestVoteResponse,
     SnapshotMeta,
 )
-from pyraft_lite.core.replication import QUIET, QUIET_PER_ENTRY
+from pyraft_lite.core.replication import QUIET
 from pyraft_lite.core.settings import MAX_MESSAGE_BYTES
 from tests.core.driver import Node, follower, leader, members, new_leader, peer, snapshot_of
 
@@ -302,16 +302,6 @@ def test_the_commit_notice_follows_the_last_of_several_commits() -> None:
     assert spans(node) == []
     node.tick(after=QUIET / 2)
     assert {request.leader_commit for to in "BC" for _, request in node.appends(to)} == {4}
-
-
-def test_the_notice_of_a_large_commit_waits_for_the_next_proposals_of_its_callers() -> None:
-    node = leader()
-    node.propose(*map(str, range(100)))
-    node.settle()
-    node.tick(after=99 * QUIET_PER_ENTRY)
-    assert spans(node) == []
-    node.tick(after=2 * QUIET_PER_ENTRY)
-    assert {request.leader_commit for to in "BC" for _, request in node.appends(to)} == {102}
 
 
 def test_constant_commits_postpone_the_notice_no_longer_than_the_commit_timeout() -> None:

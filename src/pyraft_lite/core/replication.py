@@ -29,9 +29,6 @@ MAX_SNAPSHOT_DELAY = 32
 QUIET = 0.002
 """Seconds without a further commit after which the leader tells the followers of the last one."""
 
-QUIET_PER_ENTRY = 0.0002
-"""The same for each entry of a large commit, whose callers need longer to receive their results and propose again."""
-
 
 class Mode(Enum):
     """How the leader brings the follower up to date."""
@@ -207,13 +204,13 @@ class Replication:
                 self._send_commit_notice(peer)
         self.send_entries_to_all()
 
-    def schedule_commit_notice(self, entries: int = 0) -> None:
-        """Sends the commit index when no further commit follows one of so many ``entries``, or after a commit timeout.
-        Until then, a message with entries may carry it."""
+    def schedule_commit_notice(self) -> None:
+        """Sends the commit index when there is no further commit, or after a commit timeout. Until then, a message with
+        entries may carry it."""
         now = self._node.now
         if self._commit_notice_due == inf:
             self._latest_commit_notice = now + self._node.settings.commit_timeout
-        self._commit_notice_due = min(self._latest_commit_notice, now + max(QUIET, entries * QUIET_PER_ENTRY))
+        self._commit_notice_due = min(self._latest_commit_notice, now + QUIET)
 
     def tell_commit(self, server_id: str) -> None:
         """Sends the commit index to a follower now, if it got no message since the index advanced."""
