@@ -61,10 +61,10 @@ def call_without_event_loop() -> None:
 
 def test_applications_import_everything_from_one_module_which_loads_no_grpc() -> None:
     names = """
-        Applied CallError CallInterrupted CommandError Entry FSM FSMSnapshot LeaderChannel LeaderStream Load LoadError
-        LoadResult Node NodeOptions OutcomeUnknownError READ Raft RaftError Replicated ReplicatedService Sink Tls
-        UpgradeNeededError call_timeout command node_program query replicated replicated_stream run_process serve
-        tls_flags
+        Applied CallError CallInterrupted CommandError Entry FSM FSMSnapshot IdempotencyKeyError LeaderChannel
+        LeaderStream Load LoadError LoadResult Node NodeOptions OutcomeUnknownError READ Raft RaftError Replicated
+        ReplicatedService Sink Tls UpgradeNeededError call_timeout command idempotency_key node_program query replicated
+        replicated_stream run_process serve tls_flags
     """
     assert sorted(pyraft_lite.__all__) == names.split()
     assert all(hasattr(pyraft_lite, name) for name in pyraft_lite.__all__)

@@ -52,6 +52,13 @@ groups:
           next_step: Free space, or enlarge the disk. Delete nothing in the directory of the node, which continues by itself.
           runbook: runbooks.md#full-disk
 
+      - alert: RaftIdempotencyKeysNearLimit
+        expr: max by (job) (raft_idempotency_keys / raft_idempotency_keys_limit) > 0.8
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} keeps {{ $value | humanizePercentage }} of the idempotency keys that it has room for"
+          next_step: Use keys only for commands that need them. At the limit, calls with new keys fail until older keys expire.
+
       - alert: RaftDiskHangs
         expr: raft_disk_hangs == 1
         labels: {severity: critical}

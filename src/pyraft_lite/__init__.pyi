@@ -14,11 +14,13 @@ from .node.services.replicated_service import ReplicatedService as ReplicatedSer
 from .node.services.replicated_service import replicated as replicated
 from .node.services.replicated_service import replicated_stream as replicated_stream
 from .objects.errors import CommandError as CommandError
+from .objects.errors import IdempotencyKeyError as IdempotencyKeyError
 from .objects.errors import OutcomeUnknownError as OutcomeUnknownError
 from .objects.errors import UpgradeNeededError as UpgradeNeededError
 from .objects.replicated import Replicated as Replicated
 from .objects.replicated import call_timeout as call_timeout
 from .objects.replicated import command as command
+from .objects.replicated import idempotency_key as idempotency_key
 from .objects.replicated import query as query
 from .objects.server.watchdog import CallInterrupted as CallInterrupted
 from .objects.start import serve as serve

@@ -14,7 +14,7 @@ from typing import Any, Protocol
 from grpc_lite import system
 from pyraft_lite.objects.client.threads import BlockingCalls
 from pyraft_lite.objects.errors import OutcomeUnknownError, UpgradeNeededError
-from pyraft_lite.objects.replicated import Replicated, command, query
+from pyraft_lite.objects.replicated import Replicated, command, idempotency_key, query
 from pyraft_lite.objects.start import serve
 
 PATIENCE = 1.0
@@ -59,6 +59,10 @@ class Hold:
         self._block: asyncio.Task[Any] | None = None
         self._attempt: asyncio.Future[int | None] | None = None
         self._renewing: asyncio.Task[None] | None = None
+
+    async def _call(self, name: str, *arguments: object) -> Any:
+        with idempotency_key(None):  # A key around the block is meant for a command of the application.
+            return await getattr(self._locks, name)(self._name, *arguments)
 
     def _begin(self, *, is_blocking: bool) -> None:
         if self._is_entered:
@@ -139,15 +143,16 @@ class Hold:
     async def _enter(self) -> int | None:
         token: int | None
         try:
-            token = await self._locks.enter(self._name, self._client, self._seconds)
+            token = await self._call("enter", self._client, self._seconds)
         except UpgradeNeededError:  # Until all nodes are upgraded, there are no queues.
-            token = await self._locks.acquire(self._name, self._seconds)
+            token = await self._call("acquire", self._seconds)
         return token
 
     async def _turn(self) -> None:
         """Returns when the others that came first have had the lock."""
+        watch: Any = Replicated.watch  # A class that inherits from Locks may have its own member of this name.
         try:
-            async with aclosing(self._locks.watch(Locks.token, self._name, self._client)) as tokens:
+            async with aclosing(watch(self._locks, Locks.token, self._name, self._client)) as tokens:
                 async for token in tokens:
                     if token is not None:
                         return
@@ -163,7 +168,7 @@ class Hold:
                 async with asyncio.timeout(PATIENCE):
                     if not self._attempt.done():
                         await asyncio.wait([self._attempt])
-                    await self._locks.leave(self._name, self._client)
+                    await self._call("leave", self._client)
 
     async def _renew(self) -> None:
         """Renews the lock, and interrupts the block when the lease has expired, whatever the reason (G8)."""
@@ -174,7 +179,7 @@ class Hold:
             began = clock()
             try:
                 async with asyncio.timeout_at(self._until):
-                    if not await self._locks.renew(self._name, self._token, self._seconds):
+                    if not await self._call("renew", self._token, self._seconds):
                         break
                 self._until, self._cause, pause = began + self._seconds, None, self._seconds / 3
             except Exception as error:
@@ -192,7 +197,7 @@ class Hold:
         has_expired = asyncio.get_running_loop().time() >= self._until  # A block may keep the renewal from running.
         if not self._is_lost:
             try:
-                self._is_lost = not await self._locks.release(self._name, self._token)
+                self._is_lost = not await self._call("release", self._token)
             except Exception as error:
                 logger.warning("could not release the lock %r, which expires by itself: %r", self._name, error)
                 self._is_lost, self._cause = has_expired, error

@@ -52,7 +52,7 @@ def test_metrics_are_documented_and_change_and_probes_follow_the_node(tmp_path: 
         cluster.start("a", "--raft_bootstrap", "--http_address", address, *tls, *asyncio_server)
         cluster.leader()
         idle = get_metrics(address)
-        manual = (ROOT / "docs/metrics.md").read_text().partition("### State checks")[0]
+        manual = (ROOT / "docs/metrics.md").read_text().partition("### Commands and queries")[0]
         documented = re.findall(r"^\| `(\w+)` \|", manual, re.MULTILINE)
         assert list(idle) == documented
 

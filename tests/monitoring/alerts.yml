@@ -11,6 +11,8 @@ tests:
       - {series: 'raft_peer_lag_entries{job="raft", instance="a", peer="b"}', values: 10000x10 10001x20}
       - {series: 'raft_elections_won_total{job="raft", instance="a", cause="leader gone"}', values: 1x10 2+1x20}
       - {series: 'raft_disk_full{job="raft", instance="a"}', values: 0x10 1x20}
+      - {series: 'raft_idempotency_keys{job="raft", instance="a"}', values: 80x10 81x20}
+      - {series: 'raft_idempotency_keys_limit{job="raft", instance="a"}', values: 100x30}
       - {series: 'raft_disk_hangs{job="raft", instance="a"}', values: 0x10 1x20}
       - {series: 'raft_snapshot_failed{job="raft", instance="a"}', values: 0x10 1x20}
       - {series: 'raft_snapshot_transfer_failed{job="raft", instance="a", peer="b"}', values: 0x10 1x20}
@@ -35,6 +37,7 @@ tests:
           - {labels: '{alertname="RaftFollowerLags"}', value: 1}
           - {labels: '{alertname="RaftLeaderChangesOften"}', value: 1}
           - {labels: '{alertname="RaftDiskFull"}', value: 1}
+          - {labels: '{alertname="RaftIdempotencyKeysNearLimit"}', value: 1}
           - {labels: '{alertname="RaftDiskHangs"}', value: 1}
           - {labels: '{alertname="RaftDiskSlow"}', value: 1}
           - {labels: '{alertname="RaftSnapshotsFail"}', value: 1}

@@ -14,6 +14,7 @@ from pyraft_lite.objects.messages import ClusterVersion
 from pyraft_lite.objects.server import serving
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
+from tests.objects.test_idempotency import keyed
 from tests.objects.test_proxy import Audited
 from tests.objects.test_values import Payment, Price, Tip, echo_class
 from tests.sim.stories.harness import elected, operate, remove
@@ -125,8 +126,9 @@ async def form_without(world, absent):
         (echo_class(Payment | Tip), lambda client: client.echo(Tip(1)), Tip(1)),
         (echo_class(Price), lambda client: client.echo(Price(1)), Price(1)),
         (Audited, lambda client: client.deliver(2), 2),
+        (echo_class(int), lambda client: keyed("a", client.echo, 3), 3),
     ],
-    ids=["union", "post_init", "super"],
+    ids=["union", "post_init", "super", "idempotency key"],
 )
 @pytest.mark.parametrize("way_out", ["start", "remove"])
 def test_a_call_that_needs_the_new_cluster_version_waits_for_the_missing_member(kind, call, result, way_out):

@@ -157,7 +157,7 @@ def test_flags_that_go_refuses_are_refused() -> None:
 
 def test_all_programs_accept_the_flags_of_go() -> None:
     others = {name for name, program in PROGRAMS.items() if not isinstance(program, Program)}
-    assert others == {"raftadmin backup", "raftadmin status", "raftadmin verify"}
+    assert others == {name for name in PROGRAMS if name.startswith("raftadmin ")}
 
 
 @pytest.mark.parametrize("variable", ["RAFT_VERSION", "RAFT_HELP"])

@@ -4,6 +4,7 @@ import contextlib
 import re
 import sys
 from datetime import datetime
+from importlib import import_module
 from pathlib import Path
 
 import click
@@ -17,9 +18,7 @@ from grpc_lite.status import CallError
 from grpc_lite.tls import Tls
 from pyraft_lite.admin.entrance import NoNodeError, reach_leader
 from pyraft_lite.admin.no_effect import CHANGES, explain
-from pyraft_lite.admin.status_table import status
 from pyraft_lite.admin.textformat import multi_line, printable
-from pyraft_lite.admin.verify import verify
 from pyraft_lite.clients.leader_channel import RAFT_LEADER
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.pb import raft_admin_pb2 as pb
@@ -31,6 +30,17 @@ from pyraft_lite.program.security import flags_for, tls_flags
 
 SERVICE = pb.DESCRIPTOR.services_by_name["RaftAdmin"]
 MAX_UINT64 = 2**64 - 1
+
+MODULES = {
+    "backup": "backup",
+    "call": "calls",
+    "dump": "inspection",
+    "log": "inspection",
+    "methods": "calls",
+    "status": "status_table",
+    "verify": "verify",
+}
+"""The modules of the commands that are not methods of the service. Their libraries take time to load."""
 
 OUTCOME_TIMEOUTS = 6
 """Timeouts to wait for the outcome of an operation: a new voter must first catch up (R11)."""
@@ -178,20 +188,18 @@ def main(leader: bool, health_check_service: str, timeout: float, tls: Tls | Non
     COMMAND is "status", which describes the whole cluster, "verify", which compares the states of its members,
     "backup FILE", which saves its state, or a method of the RaftAdmin service in any spelling: add_voter, AddVoter,
     add-voter. Without COMMAND, all commands are listed.
+
+    For a replicated class, "methods" lists its commands and queries, "call METHOD NAME=VALUE…" calls one,
+    "dump [FIELD]" prints its state, and "log" prints its latest commands.
     """
     try:
-        commands = sorted(["backup", "check", "status", "verify", *map(command_name, SERVICE.methods)])
+        commands = sorted(["check", *MODULES, *map(command_name, SERVICE.methods)])
         if len(arguments) < 2 or (arguments[0] in commands and arguments[1] != "check"):
             raise AdminError(f"Usage: raftadmin <host:port> <command> <args...>\nCommands: {', '.join(commands)}")
         target, command, *rest = arguments
-        if command == "status":
-            status.main(rest, obj=(target, tls, timeout))
-        if command == "verify":
-            verify.main(rest, obj=(target, tls, timeout))
-        if command == "backup":
-            from pyraft_lite.admin.backup import backup  # Its libraries take time to load.
-
-            backup.main(rest, obj=(target, tls, timeout))
+        if command in MODULES:
+            module = import_module(f"pyraft_lite.admin.{MODULES[command]}")
+            getattr(module, command).main(rest, obj=(target, tls, timeout))
         if command == "check":
             from pyraft_lite.admin.check import check
 

@@ -76,15 +76,20 @@ def print_status(found: ClusterResponse, as_json: bool) -> None:
         print(to_json(found), flush=True)  # At once, in a pipe, too.
         return
     console = Console(width=None if sys.stdout.isatty() else UNLIMITED, markup=False, highlight=False, emoji=False)
-    columns = (*COLUMNS, "state") if any(member.comparison.outcome for member in found.members) else COLUMNS
+    rows = [dict(zip(COLUMNS, row(member), strict=False)) | _class_cells(member) for member in found.members]
+    columns = [*COLUMNS, *(name for name in ("application", "state") if any(cells[name] for cells in rows))]
     table = Table(*(Column(name, overflow="fold") for name in columns), box=None, pad_edge=False)
-    for member in found.members:
-        cells = dict(zip(COLUMNS, row(member), strict=False), state=member.comparison.outcome)
+    for member, cells in zip(found.members, rows, strict=True):
         table.add_row(*(escape_control(cells.get(x, "")) for x in columns), style="red" if member.error else None)
     console.print(escape_control(found.verdict), style=COLOURS[found.health], soft_wrap=True)
     console.print("", table, sep="\n")
     if notes := [*_notes(found.members)]:
         console.print("", *map(escape_control, notes), sep="\n", soft_wrap=True)
+
+
+def _class_cells(member: Member) -> dict[str, str]:
+    application = f"{member.node.application} {member.node.application_version}".strip()
+    return {"application": application, "state": member.comparison.outcome}
 
 
 def _notes(members: Sequence[Member]) -> Iterator[str]:

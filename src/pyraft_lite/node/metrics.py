@@ -14,7 +14,7 @@ from pyraft_lite.deprecated.leader_changes import LeaderChanges
 from pyraft_lite.node.services.cluster_status import findings_of
 from pyraft_lite.node.services.verdict import LONGEST_SILENCE
 from pyraft_lite.runtime import Raft, State
-from pyraft_lite.runtime.api import BUCKETS
+from pyraft_lite.runtime.api import BUCKETS, Application
 from pyraft_lite.runtime.guard import Outcome
 
 _INTERVAL = 0.5
@@ -98,6 +98,8 @@ class NodeMetrics(Collector):
         for method, code, count in self._server.outcomes():
             calls.add_metric([method, code], count)
         yield calls
+        if raft.application is not None:
+            yield from _application_metrics(raft.application)
         yield from self._state_checks()
 
     def _state_checks(self) -> Iterator[Metric]:
@@ -139,3 +141,21 @@ class NodeMetrics(Collector):
                 stored[name] = index, since
         self._progress = stored
         self._measuring = asyncio.get_running_loop().call_later(_INTERVAL, self._measure, now + _INTERVAL)
+
+
+def _application_metrics(application: Application) -> Iterator[Metric]:
+    info = GaugeMetricFamily("raft_application_info", "The replicated class.", labels=["name", "version"])
+    info.add_metric([application.name, application.version], 1)
+    yield info
+    for name, text, attribute in (
+        ("raft_method_calls", "Runs of a command or query on this node.", "count"),
+        ("raft_method_errors", "Runs that raised an exception.", "errors"),
+        ("raft_method_seconds", "Time of all runs.", "seconds"),
+    ):
+        metric = CounterMetricFamily(name, text, labels=["method", "kind"])
+        for method, calls in application.calls.items():
+            metric.add_metric([method, calls.kind], getattr(calls, attribute))
+        yield metric
+    keys, limit = application.key_usage()
+    yield GaugeMetricFamily("raft_idempotency_keys", "Idempotency keys that the node keeps.", keys)
+    yield GaugeMetricFamily("raft_idempotency_keys_limit", "Their limit.", limit)

@@ -32,6 +32,7 @@ class NodeOptions:
             Only the main thread can do this.
         state_checks: What the nodes of a replicated class do about different states, one of ``STATE_CHECKS``.
         max_command_time: Seconds of CPU time after which a method of a replicated class is interrupted.
+        version: The release of a replicated class, which the status shows.
     """
 
     raft: Config
@@ -49,3 +50,4 @@ class NodeOptions:
     owns_process: bool = True
     state_checks: str = STATE_CHECKS[0]
     max_command_time: float = 60.0
+    version: str = ""

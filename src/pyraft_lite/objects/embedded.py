@@ -101,20 +101,20 @@ class NodeClient:
             self._check_running()
             raise
 
-    def watch(self, method: Method, arguments: bytes) -> AsyncGenerator[Any, None]:
-        return self._client.watch(method, arguments)
+    def watch(self, method: Method, arguments: bytes, *, is_current: bool = False) -> AsyncGenerator[Any, None]:
+        return self._client.watch(method, arguments, is_current=is_current)
 
-    async def call(self, method: Method, arguments: bytes) -> Any:
+    async def call(self, method: Method, arguments: bytes, key: bytes = b"") -> Any:
         if os.getpid() != self._process:  # Its copy of the state is not updated.
-            return await self._client.call(method, arguments)
+            return await self._client.call(method, arguments, key)
         self._check_running()
         if method.is_local:
             response = self._machine.query(method, msgspec.Raw(arguments), self._node.raft.applied_index)
             return method.result_of(self._kind, decode_response(response))
         if not method.is_command:
-            return await self._client.call(method, arguments)
+            return await self._client.call(method, arguments, key)
         try:
-            result = await self._client.call(method, arguments)
+            result = await self._client.call(method, arguments, key)
         except Exception:  # The command may have changed the state before it raised.
             await self._catch_up()
             raise

@@ -22,6 +22,10 @@ class UpgradeNeededError(Exception):
     """A node lacks the method, or a part of its arguments. The call has not run."""
 
 
+class IdempotencyKeyError(Exception):
+    """The key was used for a different call, or the nodes have no room for another key. The command has not run."""
+
+
 class RemoteTraceback(Exception):
     """The cause of an exception that a command or query raised: its traceback on the node."""
 

@@ -1,6 +1,7 @@
 """What clients and nodes send each other, and what stands in the log."""
 
 from enum import IntEnum
+from hashlib import sha256
 from typing import TypeAlias
 
 import msgspec
@@ -16,6 +17,12 @@ SESSION_ENDED = "session expired"
 
 RESPONSE_DROPPED = "response dropped"
 """The ``error`` of a command that has run before, and whose response was dropped."""
+
+KEY_REUSED, KEYS_FULL = "idempotency key reused", "idempotency keys full"
+"""The ``error`` of a command that has not run because of its idempotency key. The only detail is the reason."""
+
+MALFORMED = "malformed request"
+"""Starts the rejection of a request that a node cannot decode, such as one of a later release."""
 
 WAITS = "waiting for a new cluster version"
 """Starts the rejection of a call that the client retries until its timeout."""
@@ -58,6 +65,30 @@ class SessionCommand(Command, tag=2, frozen=True):
     """A command, from cluster version 2. It also has the index of the entry that opened the session."""
 
     opened: int = 0
+
+
+class KeyedCommand(SessionCommand, tag=8, frozen=True):
+    """A command with an idempotency key, from cluster version 4. A JSON call has no session, and may have no key.
+
+    Attributes:
+        key: See :func:`digest_of_key`.
+        fingerprint: Identifies the method and its arguments. The leader sets it.
+        json_fingerprint: The same for a JSON call before its validation, which may add random defaults; otherwise 0.
+    """
+
+    key: bytes = b""
+    fingerprint: int = 0
+    json_fingerprint: int = 0
+
+
+def digest_of_key(key: str) -> bytes:
+    """Returns an idempotency key as the nodes store it, so that long keys cost no more than short ones."""
+    return sha256(key.encode(errors="surrogatepass")).digest()[:16]
+
+
+def fingerprint_of(method: str, arguments: bytes) -> int:
+    """Returns a number that identifies a call, given a canonical encoding of its arguments."""
+    return int.from_bytes(sha256(msgspec.msgpack.encode((method, arguments))).digest()[:8])
 
 
 class End(msgspec.Struct, array_like=True, frozen=True, forbid_unknown_fields=True, tag=3):

@@ -344,6 +344,8 @@ class NodeResponse(_message.Message):
     REFUSED_CLIENTS_FIELD_NUMBER: _builtins.int
     NOTICE_FIELD_NUMBER: _builtins.int
     FINDINGS_FIELD_NUMBER: _builtins.int
+    APPLICATION_FIELD_NUMBER: _builtins.int
+    APPLICATION_VERSION_FIELD_NUMBER: _builtins.int
     role: _builtins.str
     """Follower, Candidate, Leader or Shutdown; Foreign if another member, or a node of another cluster, runs at the
     address; Separated if both clusters were one before a recovery with peers.json; New for a member that has lost its
@@ -355,7 +357,7 @@ class NodeResponse(_message.Message):
     disk_latency: _builtins.float
     """Seconds that the last write to the disk took."""
     version: _builtins.str
-    """The version of the program."""
+    """The version of pyraft-lite."""
     commit_latency: _builtins.float
     """On the leader: seconds that the last measured commit took."""
     http_address: _builtins.str
@@ -380,6 +382,10 @@ class NodeResponse(_message.Message):
     """How many clients the node has refused since its start, because too many were connected."""
     notice: _builtins.str
     """A remark of the application for the verdict, such as timed commands that wait for an upgrade; otherwise empty."""
+    application: _builtins.str
+    """The name of the replicated class; empty for other services."""
+    application_version: _builtins.str
+    """The version that the program passes to serve or node; empty if it passes none."""
     @_builtins.property
     def silences(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
         """On the leader: seconds since each other member answered, by id."""
@@ -419,10 +425,12 @@ class NodeResponse(_message.Message):
         refused_clients: _builtins.int = ...,
         notice: _builtins.str = ...,
         findings: Global___Findings | None = ...,
+        application: _builtins.str = ...,
+        application_version: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["findings", b"findings"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_index", b"applied_index", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "commit_latency", b"commit_latency", "disk_full", b"disk_full", "disk_hangs", b"disk_hangs", "disk_id", b"disk_id", "disk_latency", b"disk_latency", "findings", b"findings", "http_address", b"http_address", "id", b"id", "last_index", b"last_index", "milestones", b"milestones", "notice", b"notice", "refused_clients", b"refused_clients", "role", b"role", "silences", b"silences", "snapshot_error", b"snapshot_error", "snapshot_time", b"snapshot_time", "snapshot_transfer_errors", b"snapshot_transfer_errors", "term", b"term", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["application", b"application", "application_version", b"application_version", "applied_index", b"applied_index", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "commit_latency", b"commit_latency", "disk_full", b"disk_full", "disk_hangs", b"disk_hangs", "disk_id", b"disk_id", "disk_latency", b"disk_latency", "findings", b"findings", "http_address", b"http_address", "id", b"id", "last_index", b"last_index", "milestones", b"milestones", "notice", b"notice", "refused_clients", b"refused_clients", "role", b"role", "silences", b"silences", "snapshot_error", b"snapshot_error", "snapshot_time", b"snapshot_time", "snapshot_transfer_errors", b"snapshot_transfer_errors", "term", b"term", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,6 +1,7 @@
 """The values that a :class:`~pyraft_lite.runtime.raft.Raft` returns."""
 
 from bisect import bisect_left
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from pyraft_lite.core import State
@@ -37,3 +38,35 @@ class Timing:
         self.counts[bisect_left(BUCKETS, seconds)] += 1
         self.total += seconds
         self.last = seconds
+
+
+@dataclass(slots=True)
+class MethodCalls:
+    """The runs of a command or query on this node.
+
+    Attributes:
+        kind: "command" or "query".
+        errors: How many of them raised an exception.
+        seconds: The time of all of them.
+    """
+
+    kind: str
+    count: int = 0
+    errors: int = 0
+    seconds: float = 0.0
+
+
+@dataclass(frozen=True, slots=True)
+class Application:
+    """A replicated class, as the status and the metrics show it.
+
+    Attributes:
+        version: As the program names it; "" if it does not.
+        calls: By the name of the method.
+        key_usage: Returns the number of idempotency keys, and their limit.
+    """
+
+    name: str
+    version: str
+    calls: Mapping[str, MethodCalls]
+    key_usage: Callable[[], tuple[int, int]]

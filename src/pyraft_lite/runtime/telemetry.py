@@ -11,7 +11,7 @@ from pyraft_lite.core.configuration import Configuration
 from pyraft_lite.core.leader import Leader
 from pyraft_lite.core.messages import Peer
 from pyraft_lite.core.replication import Progress
-from pyraft_lite.runtime.api import Timing
+from pyraft_lite.runtime.api import Application, Timing
 from pyraft_lite.runtime.config import Config
 from pyraft_lite.runtime.fsm_runner import FsmRunner
 from pyraft_lite.runtime.guard import Guard
@@ -32,6 +32,7 @@ class Telemetry:
         elections: How often this node was elected, by cause.
         removed: Set when this node was removed from its cluster.
         limits: The limits of operations in flight.
+        application: Set by a replicated class.
         guard: Set by an application that compares its replicas.
         notice: Returns a remark of the application for the status, or "".
     """
@@ -50,6 +51,7 @@ class Telemetry:
         self.milestones: deque[effects.Milestone] = deque(maxlen=50)
         self.elections: dict[str, int] = dict.fromkeys(effects.Cause, 0)
         self.removed = asyncio.Event()
+        self.application: Application | None = None
         self.guard = Guard()
         self.notice: Callable[[], str] = str
         self._observers: list[Callable[[effects.RoleChanged], object]] = []

@@ -18,7 +18,7 @@ from pyraft_lite.objects.codec.exceptions import unpack_exception
 from pyraft_lite.objects.codec.records import attributes_of
 from pyraft_lite.objects.errors import OutcomeUnknownError
 from pyraft_lite.objects.messages import SWITCHES, Command, decode_response
-from pyraft_lite.objects.methods import Method
+from pyraft_lite.objects.methods import READ_INDEX, Method
 from pyraft_lite.objects.replicated import Replicated
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.sim import Violation
@@ -119,13 +119,18 @@ def check_linearizability(kind: type[Replicated]) -> Iterator[None]:
     """Records the calls of an object in this context, and fails at its end if they are not linearizable.
 
     They are linearizable if the object could have run them one after the other, each between its call and its return.
-    The object must be new, and its methods must not use ``self.log``. Queries with ``local=True`` are not checked.
+    The object must be new, and its methods must not use ``self.log``, nor its calls idempotency keys. Queries with
+    ``local=True`` are not checked.
     """
     history: list[Operation] = []
     ticks = count()
     make_call = ObjectClient.call
 
-    async def record(client: ObjectClient, method: Method, arguments: bytes) -> Any:
+    async def record(client: ObjectClient, method: Method, arguments: bytes, key: bytes = b"") -> Any:
+        if method is READ_INDEX:
+            return await make_call(client, method, arguments)
+        if key and method.is_command:
+            raise TypeError(f"{method.name} has an idempotency key, so its calls cannot be checked")
         if "log" in method.function.__code__.co_names:
             raise TypeError(f"{method.name} uses self.log, so its calls cannot be checked")
         called, outcome = next(ticks), UNKNOWN

@@ -120,6 +120,8 @@ class StatusService(RaftStatusServicer):
             refused_clients=self._server.refusals if self._server else 0,
             notice=_shorten(raft.notice()),
             findings=findings_of(raft),
+            application=raft.application.name if raft.application else "",
+            application_version=raft.application.version if raft.application else "",
             last_index=raft.last_index,
             cluster_id=raft.me.cluster_id,
             disk_id=raft.me.disk_id,

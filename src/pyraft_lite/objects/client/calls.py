@@ -6,7 +6,7 @@ from collections.abc import AsyncGenerator, Coroutine, Sequence
 from contextlib import aclosing, suppress
 from functools import partial
 from itertools import cycle
-from typing import Any, Self
+from typing import Any, Self, cast
 from weakref import WeakValueDictionary
 
 import grpc
@@ -17,24 +17,26 @@ from grpc_lite.tls import Tls
 from pyraft_lite.clients.backoff import Backoff
 from pyraft_lite.clients.leader_channel import FIRST_PAUSE, RETRIED, LeaderChannel, RefusedError
 from pyraft_lite.clients.targets import parse_target
+from pyraft_lite.objects.client.contexts import CALL_TIMEOUT, IDEMPOTENCY_KEY
 from pyraft_lite.objects.client.fallback import Fallback
 from pyraft_lite.objects.client.sending import REJECTIONS, Sender
 from pyraft_lite.objects.client.session import ClientSession
 from pyraft_lite.objects.client.sharing import SharedContext, SharedStream
-from pyraft_lite.objects.client.timeouts import CALL_TIMEOUT
-from pyraft_lite.objects.errors import CommandError, OutcomeUnknownError, UpgradeNeededError
+from pyraft_lite.objects.codec.arguments import NO_ARGUMENTS
+from pyraft_lite.objects.errors import OutcomeUnknownError, UpgradeNeededError
 from pyraft_lite.objects.messages import (
+    MALFORMED,
     REPORT_EFFECTS,
-    RESPONSE_DROPPED,
     SESSION_ENDED,
     WAITS,
     Command,
     End,
     ExactResponse,
+    KeyedCommand,
     Watch,
     decode_response,
 )
-from pyraft_lite.objects.methods import Method
+from pyraft_lite.objects.methods import READ_INDEX, Method
 from pyraft_lite.program.security import tls_from_environment
 
 MAX_IN_FLIGHT = 256
@@ -85,7 +87,7 @@ class ObjectClient:
         self._settling = asyncio.Lock()
         self._in_flight = asyncio.Semaphore(MAX_IN_FLIGHT)
         self._any_node = SharedContext(partial(LeaderChannel, self.nodes, None, self._tls))  # For all watches.
-        self._watched = WeakValueDictionary[tuple[str, bytes], SharedStream[bytes]]()  # By method and arguments.
+        self._watched = WeakValueDictionary[tuple[str, bytes, int], SharedStream[bytes]]()  # See watch.
 
     async def __aenter__(self) -> Self:
         self._process = self._connected_in = os.getpid()
@@ -153,8 +155,8 @@ class ObjectClient:
         except CallError as error:
             raise TimeoutError(f"no leader within {timeout:g} s: {self._cause(error.details() or '')}") from None
 
-    async def call(self, method: Method, arguments: bytes) -> Any:
-        """Calls a method of the object.
+    async def call(self, method: Method, arguments: bytes, key: bytes = b"") -> Any:
+        """Calls a method of the object; a command with the digest of an idempotency key, if there is one.
 
         Raises:
             OutcomeUnknownError: A command got no response in time.
@@ -166,9 +168,10 @@ class ObjectClient:
         await self._check_loop()
         deadline = asyncio.get_running_loop().time() + self.time_limit
         method.check_size(arguments)
+        key = key or IDEMPOTENCY_KEY.get()
         while True:
             try:
-                response = await self._call(method, self._fallback.first(method, arguments), deadline)
+                response = await self._call(method, self._fallback.first(method, arguments), key, deadline)
                 break
             except UpgradeNeededError as error:  # It waits outside of its session, where it holds up no other call.
                 if (
@@ -179,41 +182,55 @@ class ObjectClient:
             await asyncio.sleep(UPGRADE_BACKOFF)
         return method.result_of(self._kind, response)
 
-    async def _call(self, method: Method, arguments: bytes, deadline: float) -> ExactResponse:
+    async def _call(self, method: Method, arguments: bytes, key: bytes, deadline: float) -> ExactResponse:
         async with self._in_flight:  # Earlier calls have earlier deadlines, so this needs no timeout.
             if asyncio.get_running_loop().time() >= deadline:
                 raise TimeoutError(self._not_sent(method.name))
             if method.is_command:
-                return await self._run_command(method, msgspec.Raw(arguments), deadline)
+                return await self._run_command(method, msgspec.Raw(arguments), key, deadline)
             if self._session is not None and not method.is_local:
                 await self._settle(self._session, method.name, deadline)
             query = Command(0, 0, 0, method.name, msgspec.Raw(arguments))
             response, _ = await self._send(query, deadline, method)
             return response
 
-    async def watch(self, method: Method, arguments: bytes) -> AsyncGenerator[Any, None]:
+    async def watch(self, method: Method, arguments: bytes, *, is_current: bool = False) -> AsyncGenerator[Any, None]:
         """Yields the result of a query, then its latest result whenever it has changed.
+
+        Args:
+            is_current: The first result must be linearizable.
 
         Raises:
             TimeoutError: No node could be reached in time.
         """
         await self._check_loop()
-        key = method.name, arguments
+        after = await self._read_index() if is_current else 0
+        key = method.name, arguments, after
         shared = self._watched.get(key)
         if shared is None or shared.has_ended:
-            shared = self._watched[key] = SharedStream(self._follow(method, arguments))
+            shared = self._watched[key] = SharedStream(self._follow(method, arguments, after))
         async with aclosing(shared.follow()) as responses:
             async for response in responses:
                 yield method.result_of(self._kind, decode_response(response))
         await self._check_loop()  # The stream ends with the connection.
 
-    async def _follow(self, method: Method, arguments: bytes) -> AsyncGenerator[bytes, None]:
-        """Yields the responses to a query. Any node serves this, and the leader does if the given ones fail."""
-        after, last, sent = 0, b"", arguments
+    async def _read_index(self) -> int:
+        try:
+            return cast(int, await self.call(READ_INDEX, bytes(NO_ARGUMENTS)))
+        except UpgradeNeededError:
+            raise UpgradeNeededError(f"wait needs pyraft-lite 0.12: upgrade {self._leader()}") from None
+
+    async def _follow(self, method: Method, arguments: bytes, after: int) -> AsyncGenerator[bytes, None]:
+        """Yields the responses to a query. Any node serves this, and the leader does if the given ones fail.
+
+        Args:
+            after: The index of the oldest state that is wanted. If it is given, the leader comes first: it never lags.
+        """
+        last, sent = b"", arguments
         clock = asyncio.get_running_loop().time
         deadline = clock() + self.time_limit
         async with self._any_node as nodes:
-            for channel in cycle((nodes, nodes, self._channel)):
+            for channel in cycle((self._channel, nodes) if after else (nodes, nodes, self._channel)):
                 try:
                     node = await channel.wait_ready(min(NODE_TIMEOUT, deadline - clock()))
                 except CallError:
@@ -233,14 +250,14 @@ class ObjectClient:
                 await asyncio.sleep(FIRST_PAUSE)
                 deadline = clock() + self.time_limit
 
-    async def _run_command(self, method: Method, arguments: msgspec.Raw, deadline: float) -> ExactResponse:
+    async def _run_command(self, method: Method, arguments: msgspec.Raw, key: bytes, deadline: float) -> ExactResponse:
         name = method.name
         while True:
             session = self._session
             if not session or self._opening or session.may_have_expired or session.unconfirmed <= session.must_finish:
                 session = await self._wait_for_session(name, deadline)
             number = session.start()
-            command = session.command(number, name, arguments)
+            command = session.command(number, name, arguments, key)
             try:
                 response, attempts = await self._send(command, deadline, method, session)
             except OutcomeUnknownError as error:
@@ -253,8 +270,6 @@ class ObjectClient:
             finally:
                 session.finish(number)
             session.confirm(command.confirmed)
-            if response.error == RESPONSE_DROPPED:
-                raise CommandError(f"{name} ran, but the nodes have dropped its result")
             if response.error != SESSION_ENDED:
                 return response
             if self._session is session:
@@ -378,6 +393,9 @@ class ObjectClient:
                 except CallError as error:
                     attempts -= error.had_no_effect
                     if method is not None and isinstance(request, Command) and error.code() in REJECTIONS:
+                        if isinstance(request, KeyedCommand) and error.status[1].startswith(MALFORMED):
+                            text = f"{WAITS}: idempotency keys need pyraft-lite 0.12: upgrade {self._leader()}"
+                            raise UpgradeNeededError(text) from None
                         older = self._after_rejection(method, bytes(request.arguments), error, self._leader())
                         request = msgspec.structs.replace(request, arguments=msgspec.Raw(older))
                         data = msgspec.msgpack.encode(request)

@@ -5,7 +5,7 @@ import asyncio
 import msgspec
 
 from grpc_lite import system
-from pyraft_lite.objects.messages import MAX_UNCONFIRMED, SESSION_TIMEOUT, Command, SessionCommand
+from pyraft_lite.objects.messages import MAX_UNCONFIRMED, SESSION_TIMEOUT, Command, KeyedCommand, SessionCommand
 
 
 class ClientSession:
@@ -58,8 +58,10 @@ class ClientSession:
         if finished := self.in_flight.pop(number):
             finished.set()
 
-    def command(self, number: int, name: str, arguments: msgspec.Raw) -> Command:
+    def command(self, number: int, name: str, arguments: msgspec.Raw, key: bytes = b"") -> Command:
         fields = self.token, number, self.unconfirmed, name, arguments
+        if key:
+            return KeyedCommand(*fields, self.opened, key)
         return SessionCommand(*fields, self.opened) if self.opened else Command(*fields)
 
     def abandon(self, command: Command) -> None:

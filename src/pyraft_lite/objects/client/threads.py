@@ -5,7 +5,7 @@ import os
 import threading
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
 from concurrent.futures import FIRST_COMPLETED, CancelledError, Future, InvalidStateError, wait
-from contextlib import suppress
+from contextlib import closing, suppress
 from copy import copy
 from functools import partial
 from typing import Any, Protocol, Self, TypeVar, cast
@@ -13,6 +13,7 @@ from weakref import WeakSet
 
 from grpc_lite import system
 from pyraft_lite.objects.client.call_queue import CallQueue
+from pyraft_lite.objects.client.waiting import current_results
 from pyraft_lite.objects.methods import Method
 
 with suppress(RuntimeError):  # A node needs this module, which cannot be imported after the main thread has exited.
@@ -34,8 +35,8 @@ class Client(Protocol):
     async def __aenter__(self) -> Self: ...
     async def __aexit__(self, *reason: Any) -> None: ...
     async def ready(self, timeout: float) -> None: ...
-    async def call(self, method: Method, arguments: bytes) -> Any: ...
-    def watch(self, method: Method, arguments: bytes) -> AsyncGenerator[Any, None]: ...
+    async def call(self, method: Method, arguments: bytes, key: bytes = b"") -> Any: ...
+    def watch(self, method: Method, arguments: bytes, *, is_current: bool = False) -> AsyncGenerator[Any, None]: ...
 
 
 class LoopThread:
@@ -194,13 +195,21 @@ class BlockingCalls:
         twin.__dict__["_client"] = self._client
         return twin, self._thread
 
-    def call(self, method: Method, arguments: bytes) -> Any:
+    def call(self, method: Method, arguments: bytes, key: bytes = b"") -> Any:
         if method.is_local and self._local and (found := self._local.run(method, arguments)):
             return found[0]
-        return self._thread.run(self._client.call(method, arguments))
+        return self._thread.run(self._client.call(method, arguments, key))
 
     def watch(self, method: Method, arguments: bytes) -> BlockingWatch[Any]:
         return BlockingWatch(partial(self._client.watch, method, arguments), self._thread, self.disconnected)
+
+    def wait(self, method: Method, arguments: bytes, until: Callable[[Any], object], timeout: float | None) -> Any:
+        start = partial(current_results, self._client, method, arguments, timeout)
+        with closing(BlockingWatch(start, self._thread, self.disconnected)) as results:
+            for result in results:
+                if until(result):
+                    return result
+        raise RuntimeError("the connection is closed")
 
 
 class AwaitedCalls:
@@ -212,13 +221,14 @@ class AwaitedCalls:
         self._thread = thread
         self._local = thread.local_queries = getattr(client, "local_queries", None)  # Only a node has them.
 
-    async def call(self, method: Method, arguments: bytes) -> Any:
+    async def call(self, method: Method, arguments: bytes, key: bytes = b"") -> Any:
         if method.is_local and self._local and (found := self._local.run(method, arguments)):
             return found[0]
-        return await self._thread.wait(self._client.call(method, arguments))
+        return await self._thread.wait(self._client.call(method, arguments, key))
 
-    async def watch(self, method: Method, arguments: bytes) -> AsyncGenerator[Any, None]:
-        results = self._client.watch(method, arguments)  # Its event loop closes it when it is dropped.
+    async def watch(self, method: Method, arguments: bytes, *, is_current: bool = False) -> AsyncGenerator[Any, None]:
+        # Its event loop closes it when it is dropped.
+        results = self._client.watch(method, arguments, is_current=is_current)
         while True:
             yield await self._thread.wait(_next(results))
 

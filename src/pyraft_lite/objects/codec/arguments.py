@@ -161,6 +161,23 @@ class Arguments:
                 return _join([*map(bytes, items[:-1])], exact=is_exact(data))
         return None
 
+    def canonical(self, data: bytes) -> bytes:
+        """Returns bytes that are the same for equal arguments, whatever their format and the order of their keys.
+
+        Trailing defaults are left out, since a later version of the caller may have more parameters.
+        """
+        while shorter := self.without_default(data):
+            data = shorter
+        values = [*self.decode(data).values()][: len(split(data))]
+        packed = Packer(self.schema, details=False, attributes=False).encode(values)
+        return msgspec.msgpack.encode(_sort_keys([*map(msgspec.msgpack.decode, packed)]))
+
+
+def _sort_keys(packed: Any) -> Any:
+    if isinstance(packed, dict):
+        return {key: _sort_keys(packed[key]) for key in sorted(packed, key=msgspec.msgpack.encode)}
+    return [*map(_sort_keys, packed)] if isinstance(packed, list) else packed
+
 
 def _unpack(unpacker: Unpacker, data: bytes) -> list[Any]:
     try:

@@ -31,12 +31,14 @@ from pyraft_lite.objects.messages import (
     ClusterVersion,
     Command,
     End,
+    KeyedCommand,
     Member,
     Response,
     SessionCommand,
     decode_response,
 )
 from pyraft_lite.objects.methods import Method, methods_of
+from pyraft_lite.objects.server.idempotency import IdempotencyKeys
 from pyraft_lite.objects.server.legacy import Announcement, add_tag, to_member
 from pyraft_lite.objects.server.nesting import find_nesting
 from pyraft_lite.objects.server.running import Runner
@@ -44,8 +46,8 @@ from pyraft_lite.objects.server.sessions import Sessions
 from pyraft_lite.objects.server.snapshot import Contents, ObjectSnapshot, read_snapshot
 from pyraft_lite.program.logs import escape_control
 
-SECONDS_PER_OBJECT = 2e-6
-"""About how long it takes to encode a small object."""
+SECONDS_PER_OBJECT, SECONDS_PER_KEY = 2e-6, 3e-7
+"""About how long it takes to encode a small object, and an idempotency key."""
 
 T = TypeVar("T")
 
@@ -59,7 +61,9 @@ _SHORT_RESPONSE = _encode(Response())[:1]
 _ENTRIES = {
     ClusterVersion.FIRST: Decoder(Command | Announcement),
     ClusterVersion.EXACT_STATE: Decoder(Command | Announcement | SessionCommand | End),
-    ClusterVersion.EXACT_CALLS: Decoder(Command | Announcement | SessionCommand | End | Member | CheckEntry),
+    ClusterVersion.EXACT_CALLS: Decoder(
+        Command | Announcement | SessionCommand | KeyedCommand | End | Member | CheckEntry
+    ),
 }
 
 
@@ -73,6 +77,7 @@ class ObjectMachine:
         methods: The commands and queries of this version, by name.
         nesting: The names of the commands that call others.
         members: The latest announcement of each node, by id.
+        keys: The idempotency keys.
         state: The object.
         version: The cluster version in effect.
         codec: Encodes and decodes the object.
@@ -106,7 +111,8 @@ class ObjectMachine:
         self._time, self._time_from = 0.0, 0.0  # The time of the last entry, and when it ran.
         self._index = self._term = 0  # Of the last entry that this process has applied.
         self._sessions = Sessions()
-        self.runner = Runner(lambda command: self.on_interrupt(self._index, command))
+        self.keys = IdempotencyKeys()
+        self.runner = Runner(self.methods, lambda command: self.on_interrupt(self._index, command))
         self.lock = threading.RLock()  # Unlike a plain lock, it knows its owner.
         self.is_busy = False
         self.last_runs: dict[str, int] = {}
@@ -174,10 +180,13 @@ class ObjectMachine:
         self._time, self._time_from = max(self._time, entry.appended_at / NANOSECONDS), system.monotonic()
         self._index, self._term = entry.index, entry.term
         self._sessions.end_idle(self._time)
+        self.keys.expire(self._time)
         if not is_command:
             return self._apply_other(command)
+        is_keyed = isinstance(command, KeyedCommand)
+        run = self.run_keyed if is_keyed else self.run_command
         if not command.session:
-            return self._run_timed(command, entry.index)
+            return run(command, entry.index, self._time) if is_keyed else self._run_timed(command, entry.index)
         is_first = self.version is ClusterVersion.FIRST
         if not command.number:
             opened = self._sessions.open(command.session, 0 if is_first else entry.index, self._time)
@@ -191,7 +200,7 @@ class ObjectMachine:
             return _encode(Response(error=SESSION_ENDED if is_first else RESPONSE_DROPPED))
         response = session.responses.get(command.number)
         if response is None:
-            response = self.run_command(command, entry.index, self._time)
+            response = run(command, entry.index, self._time)
             self._sessions.keep(session, command.number, _without_trace(response), may_drop=not is_first)
         return response or _encode(Response(error=RESPONSE_DROPPED))
 
@@ -233,7 +242,8 @@ class ObjectMachine:
     @property
     def snapshot_time(self) -> float:
         """Seconds that a snapshot will take, by the number of objects in the fields."""
-        return SECONDS_PER_OBJECT * sum(len(each) for each in vars(self.state).values() if isinstance(each, Sized))
+        objects = sum(len(each) for each in vars(self.state).values() if isinstance(each, Sized))
+        return SECONDS_PER_OBJECT * objects + SECONDS_PER_KEY * len(self.keys)
 
     def interrupt_snapshot(self) -> None:
         self._is_interrupted = True
@@ -244,7 +254,8 @@ class ObjectMachine:
             raise RaftError("interrupted, since this node may lead")
 
     def snapshot(self) -> ObjectSnapshot:
-        contents = Contents(self.version, self._time, self._sessions.by_token, self.members, self._timers, self.state)
+        sessions, keys = self._sessions.by_token, self.keys.stored
+        contents = Contents(self.version, self._time, sessions, self.members, self._timers, keys, self.state)
         return ObjectSnapshot(contents, self.codec, self._check_interrupted)
 
     def restore(self, source: BinaryIO) -> None:
@@ -268,7 +279,18 @@ class ObjectMachine:
         self._time, self._time_from = found.time, system.monotonic()
         self.state = found.state
         self._sessions = Sessions(found.sessions)
+        self.keys = IdempotencyKeys(found.keys)
         self.on_restore()
+
+    def run_keyed(self, command: KeyedCommand, index: int, time: float) -> bytes:
+        """The same as :meth:`run_command`, unless the command's idempotency key is known, or has no room."""
+        if not command.key:
+            return self.run_command(command, index, time)
+        response = self.keys.response_to(command, time)
+        if response is None:
+            response = self.run_command(command, index, time)
+            self.keys.keep(command, time, _without_trace(limit_response(response, "command")))
+        return response
 
     def run_command(self, command: Command, index: int, time: float) -> bytes:
         """Runs a command whose place in the log is ``index`` and ``time``, and returns the encoded response."""

@@ -21,6 +21,7 @@ from pyraft_lite.objects.server.impurity import is_application
 from pyraft_lite.objects.server.inspection import Inspector
 from pyraft_lite.objects.server.watchdog import CallInterrupted, Watchdog
 from pyraft_lite.program.logs import escape_control
+from pyraft_lite.runtime.api import MethodCalls
 
 _RAISED = Exception, CancelledError, SystemExit, CallInterrupted
 """What the application's code may raise. The last three would end the event loop."""
@@ -39,13 +40,16 @@ class Runner:
     """Runs the application's code.
 
     Args:
+        methods: The commands and queries, by name.
         on_interrupt: Receives the name of a command that was interrupted.
 
     Attributes:
+        calls: Counts the runs of each method.
         is_proposer: Says whether this node proposed the commands of a term, and so answers their callers.
     """
 
-    def __init__(self, on_interrupt: Callable[[str], None]) -> None:
+    def __init__(self, methods: dict[str, Method], on_interrupt: Callable[[str], None]) -> None:
+        self.calls = {name: MethodCalls("command" if each.is_command else "query") for name, each in methods.items()}
         self._commands, self._queries = Watchdog(), Watchdog()  # They may run on different threads.
         self.inspector = Inspector()
         self.is_proposer: Callable[[int], bool] = lambda term: False
@@ -64,15 +68,17 @@ class Runner:
     def run(self, method: Method, state: Base, arguments: dict[str, Any], term: int = 0, *, is_legacy: bool) -> bytes:
         """Runs a query, or a command of an entry of ``term``, and returns the encoded response."""
         watchdog = self._commands if method.is_command else self._queries
-        finish = self.inspector.begin(method, state)
+        began, finish = system.monotonic(), self.inspector.begin(method, state)
         try:
             result = watchdog.run(method.name, method.function, state, arguments)
         except BaseException as error:
             finish(error)
+            self._count(method, began, errors=1)
             if not isinstance(error, _RAISED):
                 raise
             return self._fail(method, type(state), error, term, is_legacy=is_legacy)
         finish(None)
+        self._count(method, began)
         try:
             return method.encode_result(result, is_legacy=is_legacy)
         except CommandError as failure:
@@ -80,11 +86,20 @@ class Runner:
 
     def run_here(self, method: Method, state: Base, arguments: dict[str, Any]) -> tuple[Any] | bytes:
         """Runs a query on its caller's thread. Returns a copy of the result, or the response with an exception."""
+        began = system.monotonic()
         try:
             result = self._queries.run(method.name, method.function, state, arguments)
         except (Exception, CallInterrupted) as error:  # Not SystemExit, which a signal handler may raise here.
+            self._count(method, began, errors=1)
             return self._fail(method, type(state), error, 0, is_legacy=False)
+        self._count(method, began)
         return (method.copy_result(type(state), result),)
+
+    def _count(self, method: Method, began: float, errors: int = 0) -> None:
+        if calls := self.calls.get(method.name):  # Not for the library's own query.
+            calls.count += 1
+            calls.errors += errors
+            calls.seconds += system.monotonic() - began
 
     def has_work(self, method: Method, state: Base) -> bool:
         """Evaluates the condition of a timed command."""

@@ -14,19 +14,22 @@ from grpc_lite.messages import MAX_MESSAGE_BYTES
 from grpc_lite.server.interface import CallContext, HandlerRegistry
 from grpc_lite.status import CallError
 from pyraft_lite.core.errors import RaftError
+from pyraft_lite.objects.codec.arguments import NO_ARGUMENTS
 from pyraft_lite.objects.codec.forms import MismatchError
 from pyraft_lite.objects.errors import UpgradeNeededError
 from pyraft_lite.objects.messages import (
+    MALFORMED,
     REPORT_EFFECTS,
     ClusterVersion,
     Command,
     End,
     Failure,
+    KeyedCommand,
     Outcome,
     SessionCommand,
     Watch,
 )
-from pyraft_lite.objects.methods import Method
+from pyraft_lite.objects.methods import READ_INDEX, Method
 from pyraft_lite.objects.server.checks.guard import StateGuard
 from pyraft_lite.objects.server.checks.peers import Fetch, Question
 from pyraft_lite.objects.server.legacy import Announcement, add_tag, to_member
@@ -38,7 +41,7 @@ from pyraft_lite.runtime.fsm_runner import TURN_TIME
 from pyraft_lite.runtime.operations import resolve_future
 from pyraft_lite.transport.error_codes import status_code
 
-_REQUEST = Command | SessionCommand | End
+_REQUEST = Command | SessionCommand | KeyedCommand | End
 
 _decoder = cache(msgspec.msgpack.Decoder)
 
@@ -109,19 +112,31 @@ class ObjectService:
     def _checked(self, request: bytes) -> bytes:
         """Returns the entry for a command. Nothing unchecked enters the log."""
         is_first = self._machine.version is ClusterVersion.FIRST
-        command: Command | End = _decode(add_tag(request), Command if is_first else _REQUEST)
+        command: Command | End = _decode(add_tag(request), Command | KeyedCommand if is_first else _REQUEST)
         if not command.session:
             raise ValueError("malformed request: only a leader proposes commands without a session")
         if isinstance(command, Command) and command.number:
-            try:
-                method = self._machine.check(command.method, command.arguments, is_command=True)
-                arguments = self.versions.admit(method, bytes(command.arguments))
-            except (UpgradeNeededError, MismatchError) as error:
-                raise _upgrade_needed(error) from None
-            command = msgspec.structs.replace(command, arguments=msgspec.Raw(arguments))
+            command = self.admit(command)
         elif isinstance(command, Command):
             command = Command(command.session)
         return msgspec.msgpack.encode(command)
+
+    def admit(self, command: Command) -> Command:
+        """Returns a call of a command as the log may have it.
+
+        Raises:
+            CallError: A member could not run it.
+            ValueError: The arguments do not fit.
+        """
+        try:
+            method = self._machine.check(command.method, command.arguments, is_command=True)
+            if isinstance(command, KeyedCommand):
+                self.versions.require_newest(method.name)
+                command = method.with_fingerprint(command)
+            arguments = self.versions.admit(method, bytes(command.arguments))
+        except (UpgradeNeededError, MismatchError) as error:
+            raise _upgrade_needed(error) from None
+        return msgspec.structs.replace(command, arguments=msgspec.Raw(arguments))
 
     async def announce(self, request: bytes, context: object) -> bytes:
         announcement = _decode(request, Announcement)
@@ -186,6 +201,8 @@ class ObjectService:
         return self._guard.state(_decode(request, Fetch))
 
     def _check(self, query: Command | Watch) -> Method:
+        if query.method == READ_INDEX.name and isinstance(query, Command) and query.arguments == NO_ARGUMENTS:
+            return READ_INDEX
         try:
             return self._machine.check(query.method, query.arguments, is_command=False)
         except UpgradeNeededError as error:
@@ -226,7 +243,7 @@ def _decode(request: bytes, kind: Any) -> Any:
     try:
         return _decoder(kind).decode(request)
     except (msgspec.DecodeError, RecursionError) as error:
-        raise ValueError(f"malformed request: {error}") from None
+        raise ValueError(f"{MALFORMED}: {error}") from None
 
 
 def add_to_server(name: str, service: ObjectService, server: HandlerRegistry) -> None:

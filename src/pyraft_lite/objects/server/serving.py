@@ -18,12 +18,15 @@ from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.messages import ClusterVersion, Member
 from pyraft_lite.objects.server.checks.comparison import Comparison
 from pyraft_lite.objects.server.checks.guard import StateGuard
+from pyraft_lite.objects.server.inspect_service import add_inspect_service
 from pyraft_lite.objects.server.inspection import Inspector
+from pyraft_lite.objects.server.json_service import add_json_service
 from pyraft_lite.objects.server.legacy import to_announcement
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.objects.server.service import ObjectService, add_to_server
 from pyraft_lite.objects.server.timers import Timers
 from pyraft_lite.runtime import State
+from pyraft_lite.runtime.api import Application
 
 logger = logging.getLogger("node")
 
@@ -66,6 +69,11 @@ async def serving(
         service = ObjectService(node.raft, machine, guard)
         add = partial(add_to_server, kind.__name__)
         node.add_service(kind.__name__, service, add, streams=MAX_WATCHERS, peers_only=["Announce", "Compare", "State"])
+        add_json_service(node, kind, machine, service)
+        add_inspect_service(node, kind, machine)
+        node.raft.application = Application(
+            kind.__name__, options.version, machine.runner.calls, lambda: (len(machine.keys), machine.keys.limit)
+        )
         commands = [each for each in machine.methods.values() if each.is_command]
         parameters, shapes = {x.name: x.parameters for x in commands}, {x.name: x.shape for x in commands}
         member = Member(node.raft.id, max(ClusterVersion), parameters, shapes)

@@ -1,7 +1,7 @@
 """Snapshots of a replicated class: arrays of MessagePack.
 
-The elements are a head that tells the cluster version; the clock of the log; the sessions; the members and timers; and
-the parts of the state, which end with its marks from cluster version 4.
+The elements are a head that tells the cluster version; the clock of the log; the sessions; the members, timers and
+idempotency keys; and the parts of the state, which end with its marks from cluster version 4.
 """
 
 from collections.abc import Callable
@@ -13,6 +13,7 @@ from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.codec.state import StateCodec
 from pyraft_lite.objects.messages import ClusterVersion, Member
 from pyraft_lite.objects.server import legacy
+from pyraft_lite.objects.server.idempotency import StoredKeys
 from pyraft_lite.objects.server.sessions import Session
 from pyraft_lite.runtime.fsm import Sink
 
@@ -31,7 +32,14 @@ class Contents(NamedTuple):
     sessions: dict[int, Session]
     members: dict[str, Member]
     timers: dict[str, int]
+    keys: StoredKeys | None
     state: Any
+
+
+class _Cluster(NamedTuple):
+    members: dict[str, Member]
+    timers: dict[str, int]
+    keys: StoredKeys | None = None
 
 
 class ObjectSnapshot:
@@ -42,14 +50,14 @@ class ObjectSnapshot:
     """
 
     def __init__(self, contents: Contents, codec: StateCodec, check: Callable[[], object]) -> None:
-        version, time, sessions, members, timers, state = contents
+        version, time, sessions, members, timers, keys, state = contents
         self._unchecked = type(state) if version is ClusterVersion.FIRST else None
         is_legacy = version < ClusterVersion.EXACT_CALLS
         if version is ClusterVersion.FIRST:
             head, *parts = legacy.encode_state(state)
         else:
             head, *parts = _encode(_HEADS[version]), *codec.encode(state, check, marks=not is_legacy)
-        cluster = legacy.encode_announcements(members, timers) if is_legacy else _encode((members, timers))
+        cluster = legacy.encode_announcements(members, timers) if is_legacy else _encode((members, timers, keys))
         self.parts = (head, _encode(time), _encode(sessions), cluster, *parts)
 
     def persist(self, sink: Sink) -> None:
@@ -75,8 +83,5 @@ def read_snapshot(snapshot: bytes, kind: type, codec: StateCodec) -> Contents:
     version = next((each for each in _HEADS if _HEADS[each] == _decode(head)), ClusterVersion.FIRST)
     is_first, is_legacy = version is ClusterVersion.FIRST, version < ClusterVersion.EXACT_CALLS
     state = legacy.decode_state(kind, _decode(head), parts[0]) if is_first else codec.decode(parts, marks=not is_legacy)
-    if is_legacy:
-        members, timers = legacy.decode_announcements(cluster)
-    else:
-        members, timers = _decode(cluster, type=tuple[dict[str, Member], dict[str, int]])
-    return Contents(version, _decode(time), _decode(sessions, type=dict[int, Session]), members, timers, state)
+    found = _Cluster(*legacy.decode_announcements(cluster)) if is_legacy else _decode(cluster, type=_Cluster)
+    return Contents(version, _decode(time), _decode(sessions, type=dict[int, Session]), *found, state)

@@ -73,9 +73,7 @@ class Versions:
                     raise UpgradeNeededError(
                         f"{text}: {error.describe(method.arguments.names)}; finish the upgrade"
                     ) from None
-        if self._machine.version is ClusterVersion.EXACT_CALLS:
-            return arguments
-        if method.name not in self._machine.nesting:
+        if self._machine.version is not ClusterVersion.EXACT_CALLS and method.name not in self._machine.nesting:
             if not is_exact(arguments):
                 return arguments
             is_mixed = any(each.version < ClusterVersion.EXACT_CALLS for each in announced)
@@ -83,8 +81,14 @@ class Versions:
                 old := method.arguments.to_compatible(arguments)
             ):
                 return old
-        self._waiting.add(method.name)
-        raise UpgradeNeededError(f"{WAITS}: {method.name} needs {self._need()}")
+        self.require_newest(method.name)
+        return arguments
+
+    def require_newest(self, command: str) -> None:
+        """Raises UpgradeNeededError for a call of a command, unless the cluster has the newest version."""
+        if self._machine.version is not ClusterVersion.EXACT_CALLS:
+            self._waiting.add(command)
+            raise UpgradeNeededError(f"{WAITS}: {command} needs {self._need()}")
 
     def notice(self) -> str:
         """Returns a sentence that names the members for which calls have waited; "" if there are none."""
