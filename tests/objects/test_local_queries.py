@@ -14,7 +14,9 @@ import pytest
 from pyraft_lite import CommandError, Replicated, command, query
 from pyraft_lite.clients.leader_channel import LeaderChannel
 from pyraft_lite.objects.codec.packing import Packer
+from pyraft_lite.objects.server.local_queries import LocalQueries
 from pyraft_lite.testing.processes import free_ports
+from tests.objects.test_machine import snapshot_of
 
 hooks = {}
 """Functions that methods call, by name. They let a test stop a method halfway."""
@@ -96,26 +98,45 @@ def test_a_local_query_runs_on_the_calling_thread_and_returns_a_copy(accounts):
         accounts.balance(2)
 
 
-def test_a_local_query_never_sees_half_a_command(accounts):
+def test_a_local_query_never_sees_half_a_command(accounts, monkeypatch):
     reached, resume = stop_at("move")
+    run = LocalQueries.run
+    monkeypatch.setattr(LocalQueries, "run", lambda *arguments: (run(*arguments), resume.set())[0])
     with ThreadPoolExecutor() as threads:
         threads.submit(accounts.move)
         assert reached.wait(30)
-        reading = threads.submit(accounts.all)
-        time.sleep(0.1)
-        resume.set()
-        assert reading.result() == [98, 2]
+        assert accounts.all() == [98, 2]
 
 
-def test_a_command_waits_for_a_local_query(accounts):
+def test_a_command_waits_for_a_local_query(node, accounts):
     reached, resume = stop_at("all")
     with ThreadPoolExecutor() as threads:
         reading = threads.submit(accounts.all)
         assert reached.wait(30)
         moving = threads.submit(accounts.move)
-        time.sleep(0.1)
+        while not (node._client._machine.is_busy or moving.done()):
+            time.sleep(0.001)
         resume.set()
         assert (reading.result(), moving.result()) == ([99, 1], 2)
+
+
+def test_a_local_query_never_sees_half_a_restore_or_a_repair(node, accounts, monkeypatch):
+    machine = node._client._machine
+    snapshot = snapshot_of(machine).read()
+    accounts.move()
+
+    async def install():  # Both replace the state in this way.
+        machine.install(*machine.load(snapshot))
+
+    reached, resume = stop_at("install")
+    run, on_restore = LocalQueries.run, machine.on_restore
+    machine.on_restore = lambda: (hook("install"), on_restore())
+    monkeypatch.setattr(LocalQueries, "run", lambda *arguments: (run(*arguments), resume.set())[0])
+    installing = node._thread.submit(install())
+    assert reached.wait(30)
+    assert accounts.thread() != threading.get_ident()
+    installing.result()
+    assert accounts.halves() == (99, 1)
 
 
 async def test_a_slow_command_does_not_block_the_event_loop_of_a_reader(node):

@@ -6,6 +6,7 @@ from functools import partial
 from unittest.mock import patch
 
 import grpc
+import msgspec
 import pytest
 
 from grpc_lite.status import CallError
@@ -136,3 +137,24 @@ def test_a_leader_of_a_previous_release_gets_each_query_alone():
 
     with patch.object(ObjectService, "queries", unknown):
         with_shelf(story)
+
+
+async def test_a_lone_caller_sends_from_its_own_task_and_a_burst_is_batched_again():
+    sent = []
+
+    async def attempt(name, request, timeout):
+        _, calls = msgspec.msgpack.decode(request)
+        sent.append((asyncio.current_task(), calls))
+        await asyncio.sleep(0)
+        return msgspec.msgpack.encode((1, calls))
+
+    async def send(request):
+        return await sender.send(request, asyncio.get_running_loop().time() + 60)
+
+    sender = Sender(attempt, "Command", "Commands")
+    assert [await send(each) for each in (b"a", b"b", b"c")] == [b"a", b"b", b"c"]
+    assert sent[-1][0] is asyncio.current_task()
+    for batches in ([[b"d"], [b"e", b"f"]], [[b"d", b"e", b"f"]]):
+        sent.clear()
+        assert await asyncio.gather(*map(send, (b"d", b"e", b"f"))) == [b"d", b"e", b"f"]
+        assert [calls for _, calls in sent] == batches

@@ -8,11 +8,12 @@ from functools import partial
 
 import pytest
 
-from pyraft_lite import Replicated, command, query
+from pyraft_lite import Replicated, call_timeout, command, query
 from pyraft_lite.objects.server import serving
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import free_ports
 from pyraft_lite.testing.simulation import play
+from pyraft_lite.testing.world.loop import PROCESS
 
 
 @dataclass
@@ -148,8 +149,13 @@ def test_a_deposed_leader_gives_no_first_result():
             deposed.process.pause()
             network.disturb(network.cut, [x for host in others for x in ((host, deposed.host), (deposed.host, host))])
             await other.set(2)
+            end_cut = network.disturb(network.cut, [(host, PROCESS.get().host) for host in others])
             deposed.process.resume()
-            assert await tank.wait(Tank.glance) == 2
+            with pytest.raises(TimeoutError, match="glance got no response within 5 s"):
+                await tank.wait(Tank.glance, timeout=5)
+            end_cut()
+            with call_timeout(60):
+                assert await tank.wait(Tank.glance) == 2
 
     with_tank(story)
 

@@ -69,7 +69,7 @@ class Sender:
         self._flushing: asyncio.Handle | None = None
         self._sending: dict[asyncio.Task[None], list[_Call]] = {}
         self._alone_until = 0.0
-        self._has_one_caller = False  # The last batch had one call, which has finished.
+        self._has_one_caller = False  # The last batch had one call.
         self.index = 0
 
     def send(self, request: bytes, deadline: float) -> Awaitable[bytes]:
@@ -78,7 +78,7 @@ class Sender:
         if self._alone_until and loop.time() < self._alone_until:
             return self._send_single(request, deadline)
         call, is_large = _Call(request, deadline, loop.create_future()), len(request) > LARGE_CALL
-        if self._has_one_caller and not self._waiting and not self._sending:
+        if self._has_one_caller and not self._waiting and all(task.done() for task in self._sending):
             return self._send_now(call)
         if is_large:
             self._flush()
@@ -91,7 +91,7 @@ class Sender:
 
     async def _send_now(self, call: _Call) -> bytes:
         """Sends a call from the caller's task, which saves a task and three turns of the event loop."""
-        self._has_one_caller = False
+        self._has_one_caller = False  # Calls that start meanwhile are batched.
         await self._send_batch([call])
         self._has_one_caller = not self._waiting and not self._sending
         return await call.outcome
@@ -106,11 +106,11 @@ class Sender:
     def _start(self, batch: list[_Call]) -> None:
         task = asyncio.get_running_loop().create_task(self._send_batch(batch))
         self._sending[task] = batch
+        self._has_one_caller = len(batch) == 1
         task.add_done_callback(self._sent)
 
     def _sent(self, task: asyncio.Task[None]) -> None:
         batch = self._sending.pop(task)
-        self._has_one_caller = len(batch) == 1
         error = CallError(grpc.StatusCode.CANCELLED, "cancelled") if task.cancelled() else task.exception()
         if isinstance(error, Exception):  # No timer would wake the callers.
             for call in batch:
