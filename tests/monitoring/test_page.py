@@ -15,6 +15,7 @@ import pytest
 from axe_playwright_python.sync_playwright import Axe  # type: ignore[import-untyped]
 from playwright.sync_api import Browser, Page, Route, expect, sync_playwright
 
+from pyraft_lite.locks import Locks
 from pyraft_lite.testing.processes import PATIENCE, LocalClusterError, free_ports
 from tests.e2e.harness import FLAGS, Cluster
 from tests.node.guarded_nodes import AWKWARD, difference, guarded_nodes
@@ -208,3 +209,12 @@ def test_the_page_continues_with_another_member(cluster: ClusterWithPages, brows
     expect(page.locator("#headline")).to_have_text("no member answers")
     cluster.start("nodeB")
     expect(page.locator("#source")).to_have_text("Connected to nodeB")
+
+
+def test_the_page_shows_the_class_and_its_version_as_text(tmp_path: Path, browser: Browser) -> None:
+    address, http = (f"127.0.0.1:{port}" for port in free_ports(2))
+    with Locks.node(address, data=tmp_path, bootstrap=True, http_address=http, version="<b>2.1"):
+        page = browser.new_page()
+        page.goto(f"http://{http}/")
+        expect(page.locator("#members [data-application]")).to_have_text("Locks <b>2.1")
+        check_accessibility(page)
