@@ -33,8 +33,10 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
     """Stands between the server and the methods of a service. Generated code registers the methods here.
 
     Args:
-        stub: The generated stub, to forward calls; None: clients have to find the leader.
-        unrepeatable: See :meth:`~pyraft_lite.node.node.Node.add_service`.
+        stub: The generated stub, to forward calls; None: clients have to find the leader. A method that
+            the stub lacks always runs on this node.
+        unrepeatable: See :meth:`~pyraft_lite.node.node.Node.add_service`. A mapping has a function for each unary
+            method, which says whether a request that failed with a RaftError or CallError is unrepeatable.
     """
 
     follows_leader = True
@@ -99,7 +101,10 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
                 return await forward(request)
         except _ERRORS as error:
             had_no_effect = isinstance(error, RaftError) and not self._may_have_led(before)
-            await self._abort(name, error, context, retriable=had_no_effect or name not in self._unrepeatable)
+            retriable = had_no_effect or name not in self._unrepeatable
+            if not retriable and isinstance(self._unrepeatable, Mapping) and isinstance(error, RaftError | CallError):
+                retriable = not self._unrepeatable[name](request, error)
+            await self._abort(name, error, context, retriable=retriable)
 
     async def answer_all(
         self, name: str, method: Callable[..., Any], request: Any, context: CallContext
@@ -127,7 +132,7 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
             await abort_with(context, error, retriable=retriable)
         if isinstance(error, CallError):
             code, details = error.status
-            is_ambiguous = code is grpc.StatusCode.UNAVAILABLE and not retriable
+            is_ambiguous = code in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED) and not retriable
             await context.abort(grpc.StatusCode.UNKNOWN if is_ambiguous else code, details)
         # The error may come from a library, and mean a fault of the service instead of the request.
         place = traceback.extract_tb((error.__cause__ or error).__traceback__)[-1]
@@ -141,12 +146,13 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
             return None
         return self._method_at(address, name, context)
 
-    def _method_at(self, address: str, name: str, context: CallContext, *metadata: Any) -> Callable[[Any], Any]:
+    def _method_at(self, address: str, name: str, context: CallContext, *metadata: Any) -> Callable[[Any], Any] | None:
         assert self._stub is not None
         if address not in self._channels:
             self._channels[address] = Channel(address, self._security.outgoing)
         client = b",".join(context.peer_identities() or ()).decode()
-        method = getattr(self._stub(self._channels[address]), name)
+        if (method := getattr(self._stub(self._channels[address]), name, None)) is None:
+            return None
         return partial(method, timeout=context.time_remaining(), metadata=((FORWARDED, client), *metadata))
 
     async def _relay(self, call: Any) -> AsyncGenerator[Any, None]:

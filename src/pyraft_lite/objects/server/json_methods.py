@@ -1,0 +1,75 @@
+"""A command or query as JSON clients see it."""
+
+import inspect
+import json
+import re
+from typing import Any, get_type_hints
+
+from pyraft_lite.objects.codec.exceptions import unpack_exception
+from pyraft_lite.objects.codec.json_values import JsonType
+from pyraft_lite.objects.messages import RESPONSE_DROPPED, ExactResponse
+from pyraft_lite.objects.methods import Method
+from pyraft_lite.pb.raft_calls_pb2 import MethodDescription, Outcome, Raised
+
+MAX_RESULT_BYTES = 4_000_000
+"""Leaves room for the rest of a gRPC message."""
+
+
+class JsonMethod:
+    """Describes a method, validates its arguments, and converts its responses."""
+
+    def __init__(self, kind: type, method: Method) -> None:
+        self._kind, self.method = kind, method
+        signature = inspect.signature(method.function)
+        _, *parameters = signature.parameters.values()
+        self._required = [each.name for each in parameters if each.default is each.empty]
+        plain, hints = (get_type_hints(method.function, include_extras=extras) for extras in (False, True))
+        shown = [each.replace(annotation=plain.get(each.name, each.empty)) for each in parameters]
+        signature = signature.replace(parameters=shown, return_annotation=plain.get("return", signature.empty))
+        query = MethodDescription.LOCAL_QUERY if method.is_local else MethodDescription.QUERY
+        self.description = MethodDescription(
+            name=method.name,
+            kind=MethodDescription.COMMAND if method.is_command else query,
+            signature=method.name
+            + re.sub(r"\b(?<!['\"])(\w+\.)+(?=[A-Z])", "", str(signature)).replace("NoneType", "None"),
+            doc=inspect.getdoc(method.function) or "",
+        )
+        try:
+            self._parameters = {x.name: JsonType(hints.get(x.name, Any), x.name) for x in parameters}
+            self._result = JsonType(hints.get("return", Any))
+            properties = {name: each.schema for name, each in self._parameters.items()}
+            schema = {
+                "type": "object",
+                "properties": properties,
+                "required": self._required,
+                "additionalProperties": False,
+            }
+            schemas = json.dumps(schema), json.dumps(self._result.schema)
+        except Exception as error:
+            self.description.unsupported = f"JSON cannot express {method.name}: {error}"
+        else:
+            self.description.arguments_schema, self.description.result_schema = schemas
+
+    def encode_arguments(self, data: dict[str, Any]) -> bytes:
+        """Validates parsed JSON, and returns the arguments as a Python client sends them."""
+        problems = [f"{name!r:.100} is unknown" for name in data if name not in self._parameters]
+        problems += [f"{name!r} is missing" for name in self._required if name not in data]
+        if problems:
+            raise ValueError(f"{', '.join(problems[:10])}: call {self.description.signature}")
+        return self.method.encode_arguments((), {x: self._parameters[x].load(each) for x, each in data.items()})
+
+    def outcome(self, response: ExactResponse) -> Outcome:
+        """Converts the response of a call that ran."""
+        if response.error == RESPONSE_DROPPED:
+            return Outcome(dropped=True)
+        try:
+            if response.error:
+                name = response.raised.name.rpartition(".")[2] if response.raised else response.error
+                text = str(unpack_exception(self._kind, response)).encode(errors="backslashreplace").decode()
+                return Outcome(raised=Raised(type=name, message=text[:100_000]))
+            if len(result := self._result.dump(self.method.decode_result(response))) > MAX_RESULT_BYTES:
+                raise ValueError(f"it has {len(result)} bytes, at most {MAX_RESULT_BYTES}")
+            return Outcome(result=result)
+        except Exception as error:  # A status would say that the method did not run.
+            text = f"{self.method.name} ran, but its outcome cannot be sent as JSON: {error!r:.1000}"
+            return Outcome(raised=Raised(type="CommandError", message=text))
