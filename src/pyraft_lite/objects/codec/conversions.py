@@ -91,11 +91,11 @@ def convert(value: Any, hint: Any) -> Any:
     data = encode(value)
     converted = msgspec.msgpack.decode(data, type=unfrozen(hint), dec_hook=_decode_other)
     if hint not in (Any, msgspec.Raw) and not isinstance(value, str):
-        _check_keys(msgspec.msgpack.decode(data), converted)
+        check_keys(msgspec.msgpack.decode(data), converted)
     return converted
 
 
-def _check_keys(before: Any, after: Any) -> None:
+def check_keys(before: Any, after: Any) -> None:
     """Checks that records and dictionaries have kept all keys."""
     if isinstance(before, dict) and not isinstance(after, dict):
         names = getattr(after, "__struct_encode_fields__", ())
@@ -109,7 +109,7 @@ def _check_keys(before: Any, after: Any) -> None:
         for key, each in before.items():
             if key not in after:
                 raise MismatchError(f"{key!r:.100} would be lost: remove it, or add it to the annotated class")
-            _check_keys(each, after[key])
+            check_keys(each, after[key])
     elif isinstance(before, list) and isinstance(after, list | tuple | deque):
         for pair in zip(before, after, strict=False):
-            _check_keys(*pair)
+            check_keys(*pair)
