@@ -13,7 +13,7 @@ from tests.transport.peers import listening
 
 async def ask(request: ServerReflectionRequest) -> ServerReflectionResponse:
     engine = chosen_engine()
-    add_reflection(engine, ["Example", "RaftAdmin", "RaftTransport", "grpc.health.v1.Health"])
+    add_reflection(engine, ["WithoutProto", "Example", "RaftAdmin", "RaftTransport", "grpc.health.v1.Health"])
     async with listening(engine) as address, grpc.aio.insecure_channel(address) as channel:
         call = ServerReflectionStub(channel).ServerReflectionInfo(iter([request]))
         (response,) = [response async for response in call]
