@@ -8,12 +8,13 @@ import logging
 import os
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any, Protocol
 
 from grpc_lite import system
 from pyraft_lite.objects.client.threads import BlockingCalls
 from pyraft_lite.objects.errors import OutcomeUnknownError, UpgradeNeededError
+from pyraft_lite.objects.inheritance import hidden_methods
 from pyraft_lite.objects.replicated import Replicated, command, idempotency_key, query
 from pyraft_lite.objects.start import serve
 
@@ -70,6 +71,8 @@ class Hold:
         if isinstance(self._locks._client, BlockingCalls) is not is_blocking:
             right = "async with" if is_blocking else "with"
             raise TypeError(f"the connection was opened by `{right}`: hold its locks by `{right}`, too")
+        if hidden := _hidden_commands(type(self._locks).__bases__[-1]):
+            raise TypeError(f"cannot hold a lock, since another base hides Locks.{hidden[0]}: rename that method")
         self._is_entered = True
         self._process = os.getpid()
         self._client = system.randbits(63)
@@ -205,6 +208,13 @@ class Hold:
             raise LockLostError(f"the lock {self._name} was lost while the block ran") from self._cause
 
 
+@lru_cache(64)
+def _hidden_commands(kind: type) -> list[str]:
+    """Returns the names under which a hold would call the commands of another base."""
+    hidden = hidden_methods(kind, [Locks]) if issubclass(kind, Locks) else ()
+    return sorted({each.name for each in hidden} & {"enter", "leave", "renew", "release"})
+
+
 class _NewHold(Protocol):
     def __call__(self, name: str, seconds: float = 30, timeout: float | None = None) -> Hold: ...
 
@@ -227,7 +237,7 @@ class Locks(Replicated):
 
     hold = _HoldMethod()
 
-    def _has_expired(self) -> bool:
+    def _has_expired_lock(self) -> bool:
         return any(holder.until <= self.log.time for holder in self.holders.values())
 
     def _token_of(self, name: str, client: int) -> int | None:
@@ -294,7 +304,7 @@ class Locks(Replicated):
         self._free(name)
         return True
 
-    @command(every=0.5, when=_has_expired)
+    @command(every=0.5, when=_has_expired_lock)
     def expire(self) -> None:
         for name in [name for name, holder in self.holders.items() if holder.until <= self.log.time]:
             self._free(name)

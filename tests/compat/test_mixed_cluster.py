@@ -4,11 +4,13 @@ import os
 import shutil
 import subprocess
 import sys
+from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
 
 from pyraft_lite import UpgradeNeededError, call_timeout
+from pyraft_lite.locks import Locks
 from pyraft_lite.testing import LocalCluster
 from tests.compat.till import Payment, Price, Till
 from tests.docs.walk_through import ROOT
@@ -24,6 +26,11 @@ def old_sources(tmp_path):
         pytest.skip("needs the repository's history")
     shutil.unpack_archive(archive, tmp_path / "old", filter="data")
     return tmp_path / "old/src"
+
+
+@dataclass
+class Shop(Till, Locks):
+    pass
 
 
 class MixedCluster(LocalCluster):
@@ -80,3 +87,19 @@ def test_calls_go_through_a_rolling_upgrade_or_wait_for_its_end(tmp_path, old_so
         cluster.pay_with_old_client()
         assert (till.count(Payment(1)), till.count(Payment(2))) == (3, 2)
         cluster.wait_until_equal()
+
+
+def test_adding_a_base_is_a_rolling_upgrade(tmp_path, old_sources):
+    with MixedCluster(tmp_path / "nodes", old_sources) as cluster, Shop.connect(cluster.addresses, 30) as shop:
+        cluster.kind = Shop
+        cluster.lead("b")
+        shop.pay((Payment(2),))
+        cluster.operate("b", "Snapshot")
+        cluster.upgrade("b")
+        for leader in cluster.nodes:
+            cluster.lead(leader)
+            assert shop.pay((Payment(2),)) == (Payment(2),)
+            with pytest.raises(UpgradeNeededError, match="acquire"):
+                shop.acquire("stock")
+        cluster.pay_with_old_client()
+        assert (shop.count(Payment(1)), shop.count(Payment(2))) == (1, 3)

@@ -1,5 +1,107 @@
 """Several replicated classes on one cluster, as the bases of one class."""
 
+import inspect
+import sys
+import warnings
+from collections.abc import Iterable
+from types import CodeType
+from typing import Any
+
+from pyraft_lite.objects.codec.classes import lineage_of
+from pyraft_lite.objects.codec.records import fields_of
+from pyraft_lite.objects.methods import METHOD, Method, methods_of
+
+_IGNORED = {"renamed_fields", "removed_fields", "_abc_impl", "_is_protocol"}
+"""The first two are merged from all bases. Python adds the others."""
+
 
 def check_bases(kind: type) -> None:
-    """Checks that the bases of a new class do not hide each other's members."""
+    """Warns of each name that one base of a new class hides from an unrelated one, unless the class defines it.
+
+    Raises:
+        TypeError: A timed command is hidden, so it would never run.
+    """
+    if len(kind.__bases__) < 2 or "__dataclass_fields__" in vars(kind):  # slots=True creates a class a second time.
+        return
+    app = kind.__name__
+    for base in kind.__bases__:
+        for name, (winner, loser) in _hidden(kind, base).items():
+            first, second = f"{winner.__name__}.{name}", f"{loser.__name__}.{name}"
+            if _is_timed(vars(loser).get(name)):
+                advice = f"rename one of them, or define a timed command {name} in {app} that calls {second}.on(self)"
+                advice += f" and {first}.on(self)" if _is_timed(vars(winner).get(name)) else ""
+                raise TypeError(f"in {app}, {first} hides the timed command {second}, which would never run: {advice}")
+            if name not in vars(kind):
+                text = f"in {app}, {first} hides {second}: rename one of them, or define {name} in {app}"
+                warnings.warn(text, RuntimeWarning, stacklevel=3)
+
+
+def hidden_methods(kind: type, bases: Iterable[type]) -> set[Method]:
+    """Returns the commands and queries of some bases that an unrelated base hides in ``kind``."""
+    hidden = {base: _hidden(kind, base) for base in bases}
+    return {method for base in hidden for name, method in methods_of(base).items() if name in hidden[base]}
+
+
+def service_names(kind: type) -> dict[str, list[type]]:
+    """Returns the names that clients may know a class by, with the classes that they stand for.
+
+    These are its own name, which comes first, the names of its replicated bases, and all aliases (``Old = New``).
+    """
+    names: dict[str, list[type]] = {}
+    for each in lineage_of(kind):
+        scopes = [getattr(sys.modules.get(owner.__module__), "__dict__", {}) for owner in (each, kind)]
+        for name in (each.__name__, *(name for scope in scopes for name, value in [*scope.items()] if value is each)):
+            names.setdefault(name, []).append(each)
+    return names
+
+
+def _hidden(kind: type, base: type) -> dict[str, tuple[type, type]]:
+    """Returns the members of a base that ``kind`` loses, each with the class that hides it and the one that has it."""
+    members = {each: _members_of(each) for each in kind.__mro__}
+    owners = {name: each for each in reversed(base.__mro__) for name in members[each]}
+    hidden = {}
+    for name, loser in owners.items():
+        lost = members[loser][name]
+        if getattr(lost, "__isabstractmethod__", False) or vars(loser).get("_is_protocol") or _is_library(loser):
+            continue
+        for each in (each for each in kind.__mro__ if name in members[each]):
+            value = members[each][name]
+            # ``count = Jobs.count`` in a subclass is still the method of Jobs.
+            winner = next(x for x in reversed(each.__mro__) if members[x].get(name, members) is value)
+            if value is lost or issubclass(winner, loser):
+                break
+            if not _calls_super(value, name) or (_is_timed(lost) and not _is_timed(value)):
+                hidden[name] = winner, loser
+                break
+    return hidden
+
+
+def _members_of(kind: type) -> dict[str, Any]:
+    """Returns what the body of a class defines. A field with a factory is not an attribute of its class."""
+    members = {name: value for name, value in vars(kind).items() if _is_written(kind, name, value)}
+    inherited = [x for base in kind.__mro__[1:] for x in vars(base).get("__dataclass_fields__", {}).values()]
+    fields = vars(kind).get("__dataclass_fields__", {})
+    return members | {name: each for name, each in fields.items() if each not in inherited and name in fields_of(kind)}
+
+
+def _is_written(kind: type, name: str, value: object) -> bool:
+    """Returns False for the special members that Python and decorators generate."""
+    if not name.startswith("__"):
+        return name not in _IGNORED
+    return (code := _code_of(value)) is not None and code.co_qualname.endswith(f"{kind.__name__}.{name}")
+
+
+def _is_library(kind: type) -> bool:
+    return kind.__module__.startswith("pyraft_lite.objects.")
+
+
+def _is_timed(value: object) -> bool:
+    return inspect.isfunction(value) and METHOD in vars(value) and vars(value)[METHOD].every > 0
+
+
+def _calls_super(value: object, name: str) -> bool:
+    return (code := _code_of(value)) is not None and {"super", name} <= {*code.co_names}
+
+
+def _code_of(value: object) -> CodeType | None:
+    return getattr(inspect.unwrap(value), "__code__", None) if inspect.isfunction(value) else None

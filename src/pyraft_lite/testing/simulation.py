@@ -15,6 +15,7 @@ from typing import Any, Generic, TypeVar, cast
 
 from pyraft_lite.core import Settings
 from pyraft_lite.node.options import NodeOptions
+from pyraft_lite.objects.inheritance import service_names
 from pyraft_lite.objects.replicated import Replicated
 from pyraft_lite.objects.server import serving
 from pyraft_lite.objects.server.inspection import Inspector
@@ -55,7 +56,7 @@ def simulate(kind: type[T], client: Client[T], seed: int, earlier: type[Replicat
         client: Calls the object. Five clients run this coroutine function again and again. Their calls do not time
             out, since the cluster recovers in the end.
         seed: Determines the faults, and the random numbers that the clients receive.
-        earlier: An earlier version of the class. The nodes begin with it, and are upgraded one after the other.
+        earlier: An earlier version of the class, or of a base. The nodes begin with it, and are upgraded one by one.
 
     Raises:
         Violation: The nodes have different states, for example because a command uses a clock.
@@ -87,8 +88,9 @@ def run_object(
     def serve(version: type[Replicated], options: NodeOptions) -> Coroutine[Any, Any, None]:
         return serving.run(version, replace(options, state_checks=state_checks), inspector)
 
-    if earlier is not None and earlier.__name__ != kind.__name__:
-        raise ValueError(f"{earlier.__name__} cannot be an earlier version of {kind.__name__}: it has another name")
+    if earlier is not None and earlier.__name__ not in service_names(kind):
+        text = f"{earlier.__name__} cannot be an earlier version of {kind.__name__}: it has another name"
+        raise ValueError(f"{text}; make it a base, or add the alias {earlier.__name__} = {kind.__name__}")
     versions: list[type[Replicated]] = [earlier, kind] if earlier else [kind]
     programs = [partial(serve, each) for each in versions]
     return Run(programs, partial(kind.connect, timeout=inf), client, seed, only)

@@ -24,6 +24,7 @@ from pyraft_lite.objects.client.session import ClientSession
 from pyraft_lite.objects.client.sharing import SharedContext, SharedStream
 from pyraft_lite.objects.codec.arguments import NO_ARGUMENTS
 from pyraft_lite.objects.errors import OutcomeUnknownError, UpgradeNeededError
+from pyraft_lite.objects.inheritance import hidden_methods, service_names
 from pyraft_lite.objects.messages import (
     MALFORMED,
     REPORT_EFFECTS,
@@ -37,6 +38,7 @@ from pyraft_lite.objects.messages import (
     decode_response,
 )
 from pyraft_lite.objects.methods import READ_INDEX, Method
+from pyraft_lite.objects.routes import Routes
 from pyraft_lite.program.security import tls_from_environment
 
 MAX_IN_FLIGHT = 256
@@ -70,6 +72,10 @@ class ObjectClient:
         self._tls = tls or tls_from_environment()
         self._node = node
         self._fallback = Fallback()
+        hidden = {name: hidden_methods(kind, bases) for name, bases in service_names(kind).items()}
+        self._hidden = set[Method]().union(*hidden.values())
+        # The nodes of a base would run its hidden method in place of the one that this client calls.
+        self._routes = Routes(name for name in hidden if name == kind.__name__ or not hidden[name])
         self._is_closed = False
         self._process = self._connected_in = 0
         self._use_loop()
@@ -133,6 +139,10 @@ class ObjectClient:
                 raise TimeoutError(f"the call was not sent: {reason}") from None
             raise
 
+    def _check_visible(self, method: Method) -> None:
+        if method in self._hidden:
+            raise TypeError(f"in {self._kind.__name__}, another base hides {method.function.__qualname__}: rename it")
+
     @property
     def time_limit(self) -> float:
         """Seconds until a call that starts now fails."""
@@ -166,6 +176,7 @@ class ObjectClient:
             Exception: The method raised it.
         """
         await self._check_loop()
+        self._check_visible(method)
         deadline = asyncio.get_running_loop().time() + self.time_limit
         method.check_size(arguments)
         key = key or IDEMPOTENCY_KEY.get()
@@ -204,6 +215,7 @@ class ObjectClient:
             TimeoutError: No node could be reached in time.
         """
         await self._check_loop()
+        self._check_visible(method)
         after = await self._read_index() if is_current else 0
         key = method.name, arguments, after
         shared = self._watched.get(key)
@@ -237,9 +249,9 @@ class ObjectClient:
                     if clock() < deadline or channel is not nodes:
                         continue
                     raise TimeoutError(f"no node answers within {self.time_limit:g} s: {nodes.diagnosis}") from None
-                follow = node.unary_stream(f"/{self._kind.__name__}/Watch")
+                request = msgspec.msgpack.encode(Watch(after, method.name, msgspec.Raw(sent)))
                 try:
-                    async for data in follow(msgspec.msgpack.encode(Watch(after, method.name, msgspec.Raw(sent)))):
+                    async for data in self._routes.stream(node, "Watch", request):
                         after, response = msgspec.msgpack.decode(data, type=tuple[int, bytes])
                         if response != last:
                             last = response
@@ -340,7 +352,7 @@ class ObjectClient:
 
     def _attempt(self, name: str, request: bytes, timeout: float) -> Coroutine[Any, Any, bytes]:
         metadata = ((REPORT_EFFECTS, "1"),) if name == "Commands" else ()
-        return self._channel.attempt(f"/{self._kind.__name__}/{name}", request, timeout, metadata)
+        return self._routes.call(self._channel.attempt, name, request, timeout, metadata)
 
     def _leader(self) -> str:
         with suppress(CallError):

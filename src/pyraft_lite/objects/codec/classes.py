@@ -4,20 +4,22 @@ import gc
 import ipaddress
 import pathlib
 import sys
+import warnings
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import MISSING, Field, fields, is_dataclass
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from fractions import Fraction
 from functools import cached_property, partial
-from itertools import islice
+from itertools import chain, islice
 from types import CodeType, FunctionType
 from typing import Any, cast, get_args, get_type_hints
 from weakref import ref
 
 from pyraft_lite.core.errors import StorageError
-from pyraft_lite.objects.codec.records import attributes_of, changes_of, generic_of, is_model, stored_fields
+from pyraft_lite.objects.base import Base
+from pyraft_lite.objects.codec.records import attributes_of, changes_of, fields_of, generic_of, is_model, stored_fields
 from pyraft_lite.objects.codec.standard import unfrozen
 
 STANDARD: dict[str, type] = {
@@ -56,15 +58,20 @@ class Lost:
 
 
 class Names:
-    """The names of the classes of a program, which may import the replicated class, or run its module as a program."""
+    """The names of the classes of a program, which may import the replicated class, or run its module as a program.
 
-    def __init__(self, root: type) -> None:
+    Args:
+        home: The module that is named ""; by default that of the root.
+    """
+
+    def __init__(self, root: type, home: str = "") -> None:
         self._root = root
+        self._home = home or root.__module__
         self._factories: dict[CodeType, list[tuple[FunctionType, Place]]] = {}
         self._lost: dict[str, ref[type]] = {}
 
     def of(self, value: Any) -> tuple[str | None, str]:
-        """Returns the module and the name of a class or function. The module of the root is "".
+        """Returns the module and the name of a class or function.
 
         Raises:
             TypeError: It cannot be found by a name.
@@ -76,14 +83,15 @@ class Names:
             if generic_of(value) is not value:
                 return self.of(generic_of(value))
             raise TypeError(f"{name} has no name by which it can be found: define it at the top of a module")
-        return "" if module == self._root.__module__ else module, name
+        return "" if module == self._home else module, name
 
     def find(self, module: str | None, name: str) -> Any:
         """Returns the class or function with this name. If there is none, returns a stand-in: see ``check_lost``."""
         if module is None:
             return STANDARD[name]
-        own = self._root.__module__
-        found = _look_up(module or own, name) or self._annotated.get(name) or _look_up(own, name)  # It may have moved.
+        found = _look_up(module or self._home, name) or self._annotated.get(name)
+        for each in () if found else lineage_of(self._root):  # It may have moved.
+            found = found or _look_up(each.__module__, name)
         if found is None:
             found = type(name, (Lost,), {})
             self._lost[f"{module}.{name}" if module else name] = ref(found)
@@ -158,6 +166,21 @@ class Names:
         return found
 
 
+def lineage_of(kind: type) -> list[type]:
+    """Returns a class and its replicated bases, without ``Replicated`` itself."""
+    return [kind, *(each for each in kind.__mro__[1:] if issubclass(each, Base) and Base not in (each, each.__base__))]
+
+
+def home_of(root: type, stored: Sequence[str]) -> str:
+    """Returns the module of the base that wrote a snapshot with these fields; "" if the root itself did.
+
+    Snapshots do not name their class, so this is the smallest class that knows all the fields.
+    """
+    writers = [x for x in lineage_of(root) if {*stored} <= {*fields_of(x), *chain(*changes_of(x))}]
+    writer = min(writers, key=lambda each: len(fields_of(each)), default=root)
+    return writer.__module__ if stored and writer is not root else ""
+
+
 def check_declaration(kind: type) -> None:
     """Checks for mistakes that would else show when a command runs.
 
@@ -167,6 +190,11 @@ def check_declaration(kind: type) -> None:
     for each in kind.__mro__:
         if any(isinstance(value, Field) for value in vars(each).values()):
             raise TypeError(f"{each.__name__} has fields, so it needs the decorator @dataclass")
+        if lost := [name for name in fields_of(each) if name not in fields_of(kind)]:
+            text = f"{kind.__name__} needs the decorator @dataclass, or it lacks the field {each.__name__}.{lost[0]}"
+            if not all(hasattr(kind(), name) for name in lost):
+                raise TypeError(text)
+            warnings.warn(text, RuntimeWarning, stacklevel=2)  # It runs, but nodes do not compare the field.
     for field in fields(kind) if is_dataclass(kind) else ():
         place = f"{kind.__name__}.{field.name}"
         if field.init and field.default is MISSING and field.default_factory is MISSING:

@@ -18,7 +18,7 @@ import msgspec
 
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.codec import encoder as tags
-from pyraft_lite.objects.codec.classes import Lost, Names
+from pyraft_lite.objects.codec.classes import Lost, Names, home_of
 from pyraft_lite.objects.codec.records import (
     changes_of,
     default_for,
@@ -76,6 +76,7 @@ class Decoder:
         self._names, self._root, self._marks = names, type(target), marks or {}
         self._lacking: WeakValueDictionary[str, StorageError] = WeakValueDictionary()
         self._parts = parts
+        self._home = ""  # The module that the data names "", if a base of the root has written it.
         self._target = target  # An empty object whose contents come next.
         self._objects: list[Any] = [] if target is None else [target]
         self._empty: deque[Any] = deque()
@@ -89,7 +90,7 @@ class Decoder:
             tags.PAIRS: self._pairs,
             tags.INTEGER: lambda value: int.from_bytes(value[1], "big", signed=True),
             tags.TEXT: lambda value: value[1].decode(errors="surrogatepass"),
-            tags.NAME: partial(self._define, names.find),
+            tags.NAME: partial(self._define, self._find),
             tags.MEMBER: partial(self._define, self._member),
             tags.ZONE: partial(self._define, ZoneInfo),
             tags.FACTORY: partial(self._define, self._factory),
@@ -204,6 +205,9 @@ class Decoder:
         self._definitions[number] = made = make(*self._rest(value))
         return made
 
+    def _find(self, module: str | None, name: str) -> Any:
+        return self._names.find(self._home if module == "" else module, name)
+
     def _lack(self, name: str, advice: str) -> StorageError:
         text = f"the snapshot needs {name}, which this version of the program lacks; {advice}"
         return self._lacking.setdefault(name, _LackingError(text))
@@ -222,8 +226,12 @@ class Decoder:
         return self._names.factory_at(kind, name, depth)
 
     def _shaped(self, value: list[Any]) -> Any:
-        shape = self._define(lambda kind, *fields: _shape(self._marks, kind or self._root, *fields), value[:4])
-        return self._object(shape, value, 4)
+        return self._object(self._define(self._new_shape, value[:4]), value, 4)
+
+    def _new_shape(self, kind: type | None, known: Sequence[str], names: Sequence[str]) -> Shape:
+        if kind is None:
+            self._home = home_of(self._root, known)
+        return _shape(self._marks, kind or self._root, known, names)
 
     def _object(self, shape: Shape, value: list[Any], start: int) -> Any:
         kind, names, defaults, is_simple = shape

@@ -16,7 +16,7 @@ import msgspec
 from fastcrc import crc64
 from msgspec import UNSET
 
-from pyraft_lite.objects.codec.classes import Names
+from pyraft_lite.objects.codec.classes import Names, lineage_of
 from pyraft_lite.objects.codec.encoder import _pack_any
 from pyraft_lite.objects.codec.records import attributes_of, fields_of
 from pyraft_lite.objects.codec.rules import Met, Rule, canonical, compared_fields, is_cache, rule_for, version_of
@@ -77,7 +77,7 @@ class Round:
 
     def __init__(self, state: object, *, is_spot: bool = False) -> None:
         self.state = state
-        self._walks = {name: _Walk(state, is_spot) for name in _fields_of_root(state)}
+        self._walks = {name: _Walk(state, _owner_of(type(state), name), is_spot) for name in _fields_of_root(state)}
         self._allowed = 0
         self.costs = dict.fromkeys(self._walks, 0)
         self.unfinished = {name: walk.run(name) for name, walk in self._walks.items()}
@@ -131,7 +131,8 @@ def compare(own: Slice, theirs: Slice, kind: type) -> tuple[list[str], dict[str,
         elif ours.error or other.error:
             skipped[name] = ours.error or other.error
         elif (ours.digest, ours.is_last) != (other.digest, other.is_last):
-            if changed := next((each for each in other.versions if _has_changed(each, ours, other, kind)), None):
+            owner = _owner_of(kind, name)
+            if changed := next((each for each in other.versions if _has_changed(each, ours, other, owner)), None):
                 skipped[name] = f"the nodes have different versions of {changed.partition(':')[2]}"
             else:
                 different.append(name)
@@ -148,6 +149,11 @@ def _has_changed(name: str, own: Part, theirs: Part, kind: type) -> bool:
         return names.has_lost or _name_of(found, kind) != name or version_of(found) != theirs.versions[name][0]
     except Exception:  # The name means something else here, or an annotation is invalid.
         return True
+
+
+def _owner_of(kind: type, field: str) -> type:
+    """Returns the base that declares a field. Names are relative to it, so its nodes agree with those of a subclass."""
+    return next((each for each in reversed(lineage_of(kind)) if field in fields_of(each)), kind)
 
 
 def _name_of(definition: Any, root: type) -> str:
@@ -176,11 +182,11 @@ class _Walk:
     A shared object is digested wherever it occurs. A reference to an enclosing object is digested as its depth.
     """
 
-    def __init__(self, root: object, is_spot: bool) -> None:
+    def __init__(self, root: object, owner: type, is_spot: bool) -> None:
         self._is_spot = is_spot
         self.cost = 0
         self.held: Part | None = None  # Reported within a large set, where each node is at different elements.
-        self._root = root
+        self._root, self._owner = root, owner
         self._digest = 0
         self._met: Met = {}
         self._rules: dict[type, Rule] = dict.fromkeys(SCALARS, _SCALAR)
@@ -192,7 +198,7 @@ class _Walk:
 
     def part(self, is_last: bool = False) -> Part:
         versions = {
-            _name_of(each, type(self._root)): (version_of(each), crc64.xz(_pack_any(sorted(attributes))))
+            _name_of(each, self._owner): (version_of(each), crc64.xz(_pack_any(sorted(attributes))))
             for each, attributes in self._met.items()
         }
         return Part(self._digest, dict(sorted(versions.items())), is_last)
@@ -290,7 +296,7 @@ class _Walk:
         if kind not in self._rules:
             if (base := canonical(kind)) is not kind:
                 return self._rule(base)
-            self._rules[kind] = rule_for(kind, self._met)._replace(origin=_name_of(kind, type(self._root)))
+            self._rules[kind] = rule_for(kind, self._met)._replace(origin=_name_of(kind, self._owner))
         return self._rules[kind]
 
     def _spend(self, cost: int) -> None:

@@ -22,11 +22,15 @@ _MAX_CHUNKS = 100
 _MAX_FRAMES = 30
 
 
-def pack_exception(kind: type, error: BaseException) -> Raised | None:
-    """Describes an exception that a method of ``kind`` raised; None if it must arrive as a ``CommandError``."""
+def pack_exception(kind: type, error: BaseException, home: str = "") -> Raised | None:
+    """Describes an exception that a method of ``kind`` raised; None if it must arrive as a ``CommandError``.
+
+    Args:
+        home: The module of the method. Names are relative to it, so they are the same for a base and its subclasses.
+    """
     if not isinstance(error, Exception) or isinstance(error, StopIteration | StopAsyncIteration):
         return None  # It would end the caller's process or task, and a coroutine cannot raise the others.
-    names = Names(kind)
+    names = Names(kind, home)
     try:
         module, name = names.of(type(error))
         _, args, *state = _builtin_base(type(error)).__reduce__(error)
@@ -65,13 +69,16 @@ def format_frames(error: BaseException) -> str:
     return "\n".join(lines).encode(errors="backslashreplace").decode()
 
 
-def unpack_exception(kind: type, response: ExactResponse) -> Exception:
+def unpack_exception(kind: type, response: ExactResponse, home: str = "") -> Exception:
     """Returns the exception in a response. It is also an instance of the class that a client of 0.11 raised for it."""
     error = to_exception(kind, response.error, response.details)
     lost: list[str] = []
-    if response.raised is not None:
+    raised = response.raised
+    if raised is None and home not in ("", kind.__module__):  # A legacy response, from the method of a base.
+        raised = Raised("", response.error, [()] * len(response.details), {})
+    if raised is not None:
         with suppress(Exception):  # The class is not imported here, or cannot be rebuilt.
-            error = _rebuild(kind, response.raised, response.details, type(error), lost)
+            error = _rebuild(kind, home, raised, response.details, type(error), lost)
     if response.trace:
         note = f"\nThese attributes could not be sent: {', '.join(lost)}" if lost else ""
         cause = RemoteTraceback(f"on the node (most recent call last):\n{response.trace}{note}")
@@ -79,19 +86,21 @@ def unpack_exception(kind: type, response: ExactResponse) -> Exception:
     return error
 
 
-def _rebuild(kind: type, raised: Raised, details: Sequence[Any], legacy: type, lost: list[str]) -> Exception:
-    own = Names(kind).find(raised.module, raised.name)
+def _rebuild(kind: type, home: str, raised: Raised, details: Sequence[Any], legacy: type, lost: list[str]) -> Exception:
+    own = Names(kind, home).find(raised.module, raised.name)
     if not issubclass(own, Exception):
         raise TypeError(f"{raised.name} is not an exception")
+    if own.__module__ == home and legacy.__name__ == own.__name__ and legacy.__module__ != "builtins":
+        legacy = own  # Not the class with the same name from the module of another base.
     args, attributes = [], {}
     for position, parts in enumerate(raised.args):
         try:
-            args.append(_unpack(kind, parts))
+            args.append(_unpack(Names(kind, home), parts))
         except Exception:
             args.append(details[position])
     for name, parts in raised.attributes.items():
         try:
-            attributes[name] = _unpack(kind, parts)
+            attributes[name] = _unpack(Names(kind, home), parts)
         except Exception:
             lost.append(name)
     error = _construct(own, legacy, args, attributes)
@@ -99,8 +108,7 @@ def _rebuild(kind: type, raised: Raised, details: Sequence[Any], legacy: type, l
     return error
 
 
-def _unpack(kind: type, parts: Sequence[bytes]) -> Any:
-    names = Names(kind)
+def _unpack(names: Names, parts: Sequence[bytes]) -> Any:
     value = Decoder(names, parts).decode()
     if names.has_lost:
         raise LookupError("a class is not imported here")

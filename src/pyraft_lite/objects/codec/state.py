@@ -79,14 +79,16 @@ class StateCodec:
         state = self._kind()
         self._made = {name: getattr(state, name) for name in self._made}
         new = _state_of(state)
-        for name in new:  # Decoding adds them in their order.
+        for name in new:  # So that the missing ones show.
             object.__delattr__(state, name)
         marked = self._decode_marks(parts[-1], new.keys() - fields_of(self._kind).keys()) if marks else {}
         Decoder(self._names, parts, state, marked).decode()
         self._names.check_lost()
         missing = new.keys() - _state_of(state).keys()  # Among them those that are new in this version.
-        for name in missing:
-            object.__setattr__(state, name, new[name])
+        for name, value in (new | _state_of(state)).items():
+            with suppress(AttributeError):  # The order must be that of a node that has replayed the log instead.
+                object.__delattr__(state, name)
+            object.__setattr__(state, name, value)
         if missing and hasattr(state, "__post_init__"):
             self._make_again(state, missing, Decoder(self._names, parts, state, marked))
         return state

@@ -136,7 +136,7 @@ class Runner:
         if method.is_command and self.is_proposer(term) and not _is_deliberate(error, method.function.__module__):
             text = escape_control("".join(format_exception_only(error)).strip()[:500])
             self._bugs.write(f"the command {method.name} raised {text}; its changes remain:\n{format_frames(error)}")
-        return encode_error(kind, error, is_legacy=is_legacy)
+        return encode_error(kind, error, method.function.__module__, is_legacy=is_legacy)
 
 
 def _is_deliberate(error: BaseException, module: str) -> bool:
@@ -149,8 +149,8 @@ def _is_deliberate(error: BaseException, module: str) -> bool:
     return opname[last.tb_frame.f_code.co_code[last.tb_lasti]] == "RAISE_VARARGS"
 
 
-def encode_error(kind: type, error: BaseException, *, is_legacy: bool) -> bytes:
-    """Returns the response with an exception that a method of ``kind`` raised."""
+def encode_error(kind: type, error: BaseException, home: str = "", *, is_legacy: bool) -> bytes:
+    """Returns the response with an exception that a method of ``kind``, from the module ``home``, raised."""
     name = type(error).__name__
     try:
         name, details = describe(kind, error)
@@ -161,5 +161,5 @@ def encode_error(kind: type, error: BaseException, *, is_legacy: bool) -> bytes:
         return _encode(Response(error=name, details=tuple(details)))
     with suppress(Exception):  # Some classes, such as pydantic's, keep their text elsewhere.
         details = details or [*filter(None, [str(error).encode(errors="replace").decode()])]
-    raised, trace = pack_exception(kind, error), format_frames(error)
+    raised, trace = pack_exception(kind, error, home), format_frames(error)
     return _encode(ExactResponse(error=name, details=tuple(details), raised=raised, trace=trace))

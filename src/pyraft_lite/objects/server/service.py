@@ -1,8 +1,9 @@
 """The gRPC service of a replicated class."""
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing
+from copy import copy
 from functools import cache, partial
 from typing import Any, cast
 
@@ -17,6 +18,7 @@ from pyraft_lite.core.errors import RaftError
 from pyraft_lite.objects.codec.arguments import NO_ARGUMENTS
 from pyraft_lite.objects.codec.forms import MismatchError
 from pyraft_lite.objects.errors import UpgradeNeededError
+from pyraft_lite.objects.inheritance import hidden_methods, service_names
 from pyraft_lite.objects.messages import (
     MALFORMED,
     REPORT_EFFECTS,
@@ -29,7 +31,8 @@ from pyraft_lite.objects.messages import (
     SessionCommand,
     Watch,
 )
-from pyraft_lite.objects.methods import READ_INDEX, Method
+from pyraft_lite.objects.methods import READ_INDEX, Method, methods_of
+from pyraft_lite.objects.routes import EXACT_CLASS
 from pyraft_lite.objects.server.checks.guard import StateGuard
 from pyraft_lite.objects.server.checks.peers import Fetch, Question
 from pyraft_lite.objects.server.legacy import Announcement, add_tag, to_member
@@ -59,6 +62,24 @@ class ObjectService:
         self._machine = machine
         self._watched = WatchedQueries(raft, machine)
         self.versions = Versions(raft, machine)
+        self._foreign: dict[str, str] = {}  # The methods that callers must not reach, with the reasons.
+
+    def restricted_to(self, bases: list[type]) -> "ObjectService":
+        """Returns the service for the clients of a base. It rejects the methods that belong to other bases."""
+        kind, view = type(self._machine.state), copy(self)
+        own = {name for base in bases for name in methods_of(base)} - {x.name for x in hidden_methods(kind, bases)}
+        view._foreign = {
+            name: f"on the nodes of {kind.__name__}, {name} is {each.function.__qualname__}, which is not a method of "
+            f"{bases[0].__name__}: give them different names"
+            for name, each in self._machine.methods.items()
+            if name not in own
+        }
+        return view
+
+    def _method_of(self, call: Command | Watch, *, is_command: bool) -> Method:
+        if call.method in self._foreign:
+            raise UpgradeNeededError(self._foreign[call.method])
+        return self._machine.check(call.method, call.arguments, is_command=is_command)
 
     async def command(self, request: bytes, context: object) -> bytes:
         await self.versions.prepare()
@@ -129,7 +150,7 @@ class ObjectService:
             ValueError: The arguments do not fit.
         """
         try:
-            method = self._machine.check(command.method, command.arguments, is_command=True)
+            method = self._method_of(command, is_command=True)
             if isinstance(command, KeyedCommand):
                 self.versions.require_newest(method.name)
                 command = method.with_fingerprint(command)
@@ -204,7 +225,7 @@ class ObjectService:
         if query.method == READ_INDEX.name and isinstance(query, Command) and query.arguments == NO_ARGUMENTS:
             return READ_INDEX
         try:
-            return self._machine.check(query.method, query.arguments, is_command=False)
+            return self._method_of(query, is_command=False)
         except UpgradeNeededError as error:
             raise _upgrade_needed(error) from None
 
@@ -246,16 +267,20 @@ def _decode(request: bytes, kind: Any) -> Any:
         raise ValueError(f"{MALFORMED}: {error}") from None
 
 
-def add_to_server(name: str, service: ObjectService, server: HandlerRegistry) -> None:
-    """Registers the service under the name of its class."""
-    methods = {
-        "Announce": grpc.unary_unary_rpc_method_handler(service.announce),
-        "Command": grpc.unary_unary_rpc_method_handler(service.command),
-        "Commands": grpc.unary_unary_rpc_method_handler(service.commands),
-        "Compare": grpc.unary_unary_rpc_method_handler(service.compare),
-        "Queries": grpc.unary_unary_rpc_method_handler(service.queries),
-        "Query": grpc.unary_unary_rpc_method_handler(service.query),
-        "State": grpc.unary_stream_rpc_method_handler(service.state),
-        "Watch": grpc.unary_stream_rpc_method_handler(service.watch),
-    }
-    server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler(name, methods)])
+def add_to_server(kind: type, service: ObjectService, server: HandlerRegistry) -> None:
+    """Registers the service under the name of its class, those of its bases, and their aliases."""
+    for name, classes in service_names(kind).items():
+        view = service if kind in classes else service.restricted_to(classes)
+        unary, stream = grpc.unary_unary_rpc_method_handler, grpc.unary_stream_rpc_method_handler
+        methods: dict[str, Any] = {}
+        for each in ("Announce", "Command", "Commands", "Compare", "Queries", "Query", "State", "Watch"):
+            method = getattr(view, each.lower())
+            method = method if name == kind.__name__ else partial(_under_other_name, kind, method)
+            methods[each] = stream(method) if each in ("State", "Watch") else unary(method)
+        server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler(name, methods)])
+
+
+def _under_other_name(kind: type, method: Callable[..., Any], request: bytes, context: CallContext) -> Any:
+    if any(name == EXACT_CLASS for name, _ in context.invocation_metadata() or ()):
+        raise CallError(grpc.StatusCode.UNIMPLEMENTED, f"this node runs {kind.__name__}")
+    return method(request, context)

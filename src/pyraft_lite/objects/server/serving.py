@@ -15,7 +15,9 @@ from pyraft_lite.core.errors import OtherNodeError, RaftError, StorageError
 from pyraft_lite.node.node import Node
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.base import Base
+from pyraft_lite.objects.inheritance import service_names
 from pyraft_lite.objects.messages import ClusterVersion, Member
+from pyraft_lite.objects.routes import Routes, unary
 from pyraft_lite.objects.server.checks.comparison import Comparison
 from pyraft_lite.objects.server.checks.guard import StateGuard
 from pyraft_lite.objects.server.inspect_service import add_inspect_service
@@ -67,8 +69,9 @@ async def serving(
         node.raft.before_join = announced.wait  # The leader refuses commands that a member does not know.
         guard = node.raft.guard = StateGuard(node, machine, comparison, options)
         service = ObjectService(node.raft, machine, guard)
-        add = partial(add_to_server, kind.__name__)
-        node.add_service(kind.__name__, service, add, streams=MAX_WATCHERS, peers_only=["Announce", "Compare", "State"])
+        name, *aliases = service_names(kind)
+        add, internal = partial(add_to_server, kind), ["Announce", "Compare", "State"]
+        node.add_service(name, service, add, streams=MAX_WATCHERS, peers_only=internal, aliases=aliases)
         add_json_service(node, kind, machine, service)
         add_inspect_service(node, kind, machine)
         node.raft.application = Application(
@@ -79,7 +82,7 @@ async def serving(
         member = Member(node.raft.id, max(ClusterVersion), parameters, shapes)
 
         async def announce() -> None:
-            await _announce(kind.__name__, options, member, known or listed)
+            await _announce(Routes(service_names(kind)), options, member, known or listed)
             announced.set()
 
         timers = Timers(node.raft, machine, service.versions, guard.leadership)
@@ -103,13 +106,13 @@ async def _with_way_out(options: NodeOptions) -> AsyncIterator[None]:
         raise type(error)(f"{error}; only one process can run this node: {step}") from error
 
 
-async def _announce(name: str, options: NodeOptions, member: Member, nodes: Sequence[str]) -> None:
+async def _announce(routes: Routes, options: NodeOptions, member: Member, nodes: Sequence[str]) -> None:
     """Tells the leader the version of this node, as soon as there is a leader."""
     request, reported = msgspec.msgpack.encode(to_announcement(member)), ""
     while True:
         try:
             async with LeaderChannel(nodes, tls=options.security.outgoing) as channel:
-                await channel.unary_unary(f"/{name}/Announce")(request, timeout=_TIMEOUT)
+                await routes.call(unary(channel), "Announce", request, _TIMEOUT)
                 return
         except CallError as error:
             reason = channel.failure or str(error)

@@ -11,7 +11,9 @@ from grpc_lite import system
 from pyraft_lite.core.errors import NotLeaderError, RaftError
 from pyraft_lite.node.node import Node
 from pyraft_lite.node.options import NodeOptions
+from pyraft_lite.objects.inheritance import service_names
 from pyraft_lite.objects.messages import ClusterVersion
+from pyraft_lite.objects.routes import Routes
 from pyraft_lite.objects.server.checks.comparison import Comparison
 from pyraft_lite.objects.server.checks.leadership import Leadership
 from pyraft_lite.objects.server.checks.peers import Fetch, Peers, Question, Report
@@ -34,7 +36,7 @@ class StateGuard(Guard):
         raft = self._raft = node.raft
         self._machine = machine
         self.comparison = comparison
-        peers = Peers(type(machine.state).__name__, raft, node.channel)
+        peers = Peers(Routes(service_names(type(machine.state))), raft, node.channel)
         self._rounds = Rounds(raft, machine, comparison, peers)
         self._repair = Repair(raft, machine, comparison, peers, options)
         self.leadership = Leadership(raft, machine, comparison, peers, self._rounds)

@@ -10,6 +10,7 @@ from grpc_lite.client.channel import Channel
 from grpc_lite.status import CallError
 from pyraft_lite.core.configuration import Server
 from pyraft_lite.objects.codec.digests import Slice
+from pyraft_lite.objects.routes import Routes, unary
 from pyraft_lite.runtime import Raft
 from pyraft_lite.runtime.transport import TransportError
 
@@ -69,12 +70,12 @@ class Peers:
     """Calls the other nodes.
 
     Args:
-        service: The name of the replicated class.
+        routes: The names of the replicated class.
         channel: Returns the channel to an address.
     """
 
-    def __init__(self, service: str, raft: Raft, channel: Callable[[str], Channel]) -> None:
-        self.service = service
+    def __init__(self, routes: Routes, raft: Raft, channel: Callable[[str], Channel]) -> None:
+        self.routes = routes
         self._raft = raft
         self._channel = channel
 
@@ -86,8 +87,8 @@ class Peers:
     async def ask(self, address: str, question: Question, timeout: float) -> Report | None:
         """Returns the report of a node; None if it gives none within ``timeout`` seconds."""
         try:
-            call = self._channel(address).unary_unary(f"/{self.service}/Compare")
-            return msgspec.msgpack.decode(await call(msgspec.msgpack.encode(question), timeout=timeout), type=Report)
+            send, request = unary(self._channel(address)), msgspec.msgpack.encode(question)
+            return msgspec.msgpack.decode(await self.routes.call(send, "Compare", request, timeout), type=Report)
         except (CallError, TransportError, msgspec.DecodeError):
             return None
 

@@ -141,7 +141,7 @@ class Repair:
         try:
             # A connection of its own, since a large state would delay Raft's requests.
             async with asyncio.timeout(timeout) as limit, Channel(address, self._options.security.outgoing) as source:
-                async for part in source.unary_stream(f"/{self._peers.service}/State")(request):
+                async for part in self._peers.routes.stream(source, "State", request):
                     parts.append(part)
                     limit.reschedule(asyncio.get_running_loop().time() + timeout)
         except TimeoutError:
