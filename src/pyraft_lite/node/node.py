@@ -175,6 +175,7 @@ class Node:
         forward: Callable[[Any], Any] | None = None,
         unrepeatable: Collection[str] = (),
         peers_only: Collection[str] = (),
+        aliases: Collection[str] = (),
     ) -> None:
         """Adds a service of the application. Its health is SERVING on the leader.
 
@@ -192,17 +193,20 @@ class Node:
             unrepeatable: Methods whose commands must not be applied twice. If the outcome of such a call is unknown,
                 its status is not one that clients retry.
             peers_only: Methods that, with TLS, only nodes may call. Their callers do not count as clients.
+            aliases: Further names under which ``add_to_server`` adds the service. All names share the limits.
         """
         if isinstance(servicer, ReplicatedService):
             servicer.security = self._security
             self._exit.push_async_callback(servicer.close)
         interceptor = Interceptor(self.raft, self._security, forward, unrepeatable)
         self._exit.push_async_callback(interceptor.close)
-        self._services.append(name)
-        self._server.limit_service(name, ServiceLimits(calls, streams))
-        for method in peers_only:
-            limits = ServiceLimits(calls, streams, self._security.callers("RaftTransport"), stays=True)
-            self._server.limit_service(f"{name}/{method}", limits)
+        peers = self._security.callers("RaftTransport")
+        limits = {f"/{method}": ServiceLimits(calls, streams, peers, stays=True) for method in peers_only}
+        limits[""] = ServiceLimits(calls, streams)
+        for each in (name, *aliases):
+            self._services.append(each)
+            for suffix, shared in limits.items():
+                self._server.limit_service(each + suffix, shared)
         add_to_server(servicer, interceptor)
         self._server.add_generic_rpc_handlers([interceptor])
 
