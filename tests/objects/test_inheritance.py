@@ -309,8 +309,8 @@ async def check_flags(client):
     assert (type(caught.value), caught.value.args) == (flags.NotFoundError, (flags.Item("b"),))
 
 
-@pytest.mark.parametrize("earlier", [Flags, make_dataclass("App", [], bases=(Flags,))])
-def test_adding_a_base_is_a_rolling_upgrade(earlier):
+@pytest.mark.parametrize("earlier", [Flags, *(make_dataclass(x, [], bases=(Flags,)) for x in ("App", "Control"))])
+def test_adding_a_base_or_renaming_is_a_rolling_upgrade(earlier):
     async def story(world):
         await world.form()
         first, *others = world.machines
