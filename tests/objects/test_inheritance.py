@@ -316,7 +316,9 @@ def test_adding_a_base_or_renaming_is_a_rolling_upgrade(earlier):
         first, *others = world.machines
         async with App.connect(world.target) as app, Flags.connect(world.target) as old:
             await check_flags(old)
+            await lead(world, others[0])
             await upgrade(world, first)
+            assert "take" in world.leader.fsm.members[first.id].commands
             for leader in (others[0], first, others[1]):
                 await lead(world, leader)
                 await check_flags(app)
@@ -324,7 +326,6 @@ def test_adding_a_base_or_renaming_is_a_rolling_upgrade(earlier):
                 with pytest.raises(UpgradeNeededError, match="take"):
                     await app.take()
                 await asyncio.sleep(3)
-            assert "take" in world.leader.fsm.members[first.id].commands
             for machine in others:
                 await upgrade(world, machine)
             await check_flags(app)

@@ -53,7 +53,7 @@ def test_locks_work_while_the_nodes_are_upgraded() -> None:
         released: int = 0
         queues: dict[str, dict[int, float]] = field(default_factory=dict)
         acquire, renew, release, expire = Locks.acquire, Locks.renew, Locks.release, Locks.expire
-        _free, _has_expired = Locks._free, Locks._has_expired
+        _free, _has_expired = Locks._free, Locks._has_expired_lock
 
     WithoutQueues.__name__ = "Locks"
     tokens = []
