@@ -112,13 +112,33 @@ async def save_stale(target: str, tls: Tls | None, timeout: float, file: Path) -
 
 
 async def save(target: str, tls: Tls | None, timeout: float, file: Path) -> None:
-    """Writes a backup (G9). Members that are equal are asked first, and members that differ last.
-
-    Within each group, followers come first, since a snapshot may delay the clients of a leader.
+    """Writes a backup (G9).
 
     Raises:
         CallError: No node could send it.
         StorageError: The file cannot be written.
+    """
+    source = await from_best_member(target, tls, timeout, "backup", partial(_receive, file=file), file)
+    click.echo(f"{file} holds the state of {source}", err=True)
+
+
+async def from_best_member(
+    target: str,
+    tls: Tls | None,
+    timeout: float,
+    noun: str,
+    receive: Callable[[GrpcConnection, int], Awaitable[None]],
+    file: Path = Path("stale.backup"),
+) -> str:
+    """Asks one member after the other until ``receive`` raises no CallError, and returns the id of that member.
+
+    Members that are equal are asked first, and members that differ last. Within each group, followers come first,
+    since a snapshot may delay the clients of a leader.
+
+    Args:
+        noun: Names the data in messages.
+        receive: Takes a connection to the member, and an index that follows all acknowledged writes.
+        file: The stale backup to suggest if there is no quorum.
     """
     check = partial(_require_quorum, target, tls, timeout, file)
     async with reach_leader(target, RAFT_LEADER, tls, timeout, check) as leader:
@@ -126,24 +146,22 @@ async def save(target: str, tls: Tls | None, timeout: float, file: Path) -> None
         status: ClusterResponse = await RaftStatusStub(leader).Cluster(ClusterRequest(), timeout=timeout)
     # Under other roles, a node of a different cluster or an empty node answers at the member's address.
     members = [each for each in status.members if not each.error and each.node.role in ("Follower", "Leader")]
-    if not members:
-        raise RaftError(f"no member can send a backup: {status.verdict}")
     ranks = {EQUAL: -1, DIFFERENT: 1}
     members.sort(key=lambda each: (ranks.get(each.comparison.outcome, 0), each.node.role == "Leader", each.lag))
     for number, member in enumerate(members, 1):
         try:
             with await reach(member, target, tls, timeout) as node:
-                await _receive(node, index, file)
+                await receive(node, index)
         except CallError as error:
             if number == len(members):
                 raise
-            click.echo(f"{member.id} sends no backup: {error}; asking another node", err=True)
+            click.echo(escape_control(f"{member.id} sends no {noun}: {error}; asking another node"), err=True)
         else:
-            click.echo(f"{file} holds the state of {member.id}", err=True)
             if member.comparison.outcome == DIFFERENT:
-                warning = f"warning: only {member.id} could send a backup, and it has diverged"
+                warning = f"warning: only {member.id} could send a {noun}, and it has diverged"
                 click.echo(escape_control(f"{warning}: {member.comparison.reason}"), err=True)
-            return
+            return member.id
+    raise RaftError(f"no member can send a {noun}: {status.verdict}")
 
 
 async def _require_quorum(target: str, tls: Tls | None, timeout: float, file: Path) -> None:

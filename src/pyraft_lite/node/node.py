@@ -121,6 +121,7 @@ class Node:
             options.grpc_engine, GRACE, self._security.tls, plaintext=not self._security.is_required
         )
         self._services: list[str] = []
+        self._admin_services: list[str] = []
         self._stop = asyncio.Event()
         self.is_serving = asyncio.Event()
         self._exit = contextlib.AsyncExitStack()
@@ -206,6 +207,19 @@ class Node:
         add_to_server(servicer, interceptor)
         self._server.add_generic_rpc_handlers([interceptor])
 
+    def add_admin_service(
+        self,
+        name: str,
+        servicer: Servicer,
+        add_to_server: Callable[[Servicer, HandlerRegistry], None],
+        stub: Callable[[Any], Any],
+        streams: int,
+    ) -> None:
+        """Adds a service of the library that is authorized and forwarded like RaftAdmin."""
+        self._admin_services.append(name)
+        self._server.limit_service(name, ServiceLimits(0, streams, self._security.callers("RaftAdmin"), stays=True))
+        add_to_server(servicer, self._router(stub))
+
     def channel(self, address: str) -> Channel:
         """Returns the channel that Raft's small requests to a member share."""
         return self._transport.channel(address)
@@ -233,7 +247,7 @@ class Node:
         add_RaftStatusServicer_to_server(status, self._router(RaftStatusStub))
         add_RaftTransportServicer_to_server(self._transport.service, server)
         add_HealthServicer_to_server(health, server)
-        add_reflection(server, (*self._services, *LIMITS))
+        add_reflection(server, (*self._services, *self._admin_services, *LIMITS))
         listen = self._options.listen
         await warn_of_exposure(listen, is_encrypted=self._security.is_required)
         with naming_flag("" if listen == self._options.raft.local_address else "--listen", listen):

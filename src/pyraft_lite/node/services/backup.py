@@ -44,14 +44,15 @@ class BackupService(RaftBackupServicer):
             stored = await asyncio.to_thread(self._snapshots.list)
             if stored and stored[0].index >= index:
                 return stored[0]
-            await self._wait_applied(index)
+            await catch_up(self._raft, index)
             await self._raft.snapshot()
 
-    async def _wait_applied(self, index: int) -> None:
-        """Waits until an entry is applied. Fails if the leader does not reach this node, so that another can serve."""
-        while self._raft.applied_index < index:
-            known = self._raft.commit_index
-            with suppress(TimeoutError):
-                await asyncio.wait_for(self._raft.wait_applied(index), STALL_TIMEOUT)
-            if self._raft.commit_index == known < index:
-                raise RaftError(f"{self._raft.id} has received no entries for {STALL_TIMEOUT:g} s, and lacks {index}")
+
+async def catch_up(raft: Raft, index: int) -> None:
+    """Waits until an entry is applied. Fails if the leader does not reach this node, so that another can serve."""
+    while raft.applied_index < index:
+        known = raft.commit_index
+        with suppress(TimeoutError):
+            await asyncio.wait_for(raft.wait_applied(index), STALL_TIMEOUT)
+        if raft.commit_index == known < index:
+            raise RaftError(f"{raft.id} has received no entries for {STALL_TIMEOUT:g} s, and lacks {index}")
