@@ -1,0 +1,184 @@
+"""Writes any stored value as JSON for people and jq, with secrets masked; see docs/looking-inside.md.
+
+It never calls a ``__repr__`` or a serializer of the application, which could reveal a secret.
+"""
+
+import json
+import re
+from base64 import b64encode
+from collections.abc import Callable, Iterable, Iterator
+from datetime import date, datetime, time, timedelta, timezone
+from enum import Enum
+from fractions import Fraction
+from functools import lru_cache, partial
+from math import isfinite
+from types import BuiltinFunctionType, FunctionType, NoneType
+from typing import Any
+from uuid import UUID
+
+import msgspec
+
+from pyraft_lite.objects.codec.encoder import in_order
+from pyraft_lite.objects.codec.records import MODEL_SLOTS, attributes_of
+from pyraft_lite.objects.codec.standard import SEQUENCES, TEXTS, unfrozen
+
+FLAT_DEPTH, MAX_DEPTH = 80, 100
+"""A value at the first depth becomes a list of pieces, which end at the second. jq 1.6 parses 128 levels."""
+
+_HIDDEN = {BaseException: "args", partial: "func args keywords", slice: "start stop step", re.Pattern: "pattern flags"}
+"""The attributes that built-in classes keep outside of ``__dict__``."""
+
+_SPECIAL = (dict, *SEQUENCES, *_HIDDEN)
+
+_CONTROLS = re.compile("[\x7f-\x9f\u061c\u200b\u200e\u200f\u2028-\u202e\u2060-\u206f\ufeff]")
+"""Control, bidirectional and invisible characters that JSON does not escape."""
+
+
+class JsonWriter:
+    """Writes one value, which must not change meanwhile.
+
+    Args:
+        levels: The items of this many levels start a line.
+    """
+
+    def __init__(self, levels: int = 0) -> None:
+        self._levels = levels
+        self._paths: dict[int, Any] = {}  # Where each object was written, by id: the path of its parent, and a key.
+        self._pieces: list[Any] = []
+        self._pieces_path: Any = ()
+
+    def write(self, value: Any, path: Any = (), depth: int = 0) -> Iterable[str]:
+        """Returns the JSON in small parts, which are made on demand."""
+        if scalar := _scalar(value):
+            return [scalar]
+        if id(value) in self._paths:
+            return [_reference(self._paths[id(value)])]
+        if depth == FLAT_DEPTH:
+            return self._flatten(value, path)
+        if depth == MAX_DEPTH:
+            self._pieces.append(value)
+            return [_reference((self._pieces_path, len(self._pieces) - 1))]
+        if type(value) not in (tuple, frozenset, _Contents):  # These have no identity, and may be temporary.
+            self._paths[id(value)] = path
+        return self._items(*_children(value), path, depth)
+
+    def _flatten(self, value: Any, path: Any) -> Iterator[str]:
+        self._pieces, self._pieces_path = [value], (path, '"$deep"')
+        yield '{"$deep": '
+        yield from self._items(True, enumerate(self._pieces), self._pieces_path, FLAT_DEPTH + 1)  # It grows meanwhile.
+        yield "}"
+
+    def _items(self, is_array: bool, items: Iterable[tuple[Any, Any]], path: Any, depth: int) -> Iterator[str]:
+        line = "\n" + "  " * (depth + 1) if depth < self._levels else ""
+        text, separator, following = "[" if is_array else "{", line, "," + (line or " ")
+        for key, each in items:
+            text += separator if is_array else f"{separator}{key}: "
+            separator = following
+            if len(text) < 1000 and (scalar := _scalar(each)):  # Yielding through all levels costs more.
+                text += scalar
+            else:
+                yield text
+                yield from self.write(each, (path, key), depth + 1)
+                text = ""
+        yield text + (line[:-2] if separator == following else "") + ("]" if is_array else "}")
+
+
+class _Contents(msgspec.Struct):
+    """The items of a container, without its attributes."""
+
+    container: Any
+
+
+def _children(value: Any) -> tuple[bool, Iterable[tuple[Any, Any]]]:
+    """Returns whether a value is an array, and its items with their positions, or with their keys in JSON."""
+    if type(value) is _Contents:
+        return _contents(value.container)
+    attributes = {"$class": type(value).__qualname__, **attributes_of(value)}
+    if MODEL_SLOTS[0] in attributes:
+        _, extra, private = (attributes.pop(name, None) or {} for name in MODEL_SLOTS)
+        attributes |= extra | private
+    elif isinstance(value, tuple) and hasattr(value, "_fields"):
+        attributes |= zip(value._fields, tuple.__iter__(value), strict=False)
+    elif isinstance(value, _SPECIAL):
+        if names := next((names.split() for kind, names in _HIDDEN.items() if isinstance(value, kind)), None):
+            attributes |= {name: getattr(value, name) for name in names}
+        elif len(attributes) == 1:
+            return _contents(value)
+        else:
+            attributes["$items"] = _Contents(value)
+    return False, zip(map(_name, attributes), attributes.values(), strict=True)
+
+
+def _contents(value: Any) -> tuple[bool, Iterable[tuple[Any, Any]]]:
+    if not isinstance(value, dict):
+        kind: Any = next(each for each in SEQUENCES if isinstance(value, each))
+        return True, enumerate(in_order(value) if kind in (set, frozenset) else kind.__iter__(value))
+    keys = dict.fromkeys(_key(each) for each in dict.keys(value))
+    if "" in keys or len(keys) < dict.__len__(value):
+        return True, enumerate(dict.items(value))
+    return False, zip(keys, dict.values(value), strict=True)
+
+
+def _reference(path: Any) -> str:
+    keys = []
+    while path:
+        path, key = path
+        keys.append(str(key))
+    return f'{{"$ref": [{", ".join(reversed(keys))}]}}'
+
+
+def _key(value: Any) -> str:
+    """Returns a key as a JSON string; "" if it is no scalar."""
+    scalar = _scalar(value)
+    return scalar if scalar[:1] in ("", '"') else f'"{scalar}"'
+
+
+def _scalar(value: Any) -> str:
+    """Returns the JSON for a value; "" if it is an array or an object."""
+    return _rule_for(type(value))(value)  # type: ignore[arg-type]  # mypy doubts that classes are hashable.
+
+
+@lru_cache(1024)
+def _rule_for(kind: type) -> Callable[[Any], str]:
+    if hasattr(kind, "get_secret_value"):
+        return lambda _: '"**********"'
+    if issubclass(kind, Enum):
+        return lambda member: _scalar(member.name or member.value)
+    if kind.__module__ in ("pydantic.networks", "pydantic_core._pydantic_core"):  # URLs.
+        return lambda value: _string(str(value))
+    return next((_SCALARS[each] for each in kind.__mro__ if each in _SCALARS), lambda _: "")
+
+
+def _string(value: str) -> str:
+    if str.isprintable(value):
+        return json.encoder.encode_basestring(value)
+    valid = str.encode(value, errors="backslashreplace").decode()  # jq rejects lone surrogates.
+    return _CONTROLS.sub(lambda found: f"\\u{ord(found[0]):04x}", json.encoder.encode_basestring(valid))
+
+
+def _integer(value: int) -> str:
+    """jq rounds large numbers, and Python refuses to write huge ones in decimal."""
+    text = int.__repr__(value) if value.bit_length() < 2000 else hex(value)
+    return text if value.bit_length() <= 53 else f'"{text}"'
+
+
+def _as_text(kind: Any) -> Callable[[Any], str]:
+    write = kind.__repr__ if kind in (complex, range) else getattr(kind, "isoformat", kind.__str__)
+    return lambda value: _string(write(value))
+
+
+_name = lru_cache(1024)(_string)
+
+_SCALARS: dict[type, Callable[[Any], str]] = {
+    NoneType: lambda _: "null",
+    bool: lambda value: "true" if value else "false",
+    int: _integer,
+    float: lambda value: float.__repr__(value) if isfinite(value) else f'"{json.dumps(value)}"',
+    str: _string,
+    Fraction: lambda value: _string("/".join(_integer(each).strip('"') for each in value.as_integer_ratio())),
+    **{
+        kind: _as_text(kind) for kind in map(unfrozen, (*TEXTS, UUID, range, date, datetime, time, timedelta, timezone))
+    },
+    **dict.fromkeys((bytes, bytearray, memoryview, msgspec.Raw), lambda value: f'"{b64encode(value).decode()}"'),
+    **dict.fromkeys((type, FunctionType, BuiltinFunctionType), lambda x: _string(f"{x.__module__}.{x.__qualname__}")),
+}
