@@ -3,17 +3,21 @@
 import asyncio
 from collections.abc import AsyncGenerator, Callable
 from os import PathLike
+from os.path import expanduser
+from pathlib import Path
 from typing import Any, Self
 
 import msgspec
 
 from pyraft_lite.core.entry import NANOSECONDS, Entry, EntryType
+from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.client.contexts import IDEMPOTENCY_KEY
 from pyraft_lite.objects.messages import KeyedCommand, decode_response
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.server.inspection import Inspector
 from pyraft_lite.objects.server.machine import ObjectMachine, limit_response, log_error
+from pyraft_lite.storage.backups import open_backup
 
 
 class MemoryClient:
@@ -21,6 +25,10 @@ class MemoryClient:
 
     Args:
         clock: Returns the time of a command, in seconds since 1970.
+        restore: A backup to start with. Timed commands then wait for the first command, so that queries see its data.
+
+    Raises:
+        StorageError: The backup is missing or corrupt, or does not fit the class.
     """
 
     nodes = "memory"
@@ -36,6 +44,27 @@ class MemoryClient:
         self._index = 0
         self._changed = asyncio.Event()
         self._is_closed = False
+        self._runs_timed = restore is None
+        if restore is not None:
+            self._restore(Path(expanduser(restore)))
+
+    def _restore(self, path: Path) -> None:
+        machine, clock, log = self._machine, self._clock, self.state.log
+        problem = f"cannot open {path} as a backup of {self._kind.__name__}"
+        with open_backup(path) as (meta, file):
+            try:
+                found, codec = machine.load(file.read())
+            except Exception as error:  # Foreign data can fail in many ways.
+                raise StorageError(f"{problem}: {error}") from error
+        theirs = {name for member in found.members.values() for name in member.commands}
+        ours = {name for name, method in machine.methods.items() if method.is_command}
+        if theirs and ours and theirs.isdisjoint(ours):  # A backup does not name its class.
+            raise StorageError(f"{problem}: it is of a class with the commands {', '.join(sorted(theirs))}")
+        machine.install(found._replace(version=machine.version), codec)
+        self._index, earliest = meta.index, found.time
+        self._clock = lambda: max(clock(), earliest)
+        log.index, log.time = meta.index, earliest
+        self.state.log = log
 
     @property
     def state(self) -> Base:
@@ -57,7 +86,7 @@ class MemoryClient:
             self._run_timed(self._clock())
         while not self._is_closed:
             self._changed.clear()
-            response = limit_response(self._machine.query(method, encoded), "query")
+            response = limit_response(self._machine.query(method, encoded, self._index), "query")
             if response != last:
                 last = response
                 yield method.result_of(self._kind, decode_response(response))
@@ -68,6 +97,7 @@ class MemoryClient:
     async def call(self, method: Method, arguments: bytes, key: bytes = b"") -> Any:
         encoded = self._checked(method, arguments)
         time = self._clock()
+        self._runs_timed |= method.is_command
         self._run_timed(time)
         if method.is_command:
             self._index += 1
@@ -76,12 +106,12 @@ class MemoryClient:
             response = self._machine.run_keyed(keyed, self._index, time)
             self._changed.set()
         else:
-            response = self._machine.query(method, encoded)
+            response = self._machine.query(method, encoded, self._index)
         response = limit_response(response, "command" if method.is_command else "query")
         return method.result_of(self._kind, decode_response(response))
 
     def _run_timed(self, time: float) -> None:
-        for command in self._machine.due(time):
+        for command in self._machine.due(time) if self._runs_timed else ():
             self._index += 1
             timed = msgspec.msgpack.encode(command)
             entry = Entry(self._index, 1, EntryType.COMMAND, timed, appended_at=int(time * NANOSECONDS))
