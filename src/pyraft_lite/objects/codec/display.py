@@ -113,10 +113,10 @@ def _contents(value: Any) -> tuple[bool, Iterable[tuple[Any, Any]]]:
     if not isinstance(value, dict):
         kind: Any = next(each for each in SEQUENCES if isinstance(value, each))
         return True, enumerate(in_order(value) if kind in (set, frozenset) else kind.__iter__(value))
-    keys = dict.fromkeys(_key(each) for each in dict.keys(value))
+    keys = {_key(each) for each in dict.keys(value)}
     if "" in keys or len(keys) < dict.__len__(value):
         return True, enumerate(dict.items(value))
-    return False, zip(keys, dict.values(value), strict=True)
+    return False, ((_key(key), each) for key, each in dict.items(value))
 
 
 def _reference(path: Any) -> str:
