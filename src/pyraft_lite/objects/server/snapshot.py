@@ -10,6 +10,8 @@ from typing import Any, NamedTuple
 import msgspec
 
 from pyraft_lite.core.errors import StorageError
+from pyraft_lite.objects.codec.classes import Names
+from pyraft_lite.objects.codec.decoder import Decoder
 from pyraft_lite.objects.codec.state import StateCodec
 from pyraft_lite.objects.messages import ClusterVersion, Member
 from pyraft_lite.objects.server import legacy
@@ -67,6 +69,20 @@ class ObjectSnapshot:
         sink.write(b"\xdd" + len(self.parts).to_bytes(4, "big"))
         for part in self.parts:
             sink.write(part)
+
+    def copy_state(self, kind: type) -> Any:
+        """Returns the stored attributes, in an object to read only. From cluster version 2, no constructor runs."""
+        head, _, _, _, *parts = self.parts
+        if self._unchecked is not None:
+            return legacy.decode_state(kind, _decode(head), msgspec.Raw(parts[0]))
+        return Decoder(_WithoutFactories(kind), parts, object.__new__(kind)).decode()
+
+
+class _WithoutFactories(Names):
+    """Finding the factory of a ``defaultdict`` would construct the class, whose ``__post_init__`` may have effects."""
+
+    def factory_at(self, kind: type | None, name: str, depth: int) -> None:
+        return None
 
 
 def read_snapshot(snapshot: bytes, kind: type, codec: StateCodec) -> Contents:
