@@ -2,11 +2,14 @@
 
 import re
 from datetime import timedelta
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from examples.counter import Counter
+from pyraft_lite import serve
+from pyraft_lite.locks import Locks
 from pyraft_lite.objects.keywords import NodeKeywords
 from pyraft_lite.objects.server.command_line import read_arguments
 from pyraft_lite.testing.processes import free_ports
@@ -22,7 +25,7 @@ def test_the_typed_keywords_are_the_flags() -> None:
     with pytest.raises(ValueError, match="unknown keyword 'pears': want one of ") as raised:
         read(pears="b:1")
     flags = re.findall(r"\w+", str(raised.value).partition("one of")[2])
-    assert {*flags} == {*NodeKeywords.__annotations__, "data", "peers", "timeout"}
+    assert {*flags} == {*NodeKeywords.__annotations__, "data", "peers", "timeout", "on_leader", "version"}
 
 
 @pytest.mark.parametrize("duration", [2, 2.0, timedelta(seconds=2), "2000ms"])
@@ -44,6 +47,39 @@ def test_values_may_be_strings_or_empty() -> None:
     assert read(bootstrap=True).bootstrap
     assert read(restore=Path("backup")).restore == Path("backup").absolute()
     assert read(**dict.fromkeys(NodeKeywords.__annotations__)) == read(bootstrap=False, listen="", join=[]) == read()
+
+
+async def work(counter, token, pool): ...
+
+
+async def generator(counter, token):
+    yield
+
+
+@pytest.mark.parametrize("start", [partial(serve, Counter), partial(Counter.node, "a:1", data="data")])
+@pytest.mark.parametrize(
+    ("keywords", "error", "text"),
+    [
+        ({"version": 1.2}, TypeError, "version=1.2: want a string"),
+        ({"version": "1" * 101}, ValueError, "at most 100 printable"),
+        ({"version": "1.2\n"}, ValueError, "at most 100 printable"),
+        ({"on_leader": lambda counter, token: None}, TypeError, "want `async def work"),
+        ({"on_leader": generator}, TypeError, "want `async def work"),
+        ({"on_leader": "work"}, TypeError, "on_leader='work': want `async def work"),
+        ({"on_leader": work}, TypeError, "missing a required argument: 'pool'"),
+    ],
+)
+def test_an_invalid_version_or_work_is_rejected_at_once(start, keywords, error, text) -> None:
+    with pytest.raises(error, match=text):
+        start(**keywords)
+
+
+def test_serve_explains_how_to_combine_classes() -> None:
+    for arguments in [(Counter, Locks), ([Counter, Locks],)]:
+        with pytest.raises(TypeError, match=r"@dataclass\nclass App\(Counter, Locks\):"):
+            serve(*arguments)
+    with pytest.raises(TypeError, match="on_leader=work"):
+        serve(Counter, work)
 
 
 def test_the_tls_variables_apply(monkeypatch: pytest.MonkeyPatch) -> None:

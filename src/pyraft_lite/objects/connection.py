@@ -24,11 +24,19 @@ class Connection(Generic[S]):
         kind: The class of the object.
         client: Returns what makes the calls.
         thread: Runs the client. By default, it runs on the event loop that enters the context, if there is one.
+        async_client: Replaces ``client`` for ``async with``.
     """
 
-    def __init__(self, kind: type[S], client: Callable[[], Client], thread: LoopThread | None = None) -> None:
+    def __init__(
+        self,
+        kind: type[S],
+        client: Callable[[], Client],
+        thread: LoopThread | None = None,
+        async_client: Callable[[], Client] | None = None,
+    ) -> None:
         self._kind = kind
         self._new_client = client
+        self._new_async_client = async_client or client
         self._thread = thread
         self._is_open = Lock()
 
@@ -41,7 +49,7 @@ class Connection(Generic[S]):
     async def __aenter__(self) -> S:
         if asyncio._get_running_loop() is None:
             raise RuntimeError("`async with` needs asyncio: in trio, use `with`, and call the object from threads")
-        self._open()
+        self._open(self._new_async_client)
         try:
             await self._wait(self._client.__aenter__())
         except BaseException:
@@ -56,7 +64,7 @@ class Connection(Generic[S]):
             await self._end()
 
     def __enter__(self) -> type[S]:  # So type checkers know that calls return no coroutines. It is an object.
-        self._open()
+        self._open(self._new_client)
         thread = self._thread or _shared
         try:
             thread.run(self._client.__aenter__())
@@ -100,11 +108,11 @@ class Connection(Generic[S]):
     async def _wait(self, work: Any) -> Any:
         return await (self._thread.wait(work) if self._thread else work)
 
-    def _open(self) -> None:
+    def _open(self, new_client: Callable[[], Client]) -> None:
         if not self._is_open.acquire(blocking=False):
             raise RuntimeError("this connection is already open: share its object, or make another connection")
         try:
-            self._client = self._new_client()
+            self._client = new_client()
         except BaseException:
             self._is_open.release()
             raise

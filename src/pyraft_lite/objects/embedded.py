@@ -5,7 +5,7 @@ import os
 from collections.abc import AsyncGenerator
 from contextlib import AsyncExitStack, suppress
 from datetime import timedelta
-from typing import Any, Self
+from typing import Any, Self, cast
 
 import durationpy
 import grpc
@@ -17,15 +17,24 @@ from pyraft_lite.core.errors import RaftError
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.client.calls import ObjectClient
-from pyraft_lite.objects.keywords import Duration
+from pyraft_lite.objects.client.proxy import make_proxy
+from pyraft_lite.objects.client.threads import AwaitedCalls, LoopThread
+from pyraft_lite.objects.keywords import Duration, Work
+from pyraft_lite.objects.leader_work import LeaderWork
 from pyraft_lite.objects.messages import ClusterVersion, decode_response
 from pyraft_lite.objects.methods import Method
+from pyraft_lite.objects.server.checks.guard import StateGuard
 from pyraft_lite.objects.server.local_queries import LocalQueries
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.objects.server.service import ObjectService
 from pyraft_lite.objects.server.serving import serving
 from pyraft_lite.runtime import Raft, State
 from pyraft_lite.transport.error_codes import status_code
+
+WORK_TIMEOUT = 10.0
+"""Seconds until a call of ``on_leader`` fails under ``serve``."""
+
+RESOLVE_INTERVAL = 0.5
 
 
 class _InsideClient(ObjectClient):
@@ -53,10 +62,13 @@ class _InsideClient(ObjectClient):
 class NodeClient:
     """Runs a node within its context, and calls the object. A call fails after ``timeout``."""
 
-    def __init__(self, kind: type[Base], options: NodeOptions, timeout: Duration) -> None:
+    def __init__(
+        self, kind: type[Base], options: NodeOptions, timeout: Duration, work: LeaderWork | None = None
+    ) -> None:
         self.nodes = ",".join({options.raft.local_address: None} | dict.fromkeys(options.peers or options.join))
         self._kind = kind
         self._options = options
+        self._work = work
         limit = durationpy.from_str(timeout) if isinstance(timeout, str) else timeout
         self._timeout = limit.total_seconds() if isinstance(limit, timedelta) else limit
         self._exit = AsyncExitStack()
@@ -75,12 +87,27 @@ class NodeClient:
             if self._running.done():
                 self._running.result()
             starting.push_async_callback(self._stop)
-            tls = self._options.security.outgoing
-            client = _InsideClient(self._kind, parse_target(self.nodes), self._timeout, tls, self._node.raft.id)
-            client.raft, client.service = self._node.raft, service
-            self._client = await starting.enter_async_context(client)
+            self._client = starting.push_async_exit(await self._connect(service))
+            if self._work is not None:
+                raft, connected = self._node.raft, make_proxy(self._kind, AwaitedCalls(self, LoopThread.current()))
+                self._work.start(raft, cast(StateGuard, raft.guard).leadership, connected)
+                # The work finishes first, so that its cleanup can make calls, and precedes the next leader's work.
+                self._node.before_stop = starting.push_async_callback(self._work.stop)
             self._exit = starting.pop_all()
         return self
+
+    async def _connect(self, service: ObjectService) -> _InsideClient:
+        tls = self._options.security.outgoing
+        while True:
+            client = _InsideClient(self._kind, parse_target(self.nodes), self._timeout, tls, self._node.raft.id)
+            client.raft, client.service = self._node.raft, service
+            try:
+                return await client.__aenter__()
+            except ValueError as error:  # No name resolves yet. A node's own program logs that, and waits.
+                if not self._options.owns_process:
+                    raise
+                if (await asyncio.wait([self._running], timeout=RESOLVE_INTERVAL))[0]:
+                    raise RaftError(str(error)) from None
 
     async def __aexit__(self, *reason: Any) -> None:
         await (self._exit.aclose() if os.getpid() == self._process else self._client.__aexit__(*reason))
@@ -128,3 +155,9 @@ class NodeClient:
         with suppress(RaftError, TimeoutError):
             async with asyncio.timeout(self._client.time_limit):
                 await self._node.raft.wait_applied(self._client.index)
+
+
+async def run_with_work(work: Work[Any], kind: type[Base], options: NodeOptions) -> None:
+    """Runs a node until it stops, and ``work`` while it leads."""
+    async with NodeClient(kind, options, WORK_TIMEOUT, LeaderWork(work)) as client:
+        await asyncio.wait([client._running])

@@ -1,11 +1,33 @@
-"""The types of the keyword arguments of :meth:`Replicated.node`."""
+"""The keyword arguments of :meth:`Replicated.node` and :func:`~pyraft_lite.serve`."""
 
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from datetime import timedelta
+from inspect import iscoroutinefunction, signature
 from os import PathLike
-from typing import TypedDict
+from typing import Any, TypedDict, TypeVar
+
+S = TypeVar("S")
 
 Duration = float | timedelta | str
+Work = Callable[[S, int], Awaitable[object]]
+
+MAX_VERSION_LENGTH = 100
+
+
+def check_keywords(on_leader: Work[Any] | None, version: str | None) -> None:
+    """Raises TypeError or ValueError at the start, so that a mistake does not wait for the node's election."""
+    if not isinstance(version, str | None):
+        raise TypeError(f"invalid version={version!r:.100}: want a string, such as '1.4.2'")
+    if version and (len(version) > MAX_VERSION_LENGTH or not version.isprintable()):
+        raise ValueError(f"invalid version={version!r:.100}: want at most {MAX_VERSION_LENGTH} printable characters")
+    if on_leader is not None:
+        problem = f"invalid on_leader={on_leader!r}: want `async def work(app, token)`, or a functools.partial of one"
+        if not (iscoroutinefunction(on_leader) or iscoroutinefunction(type(on_leader).__call__)):
+            raise TypeError(problem)
+        try:
+            signature(on_leader, follow_wrapped=False).bind("app", "token")
+        except TypeError as error:
+            raise TypeError(f"{problem}: {error}") from None
 
 
 class NodeKeywords(TypedDict, total=False):

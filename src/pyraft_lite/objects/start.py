@@ -1,12 +1,30 @@
 """Starts a node of a replicated object. Its imports take a second, in which a signal ends the process in order."""
 
+from functools import partial
+from typing import Never, TypeVar
+
+from pyraft_lite.objects.keywords import Work, check_keywords
 from pyraft_lite.objects.replicated import Replicated
 from pyraft_lite.program.signals import exit_on_signals
 
+S = TypeVar("S", bound=Replicated)
 
-def serve(kind: type[Replicated]) -> None:
-    """Runs a node of a replicated object, as the command line says. ``--help`` lists the arguments."""
+
+def serve(kind: type[S], *others: Never, on_leader: Work[S] | None = None, version: str | None = None) -> None:
+    """Runs a node of a replicated object, as the command line says. ``--help`` lists the arguments.
+
+    ``on_leader`` and ``version`` are those of :meth:`Replicated.node`. The work runs on a thread of its own.
+    """
+    if others or isinstance(kind, list | tuple):
+        kinds = [*kind, *others] if isinstance(kind, list | tuple) else [kind, *others]
+        if not all(isinstance(each, type) for each in kinds):
+            raise TypeError("serve takes one class, and then only keywords: serve(App, on_leader=work)")
+        combined = f"@dataclass\nclass App({', '.join(each.__name__ for each in kinds)}):\n    pass"
+        raise TypeError(f"serve takes one class; combine yours by inheritance:\n\n{combined}\n\nserve(App)")
+    check_keywords(on_leader, version)
     exit_on_signals()
-    from pyraft_lite.objects.server.command_line import run_program  # Imports gRPC, which takes time.
+    from pyraft_lite.objects.embedded import run_with_work  # Imports gRPC, which takes time.
+    from pyraft_lite.objects.server.command_line import run_program
+    from pyraft_lite.objects.server.serving import run
 
-    run_program(kind)
+    run_program(kind, partial(run_with_work, on_leader) if on_leader else run, version or "")

@@ -53,6 +53,13 @@ class LoopThread:
         self.forget()
         _all.add(self)
 
+    @classmethod
+    def current(cls) -> Self:
+        """Returns the thread of the running event loop, for :meth:`submit` and :meth:`wait`."""
+        thread = cls()
+        thread._loop = asyncio.get_running_loop()
+        return thread
+
     def forget(self) -> None:
         """Forgets the thread, which a forked process lacks."""
         self._lock = threading.Lock()
@@ -71,6 +78,7 @@ class LoopThread:
                 if self._default_executor is not None:
                     loop.set_default_executor(self._default_executor())
                 self._exited: Future[None] = Future()
+                self._exited.set_running_or_notify_cancel()  # A cancelled waiter must not cancel it.
                 self._calls = CallQueue(loop)
                 run = partial(_run, self._calls, self._exited)
                 self._thread = threading.Thread(target=run, name="raft-object", daemon=True)
@@ -122,7 +130,7 @@ class LoopThread:
         if self._loop is not None:
             loop, thread, self._loop = self._loop, self._thread, None
             loop.call_soon_threadsafe(loop.stop)
-            await asyncio.shield(asyncio.wrap_future(self._exited))
+            await asyncio.wrap_future(self._exited)
             thread.join()
 
 
@@ -141,7 +149,10 @@ def _run(calls: CallQueue, exited: "Future[None]") -> None:
     try:
         # The runner cancels the tasks that are left. Then it joins the idle executor on a thread, which may not start.
         with suppress(RuntimeError), asyncio.Runner(loop_factory=lambda: calls.loop) as runner:
-            runner.get_loop().run_forever()
+            while True:
+                with suppress(SystemExit, KeyboardInterrupt):  # The task of on_leader that raised it reports it.
+                    runner.get_loop().run_forever()
+                    break
     finally:
         calls.close()
         exited.set_result(None)

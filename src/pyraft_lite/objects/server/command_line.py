@@ -1,9 +1,8 @@
 """The command line of a node of a replicated class."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
 from datetime import timedelta
-from functools import partial
 from typing import Any
 
 import click
@@ -11,17 +10,22 @@ import click
 from pyraft_lite.node.options import STATE_CHECKS, NodeOptions
 from pyraft_lite.node.program import node_flags, options_flags
 from pyraft_lite.objects.base import Base
-from pyraft_lite.objects.server.serving import run
+from pyraft_lite.objects.server import serving
 from pyraft_lite.program.flags import Address, Duration, NodeId, Program, UserPath, add_flags
 
 
-def run_program(kind: type[Base]) -> None:
+def run_program(
+    kind: type[Base], run: Callable[[type[Base], NodeOptions], Awaitable[None]] = serving.run, version: str = ""
+) -> None:
     """See :func:`~pyraft_lite.objects.start.serve`."""
 
-    _command(kind, node_flags(apply_on_loop=True)(partial(run, kind)))()
+    async def main(options: NodeOptions) -> None:
+        await run(kind, replace(options, version=version))
+
+    _command(kind, node_flags(apply_on_loop=True)(main))()
 
 
-def read_arguments(kind: type[Base], address: str, /, **keywords: object) -> NodeOptions:
+def read_arguments(kind: type[Base], address: str, /, version: str | None = None, **keywords: object) -> NodeOptions:
     """Returns the options of a node for the arguments of :meth:`Replicated.node`, which are checked as its flags are.
 
     Raises:
@@ -34,7 +38,8 @@ def read_arguments(kind: type[Base], address: str, /, **keywords: object) -> Nod
         if value is False or value in (None, "", ()):
             continue
         if name not in flags:
-            raise ValueError(f"unknown keyword {name!r}: want one of {', '.join(sorted([*flags, 'timeout']))}")
+            known = sorted([*flags, "on_leader", "timeout", "version"])
+            raise ValueError(f"unknown keyword {name!r}: want one of {', '.join(known)}")
         arguments.append(f"--{name}={_as_text(value, flags[name])}")
     try:
         options: NodeOptions = command.main(arguments, kind.__name__, standalone_mode=False, auto_envvar_prefix=None)
@@ -43,6 +48,7 @@ def read_arguments(kind: type[Base], address: str, /, **keywords: object) -> Nod
     return replace(
         options,
         owns_process=False,
+        version=version or "",
         directory=options.directory.absolute(),  # The program may change its own.
         restore=options.restore and options.restore.absolute(),
         peers=options.peers and tuple(dict.fromkeys((*options.peers, options.raft.local_address))),
