@@ -34,6 +34,19 @@ class JobQueue(Replicated):
     def waiting(self) -> int:
         return len(self.jobs)
 
+    @query
+    def can_claim(self) -> bool:
+        return any(not job.leased_until for job in self.jobs.values())
+
+    def _expired(self) -> list[Job]:
+        return [job for job in self.jobs.values() if 0 < job.leased_until <= self.log.time]
+
+    @command(every=1, when=_expired)
+    def requeue(self) -> None:
+        """Wakes the workers for a job whose lease has expired. A query's clock stands still without commands."""
+        for job in self._expired():
+            job.leased_until = 0
+
 
 if __name__ == "__main__":
     serve(JobQueue)  # ADDRESS --data DIR --peers HOST:PORT,…

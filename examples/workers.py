@@ -7,7 +7,6 @@ Run them on any machine, with the addresses of the nodes in the environment::
 """
 
 import os
-import time
 
 from flask import Flask, request
 from jobs import JobQueue
@@ -33,4 +32,4 @@ if __name__ == "__main__":
             print(payload, flush=True)  # The work.
             queue.done(job_id)
         else:
-            time.sleep(1)
+            queue.wait(JobQueue.can_claim)

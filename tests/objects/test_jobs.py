@@ -53,6 +53,20 @@ def test_each_job_is_added_once_though_leaders_die() -> None:
     play(story, [NODE])
 
 
+def test_an_expired_lease_wakes_a_worker() -> None:
+    async def story(world: World) -> None:
+        await world.form()
+        async with JobQueue.connect(world.target) as queue:
+            await queue.submit("first")
+            job = await queue.claim(seconds=30)
+            with pytest.raises(TimeoutError):
+                await queue.wait(JobQueue.can_claim, timeout=25)
+            await queue.wait(JobQueue.can_claim, timeout=10)
+            assert await queue.claim() == job
+
+    play(story, [NODE])
+
+
 def test_a_call_without_a_quorum_says_why() -> None:
     async def story(world: World) -> None:
         await world.form()
