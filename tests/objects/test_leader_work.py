@@ -4,6 +4,7 @@ import asyncio
 import os
 import sys
 import threading
+from dataclasses import replace
 from functools import partial
 from itertools import pairwise
 from queue import Queue
@@ -14,8 +15,10 @@ from examples.counter import Counter
 from pyraft_lite import call_timeout, idempotency_key
 from pyraft_lite.core.entry import EntryType
 from pyraft_lite.objects import embedded, leader_work
+from pyraft_lite.objects.client.calls import ObjectClient
 from pyraft_lite.objects.client.threads import LoopThread
 from pyraft_lite.objects.leader_work import GRACE_PERIOD, LeaderWork
+from pyraft_lite.objects.server.command_line import read_arguments
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import PATIENCE, begin_cluster, free_ports
 from pyraft_lite.testing.simulation import play
@@ -246,6 +249,24 @@ def test_the_cleanup_after_sigterm_can_make_calls(tmp_path):
             counter.wait(Counter.read, timeout=PATIENCE)
         assert cluster.stop("a") == 0
     assert "cleanup counted to 10\n" in cluster.nodes["a"].log.read_text()
+
+
+async def test_a_program_with_work_waits_until_its_names_resolve(node, monkeypatch):
+    monkeypatch.setattr(embedded, "RESOLVE_INTERVAL", 0.01)
+    connect, failures, started = ObjectClient.__aenter__, [ValueError("unknown host")] * 2, Queue()
+
+    async def resolve_late(client):
+        if failures:
+            raise failures.pop()
+        return await connect(client)
+
+    async def work(counter, token):
+        started.put(await counter.add())
+
+    monkeypatch.setattr(ObjectClient, "__aenter__", resolve_late)
+    options = replace(read_arguments(Counter, *node.args, **node.keywords), owns_process=True)
+    async with embedded.NodeClient(Counter, options, PATIENCE, LeaderWork(work)):
+        assert await asyncio.to_thread(started.get, timeout=PATIENCE) == 1
 
 
 def test_a_local_cluster_rejects_work_that_its_nodes_cannot_import(tmp_path):

@@ -105,6 +105,8 @@ class ShopSimulation:
                 *(self._repeat(partial(customers.order, shop), 0.3) for _ in range(3)),
                 *(self._repeat(partial(customers.hold, other, world.target), 0.3) for _ in range(2)),
                 self._repeat(partial(customers.read, other), 0.3),
+                self._repeat(partial(customers.wait, other), 0.5),
+                *(self._repeat(partial(customers.charge, world.target), 0.7) for _ in range(2)),
                 self._repeat(partial(customers.try_free_lock, other), 3),
                 self._repeat(back_up, 1),
                 self._repeat(self._lose_responses, 4),
@@ -117,6 +119,7 @@ class ShopSimulation:
             await self._check_timers(shop)
             await world.wait_for(lambda: world.is_settled and not world.operator.is_busy)
             await self._check_watch(watching, counts)
+            await self._check_work()
         taken = len(customers.backups)
         while len(customers.backups) == taken:
             await back_up()
@@ -173,6 +176,16 @@ class ShopSimulation:
                     await asyncio.sleep(LEASE)
         except TimeoutError:
             raise Violation("G7", f"an expired lock is not freed, with a {self._scenario}") from None
+
+    async def _check_work(self) -> None:
+        """Checks that ``on_leader`` runs on the leader, in its current term."""
+        world, working = self._world, self.customers.working
+        try:
+            await world.wait_for(
+                lambda: world.is_settled and working.get(world.leader.process) == world.leader.raft.term
+            )
+        except Violation:
+            raise Violation("G18", f"on_leader does not run on the leader; {world.describe()}") from None
 
     async def _check_watch(self, watching: asyncio.Task[None], counts: list[int]) -> None:
         """Checks that the watch arrives at the latest state, and ends it."""

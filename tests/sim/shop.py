@@ -1,25 +1,37 @@
-"""A replicated class with locks and a timer, and clients that check the guarantees G1 to G11 of docs/rules.md."""
+"""A replicated class with locks and a timer, and clients that check the guarantees G1 to G11, G17 and G18."""
 
 import asyncio
 import itertools
 from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from random import Random
 
 from grpc_lite.status import CallError
-from pyraft_lite import OutcomeUnknownError, RaftError, UpgradeNeededError, call_timeout, command, query
+from pyraft_lite import (
+    OutcomeUnknownError,
+    RaftError,
+    UpgradeNeededError,
+    call_timeout,
+    command,
+    idempotency_key,
+    query,
+)
 from pyraft_lite.admin.backup import save
 from pyraft_lite.core import State
 from pyraft_lite.locks import LockLostError, Locks
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.client.proxy import make_proxy
 from pyraft_lite.objects.client.sending import LARGE_CALL
+from pyraft_lite.objects.client.threads import LoopThread
 from pyraft_lite.objects.embedded import NodeClient
+from pyraft_lite.objects.leader_work import GRACE_PERIOD, LeaderWork
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.sim import Violation
 from pyraft_lite.storage.backups import open_backup
 from pyraft_lite.testing.world.cluster import PATIENCE
+from pyraft_lite.testing.world.loop import PROCESS, Process
 
 PERIOD = 2.0
 """Seconds between two runs of the timed command. The leader looks at its clock more often."""
@@ -37,6 +49,8 @@ class Shop(Locks):
     """How often each order was placed."""
     ordered_at: float = 0.0
     ticks: list[float] = field(default_factory=list)
+    charges: dict[int, list[int]] = field(default_factory=dict)
+    """The indexes at which each invoice was charged."""
 
     def _place(self, order: int) -> tuple[int, int, float]:
         self.orders[order] = self.orders.get(order, 0) + 1
@@ -55,6 +69,11 @@ class Shop(Locks):
     @command
     def audit(self, order: int) -> int:
         return self.orders.get(order, 0)
+
+    @command
+    def charge(self, invoice: int) -> int:
+        self.charges.setdefault(invoice, []).append(self.log.index)
+        return self.log.index
 
     @command(every=PERIOD)
     def tick(self) -> None:
@@ -77,6 +96,10 @@ class Shop(Locks):
         """Returns the number of orders, and the seconds since the last one."""
         return len(self.orders), self.log.time - self.ordered_at
 
+    @query(local=True)
+    def applied(self) -> int:
+        return self.log.index
+
 
 class Customers:
     """Calls the shop, and remembers what the nodes have promised.
@@ -85,6 +108,8 @@ class Customers:
         violations: What went wrong. Some clients run inside of nodes, where an exception would only end the node.
         expected: How often each order must be in the state, and the guarantee that says so.
         backups: The files of all backups that succeeded.
+        receipts: The first response for each invoice, whose number is its idempotency key.
+        working: The processes in which ``on_leader`` runs, and its terms.
     """
 
     def __init__(self, seed: int) -> None:
@@ -94,6 +119,10 @@ class Customers:
         self.backups: list[Path] = []
         self.is_open = False
         self.tokens = [0]
+        self.receipts: dict[int, int] = {}
+        self.working: dict[Process, int] = {}
+        self._invoices = [0]
+        self._leader_tokens: dict[int, int] = {}  # By term.
         self._numbers = itertools.count(1)
         self._seen = (0, 0, 0.0)  # The most orders, the highest index and the latest time that any call has returned.
         self._lost_index = 0
@@ -105,7 +134,10 @@ class Customers:
 
     def go_back_to(self, backup: Path) -> None:
         """Expects exactly the orders of a backup, and none of the indexes so far."""
-        self.expected = {order: (times, "G10") for order, times in read_backup(backup).orders.items()}
+        shop = read_backup(backup)
+        self.expected = {order: (times, "G10") for order, times in shop.orders.items()}
+        self.receipts = {invoice: indexes[0] for invoice, indexes in shop.charges.items()}
+        self._leader_tokens.clear()
         self._lost_index = self._seen[1]
         self._seen = len(self.expected), self._lost_index, 0.0
 
@@ -116,6 +148,10 @@ class Customers:
         for order, (times, guarantee) in self.expected.items():
             found = shop.orders.get(order, 0)
             self.require(guarantee, found == times, f"order {order} ran {found} times, not {times}")
+        for invoice, indexes in shop.charges.items():
+            self.require("G17", len(indexes) == 1, f"invoice {invoice} was charged at the indexes {indexes}")
+        for invoice, index in self.receipts.items():
+            self.require("G17", index in shop.charges.get(invoice, ()), f"invoice {invoice} was not charged at {index}")
         # A paused leader may append the run of one period in the next one.
         periods = [time // PERIOD for time in shop.ticks]
         for first, third in zip(periods, periods[2:], strict=False):
@@ -153,6 +189,22 @@ class Customers:
         before = self._seen
         self._saw(await shop.position(), before)
 
+    async def wait(self, shop: Shop) -> None:
+        """Waits for a condition that always holds, and so gets the first result."""
+        before = self._seen
+        self._saw(await shop.wait(Shop.position), before)
+
+    async def charge(self, target: str) -> None:
+        """Charges a new invoice or an old one, as a process does that makes one call and exits."""
+        if self.random.random() < 0.3:
+            self._invoices.append(next(self._numbers))
+        invoice = self.random.choice(self.random.choice((self._invoices, self._invoices[-1:])))
+        async with Shop.connect(target, timeout=self.random.choice((0.01, 0.5, 5.0))) as shop:
+            with suppress(OutcomeUnknownError, TimeoutError, UpgradeNeededError), idempotency_key(invoice):
+                index = await shop.charge(invoice)
+                first = self.receipts.setdefault(invoice, index)
+                self.require("G17", index == first, f"invoice {invoice} got the responses {first} and {index}")
+
     def _saw(self, position: tuple[int, int, float], before: tuple[int, int, float]) -> None:
         (count, index, time), problem = position, f"a call returned {position} after another had returned {before}"
         self.require("G11", index > self._lost_index, f"index {index} was issued before the restore")
@@ -161,8 +213,9 @@ class Customers:
         self._seen = tuple(map(max, self._seen, position))
 
     async def run_node(self, options: NodeOptions) -> None:
-        """Runs a node inside of a program that reads its own writes."""
-        async with NodeClient(Shop, options, FOREVER) as client:
+        """Runs a node inside of a program that reads its own writes, and works while it leads."""
+        work = LeaderWork(partial(self._lead, PROCESS.get()), LoopThread.current())
+        async with NodeClient(Shop, options, FOREVER, work) as client:
             using = asyncio.create_task(self._use_node(make_proxy(Shop, client), client))
             await asyncio.wait([client._running])
             using.cancel()
@@ -184,6 +237,31 @@ class Customers:
         async for count in shop.watch(Shop.count):
             self.require("G6", count >= max(counts, default=0), f"a watch returned {count} after {counts[-1:]}")
             counts.append(count)
+
+    # -- work on the leader ---------------------------------------------------------------------------------------
+
+    async def _lead(self, process: Process, shop: Shop, token: int) -> None:
+        raft = process.parts["raft"]
+        term = raft.term
+        self.require("G18", process not in self.working, f"on_leader runs twice on {process.host}")
+        self.working[process] = term
+        try:
+            self.require("G11", token > self._lost_index, f"token {token} was issued before the restore")
+            self._leader_tokens.setdefault(term, token)
+            for other, theirs in self._leader_tokens.items():
+                is_ordered = (other < term, other == term) == (theirs < token, theirs == token)
+                self.require("G18", is_ordered, f"term {term} has token {token}, and term {other} has {theirs}")
+            applied = await shop.applied()
+            self.require("G18", applied >= token, f"on_leader starts at index {applied}, before its term at {token}")
+            while raft.state is State.LEADER and raft.term == term:  # noqa: ASYNC110  # The events are under test.
+                await asyncio.sleep(0.2)
+            await asyncio.sleep(0.1)
+            self.require("G18", False, f"on_leader outlives term {term} on {process.host}")
+        finally:
+            try:
+                await asyncio.sleep(self.random.choice((0, 0.9, 2)) * GRACE_PERIOD)  # Its cleanup.
+            finally:
+                self.working.pop(process, None)
 
     # -- locks ----------------------------------------------------------------------------------------------------
 

@@ -1,7 +1,8 @@
-"""Bugs in sessions, reads, watches, timers, locks, backups and restores. Each breaks a guarantee of docs/rules.md."""
+"""Bugs in calls, watches, timers, locks, work on the leader, and backups. Each breaks a guarantee of docs/rules.md."""
 
 import asyncio
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 from msgspec import structs
@@ -12,13 +13,15 @@ from pyraft_lite.core.entry import Position
 from pyraft_lite.core.formation import Formation
 from pyraft_lite.objects.client import sending
 from pyraft_lite.objects.client.calls import ObjectClient
+from pyraft_lite.objects.leader_work import LeaderWork
 from pyraft_lite.objects.replicated import Log
+from pyraft_lite.objects.server.idempotency import IdempotencyKeys, StoredKeys
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.objects.server.timers import Timers
 from pyraft_lite.objects.server.watching import WatchedQueries
 from pyraft_lite.pb.raft_admin_pb2 import AppliedIndexRequest, VerifyLeaderRequest
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
-from pyraft_lite.runtime import bootstrap, fsm_runner
+from pyraft_lite.runtime import Raft, bootstrap, fsm_runner
 from pyraft_lite.sim import Violation
 from pyraft_lite.sim.faults import Kind
 from pyraft_lite.storage.commit_file import CommitFile
@@ -86,6 +89,26 @@ def every_failure_has_no_effect(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(sending, "_with_effect", lambda error, _=None: original(error, True))
 
 
+# -- idempotency keys --------------------------------------------------------------------------------------------------
+
+
+@shop_mutant("G17")
+def snapshots_lack_the_keys(patch: pytest.MonkeyPatch) -> None:
+    """A node forgets the idempotency keys when it loads a snapshot or a backup."""
+    patch.setattr(IdempotencyKeys, "stored", StoredKeys({}, {}))
+
+
+@shop_mutant("G17")
+def a_key_belongs_to_its_session(patch: pytest.MonkeyPatch) -> None:
+    """A different client runs a command again, although it has the same idempotency key."""
+    original = ObjectMachine.run_keyed
+
+    def run_keyed(machine: ObjectMachine, command, index: int, time: float) -> bytes:
+        return original(machine, structs.replace(command, key=command.key + b"%d" % command.session), index, time)
+
+    patch.setattr(ObjectMachine, "run_keyed", run_keyed)
+
+
 # -- reads and watches -------------------------------------------------------------------------------------------------
 
 
@@ -100,6 +123,16 @@ def a_large_command_has_no_index(patch: pytest.MonkeyPatch) -> None:
         )
 
     patch.setattr(sending.Sender, "send", send)
+
+
+@shop_mutant("G4")
+def a_wait_accepts_any_state(patch: pytest.MonkeyPatch) -> None:
+    """The first result of ``wait`` may come from a node that lags."""
+
+    async def read_index(_: ObjectClient) -> int:
+        return 0
+
+    patch.setattr(ObjectClient, "_read_index", read_index)
 
 
 @shop_mutant("G5")
@@ -179,6 +212,49 @@ def no_timeout_is_no_time(patch: pytest.MonkeyPatch) -> None:
         original(hold, shop, name, seconds, 1e-9 if timeout == 0 else timeout)
 
     patch.setattr(locks.Hold, "__init__", initialize)
+
+
+# -- work on the leader ------------------------------------------------------------------------------------------------
+
+
+@shop_mutant("G18")
+def work_starts_at_the_election(patch: pytest.MonkeyPatch) -> None:
+    """``on_leader`` starts before the node has applied the entries of previous terms."""
+    original, admitting = LeaderWork.start, SimpleNamespace(admit_command=partial(asyncio.sleep, 0))
+    patch.setattr(LeaderWork, "start", lambda work, raft, _, connected: original(work, raft, admitting, connected))
+
+
+@shop_mutant("G18")
+def a_token_counts_the_entries_of_its_term(patch: pytest.MonkeyPatch) -> None:
+    """The token of a new leader is not higher than that of the previous one."""
+    original = Raft.term_start.fget
+    patch.setattr(Raft, "term_start", property(lambda raft: raft.last_index - original(raft)))
+
+
+@shop_mutant("G18")
+def work_outlives_its_term(patch: pytest.MonkeyPatch) -> None:
+    """``on_leader`` is not cancelled."""
+    patch.setattr(LeaderWork, "_cancel", lambda _: asyncio.sleep(0))
+
+
+@shop_mutant("G18")
+def work_starts_during_its_cleanup(patch: pytest.MonkeyPatch) -> None:
+    """A node that leads again does not wait for the cancelled run of ``on_leader``."""
+    choose_faults(patch, {Kind.TRANSFER: 1})
+
+    async def end_run(work: LeaderWork) -> None:
+        if work._task is not None and not work._task.cancelling():
+            work._task.cancel()
+
+    patch.setattr(LeaderWork, "_end_run", end_run)
+
+
+@shop_mutant("G18")
+def work_runs_in_one_term_only(patch: pytest.MonkeyPatch) -> None:
+    """A node that leads again does not start ``on_leader`` again."""
+    choose_faults(patch, {Kind.TRANSFER: 1})
+    original = LeaderWork._lead
+    patch.setattr(LeaderWork, "_lead", lambda work, term: original(work, 0 if work._run else term))
 
 
 # -- backups and restores ----------------------------------------------------------------------------------------------
