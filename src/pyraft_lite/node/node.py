@@ -13,7 +13,7 @@ import faulthandler
 import logging
 import math
 import signal
-from collections.abc import Callable, Collection
+from collections.abc import Awaitable, Callable, Collection
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
@@ -103,6 +103,7 @@ class Node:
     Attributes:
         raft: The operations of Raft.
         is_serving: Set when peers and clients can reach this node.
+        before_stop: Awaited after a signal or :meth:`stop`, while the node still serves and leads.
 
     Raises:
         StorageError: On entering or leaving: the data cannot be read or written, or the state machine failed.
@@ -123,6 +124,7 @@ class Node:
         self._services: list[str] = []
         self._stop = asyncio.Event()
         self.is_serving = asyncio.Event()
+        self.before_stop: Callable[[], Awaitable[object]] | None = None
         self._exit = contextlib.AsyncExitStack()
 
     async def __aenter__(self) -> Self:
@@ -252,6 +254,8 @@ class Node:
                 notify("STOPPING=1")
             if self._stop.is_set():
                 self.raft.stop_requested_at = system.monotonic()
+                if self.before_stop is not None:
+                    await self.before_stop()
                 await self._apply_own_log()
                 await self._transfer_leadership()
             elif self.raft.state is State.SHUTDOWN and not self.raft.failure:

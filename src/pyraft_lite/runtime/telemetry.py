@@ -79,6 +79,11 @@ class Telemetry:
         return self._core.term
 
     @property
+    def term_start(self) -> int:
+        """On the leader: the index of the first entry of its term. Otherwise 0."""
+        return self._core.role.noop_index if isinstance(self._core.role, Leader) else 0
+
+    @property
     def commit_index(self) -> int:
         return self._core.commit_index
 
