@@ -192,7 +192,9 @@ class Customers:
     async def wait(self, shop: Shop) -> None:
         """Waits for a condition that always holds, and so gets the first result."""
         before = self._seen
-        self._saw(await shop.wait(Shop.position), before)
+        position = await shop.wait(Shop.position)
+        is_current = position[0] >= before[0] and position[1] >= before[1]
+        self.require("G4", is_current, f"wait returned {position} after a call had returned {before}")
 
     async def charge(self, target: str) -> None:
         """Charges a new invoice or an old one, as a process does that makes one call and exits."""
