@@ -192,7 +192,7 @@ class Node:
             calls: Calls in flight; further ones are refused.
             streams: Streams in flight.
             forward: The generated stub, if this node shall forward calls that need the leader; else clients have to
-                find it. Streams of requests are always forwarded. A method that the stub lacks always runs on this node.
+                find it. Streams of requests are always forwarded. A method that the stub lacks runs on this node.
             unrepeatable: Methods whose commands must not be applied twice. If the outcome of such a call is unknown,
                 its status is not one that clients retry. A mapping has a function for each method, which decides by
                 the request and the error.
