@@ -1,6 +1,8 @@
 """A class for JSON calls."""
 
 import os
+import sys
+import threading
 from dataclasses import dataclass, field
 from typing import Annotated, Any
 from uuid import UUID, uuid4
@@ -19,6 +21,9 @@ class Offer(pydantic.BaseModel):
     @pydantic.field_validator("file")
     @classmethod
     def exists(cls, file: str) -> str:
+        assert threading.current_thread() is not threading.main_thread(), "it could delay heartbeats"
+        if file == "exit":
+            sys.exit("giving up")
         if not os.path.exists(file):
             raise ValueError("the offer has expired")
         with open(file, "a") as validations:

@@ -23,6 +23,7 @@ import pytest
 from typing_extensions import TypedDict  # pydantic rejects that of Python 3.11.
 
 from pyraft_lite.objects.codec.forms import Shape
+from pyraft_lite.objects.methods import methods_of
 from pyraft_lite.objects.server.machine import ObjectMachine
 from tests.objects.test_machine import Log
 from tests.objects.test_state import restored
@@ -152,3 +153,16 @@ def test_a_value_keeps_its_classes_and_order(seeds, monkeypatch):
             method.arguments.check_against(msgspec.msgpack.decode(method.shape, type=Shape), data)
         assert picture(log.machine.state.seen) == picture(values), (seed, annotation)
         assert picture(restored(log.machine, type(log.machine.state)).seen) == picture(values), (seed, annotation)
+
+
+def test_only_equal_values_have_the_same_fingerprint(monkeypatch):
+    for seed in range(200):
+        monkeypatch.setitem(sys.modules, "generated", ModuleType("generated"))
+        annotation, make = Generator(seed, sys.modules["generated"]).annotation(depth=3)
+        method, first = methods_of(echo_class(annotation))["echo"], {}
+        for value in (make() for _ in range(8)):
+            data = method.encode_arguments([value], {})
+            again = method.encode_arguments((), method.decode_arguments(data))
+            assert method.fingerprint(data) == method.fingerprint(again), (seed, annotation)
+            other = first.setdefault(method.fingerprint(data), value)
+            assert picture(other) == picture(value) or other == value, (seed, annotation)

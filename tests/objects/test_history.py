@@ -72,3 +72,8 @@ def test_sessions_and_keys_may_be_older_than_the_log():
 
 def test_a_command_of_the_first_release_is_found():
     assert compare([(1, [77, 0, 0, "", []]), (2, [77, 1, 1, "run", []])])[0] == [2]
+
+
+def test_a_session_counts_if_only_the_retry_of_its_opening_is_left():
+    commands = [SessionCommand(7, number, number, "run", NO_ARGUMENTS, 1) for number in (1, 2)]
+    assert compare([(1000.0, each) for each in (Command(7), Command(7), *commands)], first=2) == ([3, 4], [3, 4])

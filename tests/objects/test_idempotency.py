@@ -3,10 +3,13 @@
 import asyncio
 import subprocess
 import sys
-from dataclasses import dataclass, field
+from collections import OrderedDict
+from dataclasses import InitVar, dataclass, field, make_dataclass
+from datetime import datetime, timedelta, timezone
 from functools import partial
 from random import Random
-from uuid import uuid4
+from typing import Any
+from uuid import UUID, uuid4
 
 import msgspec
 import pydantic
@@ -15,10 +18,12 @@ import pytest
 from pyraft_lite import CommandError, IdempotencyKeyError, command, idempotency_key, query
 from pyraft_lite.locks import Locks
 from pyraft_lite.objects.messages import KeyedCommand
+from pyraft_lite.objects.methods import Method, methods_of
 from pyraft_lite.objects.server import idempotency
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.testing import LocalCluster
 from tests.objects.test_machine import Log, snapshot_of
+from tests.objects.test_values import echo_class
 
 
 class Basket(pydantic.BaseModel):
@@ -89,6 +94,69 @@ async def test_a_call_keeps_its_key_if_it_is_awaited_after_the_block(connection)
         assert len({*await asyncio.gather(*(keyed(key, till.charge, 1) for key in keys))}) == 2
 
 
+async def test_a_task_that_outlives_the_block_keeps_the_key_only_for_its_command(connection):
+    async def later():
+        return await till.buy(Basket()), await till.buy(Basket()), (await till.charge(1))[0]
+
+    async with connection as till:
+        with idempotency_key(uuid4()):
+            count, _ = await till.charge(1)
+            task = asyncio.create_task(later())
+        assert await task == (count + 1, count + 2, count)
+
+
+class Card(pydantic.BaseModel, extra="allow"):
+    number: pydantic.SecretStr = pydantic.SecretStr("1")
+    priority: int = 1
+    tags: list[str] = pydantic.Field(default_factory=list)
+
+
+@dataclass
+class Payment:
+    name: str
+    cents: InitVar[int]
+
+    def __post_init__(self, cents):
+        self.amount = cents
+
+
+def fingerprint(hint, value):
+    method = methods_of(echo_class(hint))["echo"]
+    return method.fingerprint(method.encode_arguments((value,), {}))
+
+
+FIRST, SECOND, LAST = UUID(int=1), UUID(int=2), datetime.fromisoformat("9999-12-31T23:59:59-05:00")
+
+
+@pytest.mark.parametrize(
+    ("hint", "value", "equal", "different"),
+    [
+        (Card, Card(), Card(priority=1, tags=[]), Card(priority=2)),
+        (Card, Card(number="2"), Card(number="2"), Card(number="3")),
+        (Card, Card(a=1, b=2), Card(b=2, a=1), Card(a=1, b=3)),
+        (Payment, Payment("a", 1), Payment("a", 1), Payment("a", 2)),
+        (dict[UUID, int], {FIRST: 1, SECOND: 2}, {SECOND: 2, FIRST: 1}, {FIRST: 2, SECOND: 1}),
+        (OrderedDict[str, int], OrderedDict(a=1, b=2), OrderedDict(a=1, b=2), OrderedDict(b=2, a=1)),
+        (datetime, LAST, LAST.replace(hour=22, tzinfo=timezone(timedelta(hours=-6))), LAST.replace(second=0)),
+        (Any, {"a": [1], "b": 2}, {"b": 2, "a": [1]}, [["a", [1]], ["b", 2]]),
+        (int | str, 2**70, 2**70, str(2**70)),
+    ],
+)
+def test_equal_arguments_and_only_those_are_the_same_call(hint, value, equal, different):
+    assert fingerprint(hint, value) == fingerprint(hint, equal) != fingerprint(hint, different)
+
+
+def test_a_new_field_or_parameter_with_a_default_leaves_the_call_the_same():
+    older = make_dataclass("Order", [("name", str)])
+    newer = make_dataclass("Order", [("name", str), ("rush", bool, False), ("tags", list, field(default_factory=list))])
+    assert fingerprint(older, older("a")) == fingerprint(newer, newer("a")) != fingerprint(newer, newer("a", True))
+
+    def charge(self, amount: int): ...
+
+    methods = Method(charge, is_command=True), methods_of(Till)["charge"]
+    assert len({each.fingerprint(each.encode_arguments((5,), {})) for each in methods}) == 1
+
+
 def test_a_lock_ignores_the_key_of_its_block(connection):
     with connection as till:
         key, tokens, results = uuid4(), set(), set()
@@ -153,7 +221,7 @@ def test_keys_stay_within_their_limit_and_are_never_forgotten_early(monkeypatch,
         key, count = random.randrange(40), len(log.machine.state.charges)
         log.time = restarted.time = log.time + random.expovariate(1 / 3000) * random.choice([1] * 30 + [40])
         arguments = msgspec.Raw(method.encode_arguments((key, key * 20), {}))
-        entry = method.with_fingerprint(KeyedCommand(0, 0, 0, "charge", arguments, key=bytes([key])))
+        entry = KeyedCommand(0, 0, 0, "charge", arguments, 0, bytes([key]), method.fingerprint(bytes(arguments)))
         response = log.apply(entry)
         restarted.machine.restore(snapshot_of(restarted.machine))
         assert restarted.apply(entry) == response

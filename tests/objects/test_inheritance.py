@@ -1,11 +1,13 @@
 """Several classes on one cluster, as the bases of one class."""
 
 import asyncio
+import sys
 import warnings
 from abc import ABC, abstractmethod
 from contextlib import suppress
 from dataclasses import dataclass, field, make_dataclass
 from functools import partial
+from types import SimpleNamespace
 from typing import Generic, Protocol, TypeVar
 
 import grpc
@@ -16,10 +18,13 @@ from grpc_lite.server.engines import ENGINES
 from pyraft_lite import Replicated, UpgradeNeededError, command, idempotency_key, query
 from pyraft_lite.core import State
 from pyraft_lite.locks import Locks
+from pyraft_lite.objects.codec.digests import Round, compare
 from pyraft_lite.objects.codec.exceptions import unpack_exception
 from pyraft_lite.objects.codec.state import StateCodec
-from pyraft_lite.objects.messages import ExactResponse
+from pyraft_lite.objects.messages import ClusterVersion, ExactResponse, Member
+from pyraft_lite.objects.methods import methods_of
 from pyraft_lite.objects.server import serving
+from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.testing.processes import free_ports
 from pyraft_lite.testing.simulation import play, simulate
 from tests.certificates import Authority
@@ -27,6 +32,7 @@ from tests.objects.combined import flags, jobs
 from tests.objects.combined.app import App
 from tests.objects.combined.flags import Flags
 from tests.objects.combined.jobs import Jobs
+from tests.objects.test_machine import snapshot_of
 from tests.objects.test_rolling_upgrade import upgrade
 from tests.sim.stories.harness import operate
 
@@ -377,3 +383,60 @@ def test_the_simulator_upgrades_a_base():
         await asyncio.sleep(1)
 
     assert isinstance(simulate(App, client, 1, earlier=Flags), App)
+
+
+@dataclass
+class Item:
+    """Has the name of a record in the module of a base."""
+
+    name: str = ""
+
+
+@command
+def put(self) -> None: ...
+
+
+@pytest.mark.parametrize("version", [ClusterVersion.EXACT_STATE, ClusterVersion.EXACT_CALLS])
+@pytest.mark.parametrize(
+    ("writer", "reader", "record"),
+    [
+        (combine(Flags, put=put), combine(Flags, put=put, __annotations__={"new": int}, new=0), Item),
+        (combine(Flags, put=put), combine(Flags, Jobs, put=put), Item),
+        (Flags, combine(Flags, put=put), flags.Item),
+        (Flags, combine(Flags, Jobs), flags.Item),
+    ],
+    ids=["new field", "new base", "subclass", "subclass with new base"],
+)
+def test_a_record_keeps_its_class_though_the_next_version_has_a_namesake(writer, reader, record, version):
+    old, new = ObjectMachine(writer, version), ObjectMachine(reader)
+    old.members["a"] = Member("a", version, {name: 0 for name, each in old.methods.items() if each.is_command})
+    old.state.flags["a"] = record("a")
+    new.restore(snapshot_of(old))
+    assert type(new.state.flags["a"]) is record
+
+
+def test_a_difference_is_found_if_only_one_node_runs_the_module_as_main(monkeypatch):
+    slices = []
+    for module in ("app", "__main__"):
+        kind, record = combine(Flags, __module__=module), make_dataclass("Order", ["name"])
+        kind.__module__ = record.__module__ = module
+        with monkeypatch.context() as patched:
+            patched.setitem(sys.modules, module, SimpleNamespace(Order=record, Both=kind))
+            slices.append(Round(kind(flags={"a": record(module)})).advance(1000))
+    assert compare(*slices, kind)[0] == ["flags"]
+
+
+def test_a_field_with_a_factory_hides_no_timed_command():
+    cache = make_dataclass("Cache", [("expire", dict, field(default_factory=dict))], bases=(Replicated,))
+    with pytest.warns(RuntimeWarning, match="Cache.expire hides Leases.expire"):
+        assert methods_of(combine(cache, Leases))["expire"].every == 60
+
+
+def test_a_mixin_keeps_its_member_named_wait():
+    class Waiting:
+        @command
+        def wait(self, name: str) -> str:
+            return name
+
+    with combine(Replicated, Waiting).in_memory() as line:
+        assert line.wait("Ada") == "Ada"

@@ -253,3 +253,26 @@ reasons = {JsonMethod(JobQueue, each).description.unsupported for each in method
 print(reasons, "pydantic" in sys.modules)
 """
     assert subprocess.check_output([sys.executable, "-c", program], text=True) == "{''} False\n"
+
+
+def test_a_validator_that_exits_rejects_only_its_call(follower):
+    code, details = call(follower, "accept", {"offer": {"file": "exit"}})
+    assert (code, "giving up" in details) == (grpc.StatusCode.INVALID_ARGUMENT, True)
+
+
+def test_a_large_integer_with_a_decimal_point_is_not_rounded(follower):
+    assert call(follower, "book", '{"seat": 9007199254740993.0}').result == '"nobody"'
+    assert call(follower, "book", {"seat": 2**53 + 1}).raised.type == "SoldOut"
+
+
+def test_a_result_that_cannot_be_written_is_not_reported_as_a_call_that_did_not_run(cluster):
+    with open("/dev/full", "w") as full:
+        command = [sys.executable, "-m", raftadmin.__name__, cluster.addresses, "call", "add"]
+        done = subprocess.run(command, stdout=full, stderr=subprocess.PIPE, text=True, check=False)
+    assert (done.returncode, done.stderr) == (3, "add ran, but its result cannot be written: No space left on device\n")
+
+
+def test_nodes_warn_of_a_constraint_that_python_clients_bypass(cluster):
+    warnings = [line for line in cluster.nodes["a"].log.read_text().splitlines() if "only JSON calls check" in line]
+    assert warnings
+    assert all("the constraint on seat of book" in line for line in warnings)

@@ -25,7 +25,6 @@ from pydantic import Field, SecretStr
 
 from pyraft_lite import Replicated
 from pyraft_lite.admin.calls import to_member
-from pyraft_lite.objects.codec.json_values import parse
 from pyraft_lite.objects.messages import decode_response
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.server.json_methods import JsonMethod
@@ -100,7 +99,7 @@ def echo_of(hint):
 
 
 def received(method, text):
-    return method.method.decode_arguments(method.encode_arguments(parse(f"{{{text}}}")))["value"]
+    return method.method.decode_arguments(method.encode_arguments(f"{{{text}}}"))["value"]
 
 
 def outcome_of(method, value):

@@ -139,7 +139,7 @@ def test_a_leader_of_a_previous_release_gets_each_query_alone():
         with_shelf(story)
 
 
-async def test_a_lone_caller_sends_from_its_own_task_and_a_burst_is_batched_again():
+async def test_a_lone_caller_sends_from_its_own_task_and_a_burst_is_one_request():
     sent = []
 
     async def attempt(name, request, timeout):
@@ -154,7 +154,11 @@ async def test_a_lone_caller_sends_from_its_own_task_and_a_burst_is_batched_agai
     sender = Sender(attempt, "Command", "Commands")
     assert [await send(each) for each in (b"a", b"b", b"c")] == [b"a", b"b", b"c"]
     assert sent[-1][0] is asyncio.current_task()
-    for batches in ([[b"d"], [b"e", b"f"]], [[b"d", b"e", b"f"]]):
-        sent.clear()
-        assert await asyncio.gather(*map(send, (b"d", b"e", b"f"))) == [b"d", b"e", b"f"]
-        assert [calls for _, calls in sent] == batches
+    burst = [b"d", b"e", b"f"]
+    assert await asyncio.gather(*map(send, burst)) == sent[-1][1] == burst
+    await send(b"g")
+    assert sent[-1][0] is asyncio.current_task()
+    cancelled, other = (asyncio.create_task(send(each)) for each in burst[:2])
+    await asyncio.sleep(0)
+    cancelled.cancel()
+    assert await other == b"e"

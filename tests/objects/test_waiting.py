@@ -74,7 +74,7 @@ def test_a_thread_waits_until_the_condition_holds(connection):
         with connection as tank:
             tank.set(0)
             with pytest.raises(TimeoutError, match=r"within 0\.05 s"):
-                tank.wait(Tank.above, timeout=0.05)
+                tank.wait(Tank.above, timeout="50ms")
             checked = threading.Event()
             waiting = threads.submit(tank.wait, Tank.above, until=lambda level: checked.set() or level)
             assert checked.wait(60)
@@ -174,3 +174,28 @@ def test_waiting_outlasts_the_leader_and_does_not_poll():
             assert await waiting == 7
 
     with_tank(story)
+
+
+def test_many_waiters_leave_the_connection_to_the_leader_free_for_calls():
+    async def story(world):
+        async with Tank.connect(world.target) as tank:
+            waiting = [asyncio.create_task(tank.wait(Tank.above, x, until=lambda y: y > 0)) for x in range(1100)]
+            await asyncio.sleep(5)
+            await tank.set(2000)
+            assert await asyncio.gather(*waiting) == [2000 - x for x in range(1100)]
+
+    with_tank(story)
+
+
+@pytest.mark.parametrize("timeout", [0, -1])
+def test_a_timeout_ends_the_waiting_though_results_keep_coming(timeout):
+    with Tank.in_memory() as tank:
+        checks = []
+
+        def fill(level):
+            checks.append(level)
+            return tank.set(level + 1) or level > 10
+
+        with pytest.raises(TimeoutError, match="did not satisfy"):
+            tank.wait(Tank.above, until=fill, timeout=timeout)
+        assert checks == [0]

@@ -47,7 +47,7 @@ def methods(connection: tuple[str, Tls | None, float], output: str) -> None:
         described.append({**texts, "kind": kind, **schemas})
         if output != "json":
             click.echo(escape_control(f"{kind:<12} {each.signature}"))
-            for note in filter(None, (each.doc.partition("\n")[0], each.unsupported)):
+            for note in filter(None, (" ".join(each.doc.partition("\n\n")[0].split()), each.unsupported)):
                 click.echo(escape_control(f"{'':<16} {note}"))
     if output == "json":
         print_json({"name": found.name, "methods": described})
@@ -90,7 +90,12 @@ def call(
         text = "ran, but the nodes have dropped its result" if outcome.dropped else raised
         click.echo(escape_control(f"{method} {text}"), err=True)
         sys.exit(NO_RESULT)
-    print_json(json.loads(outcome.result))
+    try:
+        print_json(json.loads(outcome.result))
+    except OSError as error:  # The exit code 1 would invite a retry.
+        click.echo(f"{method} ran, but its result cannot be written: {error.strerror}", err=True)
+        sys.stdout = None  # Python would flush it again at exit, and change the code.
+        sys.exit(NO_RESULT)
 
 
 def print_json(value: Any) -> None:

@@ -199,7 +199,7 @@ def main(leader: bool, health_check_service: str, timeout: float, tls: Tls | Non
         target, command, *rest = arguments
         if command in MODULES:
             module = import_module(f"pyraft_lite.admin.{MODULES[command]}")
-            getattr(module, command).main(rest, obj=(target, tls, timeout))
+            getattr(module, command).main(rest, f"raftadmin TARGET {command}", obj=(target, tls, timeout))
         if command == "check":
             from pyraft_lite.admin.check import check
 

@@ -4,10 +4,8 @@ import asyncio
 import os
 from collections.abc import AsyncGenerator
 from contextlib import AsyncExitStack, suppress
-from datetime import timedelta
 from typing import Any, Self, cast
 
-import durationpy
 import grpc
 import msgspec
 
@@ -17,9 +15,10 @@ from pyraft_lite.core.errors import RaftError
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.client.calls import ObjectClient
+from pyraft_lite.objects.client.contexts import Key
 from pyraft_lite.objects.client.proxy import make_proxy
 from pyraft_lite.objects.client.threads import AwaitedCalls, LoopThread
-from pyraft_lite.objects.keywords import Duration, Work
+from pyraft_lite.objects.keywords import Duration, Work, to_seconds
 from pyraft_lite.objects.leader_work import LeaderWork
 from pyraft_lite.objects.messages import ClusterVersion, decode_response
 from pyraft_lite.objects.methods import Method
@@ -69,8 +68,7 @@ class NodeClient:
         self._kind = kind
         self._options = options
         self._work = work
-        limit = durationpy.from_str(timeout) if isinstance(timeout, str) else timeout
-        self._timeout = limit.total_seconds() if isinstance(limit, timedelta) else limit
+        self._timeout = to_seconds(timeout)
         self._exit = AsyncExitStack()
         self._process = os.getpid()
 
@@ -131,7 +129,7 @@ class NodeClient:
     def watch(self, method: Method, arguments: bytes, *, is_current: bool = False) -> AsyncGenerator[Any, None]:
         return self._client.watch(method, arguments, is_current=is_current)
 
-    async def call(self, method: Method, arguments: bytes, key: bytes = b"") -> Any:
+    async def call(self, method: Method, arguments: bytes, key: Key | None = None) -> Any:
         if os.getpid() != self._process:  # Its copy of the state is not updated.
             return await self._client.call(method, arguments, key)
         self._check_running()

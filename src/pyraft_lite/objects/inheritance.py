@@ -27,7 +27,7 @@ def check_bases(kind: type) -> None:
     for base in kind.__bases__:
         for name, (winner, loser) in _hidden(kind, base).items():
             first, second = f"{winner.__name__}.{name}", f"{loser.__name__}.{name}"
-            if _is_timed(vars(loser).get(name)):
+            if _is_timed(vars(loser).get(name)) and getattr(kind, name) is not vars(loser)[name]:
                 advice = f"rename one of them, or define a timed command {name} in {app} that calls {second}.on(self)"
                 advice += f" and {first}.on(self)" if _is_timed(vars(winner).get(name)) else ""
                 raise TypeError(f"in {app}, {first} hides the timed command {second}, which would never run: {advice}")

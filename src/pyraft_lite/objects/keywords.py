@@ -6,12 +6,20 @@ from inspect import iscoroutinefunction, signature
 from os import PathLike
 from typing import Any, TypedDict, TypeVar
 
+import durationpy
+
 S = TypeVar("S")
 
 Duration = float | timedelta | str
 Work = Callable[[S, int], Awaitable[object]]
 
 MAX_VERSION_LENGTH = 100
+
+
+def to_seconds(duration: Duration) -> float:
+    """Converts a timeout, which may be a timedelta or a text such as ``"1.5s"``."""
+    found = durationpy.from_str(duration) if isinstance(duration, str) else duration
+    return found.total_seconds() if isinstance(found, timedelta) else found
 
 
 def check_keywords(on_leader: Work[Any] | None, version: str | None) -> None:

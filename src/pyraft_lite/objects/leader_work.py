@@ -13,6 +13,7 @@ from pyraft_lite.objects.client.threads import LoopThread
 from pyraft_lite.objects.keywords import Work
 from pyraft_lite.objects.server.checks.leadership import Leadership
 from pyraft_lite.runtime import Raft
+from pyraft_lite.runtime.api import MethodCalls
 from pyraft_lite.runtime.daemon_pool import DaemonPool
 
 GRACE_PERIOD = 2.0
@@ -37,12 +38,15 @@ class LeaderWork:
         self._term = 0  # In which this node leads, or 0.
         self._changed = asyncio.Event()
         self._is_stopped = False
+        self._runs = MethodCalls("work")
         self._run: asyncio.Future[bool] | None = None  # The latest run, as the node's event loop sees it.
         self._task: asyncio.Task[Any] | None = None  # The same run on its own event loop.
 
     def start(self, raft: Raft, leadership: Leadership, connected: object) -> None:
         """Runs the work in each term that this node leads. ``connected`` is its first argument."""
         self._raft, self._leadership, self._connected = raft, leadership, connected
+        if raft.application is not None:
+            raft.application.calls["on_leader()"] = self._runs
         self._unobserve = raft.observe(self._role_changed)
         self._role_changed(RoleChanged(raft.state, raft.term, raft.leader))
         self._supervisor = asyncio.create_task(self._supervise())
@@ -109,13 +113,15 @@ class LeaderWork:
         if term != self._term:  # This event loop was busy for the whole term.
             return False
         self._task = asyncio.current_task()
-        IDEMPOTENCY_KEY.set(b"")  # Those around the node's block are meant for the calls in that block.
+        IDEMPOTENCY_KEY.set(None)  # Those around the node's block are meant for the calls in that block.
         CALL_TIMEOUT.set(None)
         logger.info("starting on_leader with token %d", token)
+        self._runs.count += 1
         try:
             await self._work(self._connected, token)
         except BaseException as error:
             if term == self._term or not isinstance(error, asyncio.CancelledError):
+                self._runs.errors += 1
                 logger.exception("on_leader failed; it restarts if this node still leads")
             if not isinstance(error, Exception):
                 raise

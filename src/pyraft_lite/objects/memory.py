@@ -12,7 +12,7 @@ import msgspec
 from pyraft_lite.core.entry import NANOSECONDS, Entry, EntryType
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.base import Base
-from pyraft_lite.objects.client.contexts import IDEMPOTENCY_KEY
+from pyraft_lite.objects.client.contexts import Key, key_for
 from pyraft_lite.objects.messages import KeyedCommand, decode_response
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.server.inspection import Inspector
@@ -55,10 +55,10 @@ class MemoryClient:
             try:
                 found, codec = machine.load(file.read())
             except Exception as error:  # Foreign data can fail in many ways.
-                raise StorageError(f"{problem}: {error}") from error
+                raise StorageError(f"{problem}: {error}; if the nodes ran a subclass, open it with that") from error
         theirs = {name for member in found.members.values() for name in member.commands}
         ours = {name for name, method in machine.methods.items() if method.is_command}
-        if theirs and ours and theirs.isdisjoint(ours):  # A backup does not name its class.
+        if theirs and ours and theirs.isdisjoint(ours):  # Older backups do not name their class.
             raise StorageError(f"{problem}: it is of a class with the commands {', '.join(sorted(theirs))}")
         machine.install(found._replace(version=machine.version), codec)
         self._index, earliest = meta.index, found.time
@@ -94,15 +94,15 @@ class MemoryClient:
                 await self._changed.wait()
         raise RuntimeError(f"the connection to {self._kind.__name__} is closed: call it within its context")
 
-    async def call(self, method: Method, arguments: bytes, key: bytes = b"") -> Any:
+    async def call(self, method: Method, arguments: bytes, key: Key | None = None) -> Any:
         encoded = self._checked(method, arguments)
         time = self._clock()
         self._runs_timed |= method.is_command
         self._run_timed(time)
         if method.is_command:
             self._index += 1
-            keyed = KeyedCommand(0, 0, 0, method.name, encoded, key=key or IDEMPOTENCY_KEY.get())
-            keyed = method.with_fingerprint(keyed) if keyed.key else keyed
+            digest, fingerprint = key or key_for(method, arguments) or (b"", 0)
+            keyed = KeyedCommand(0, 0, 0, method.name, encoded, key=digest, fingerprint=fingerprint)
             response = self._machine.run_keyed(keyed, self._index, time)
             self._changed.set()
         else:

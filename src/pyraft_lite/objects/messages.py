@@ -72,7 +72,7 @@ class KeyedCommand(SessionCommand, tag=8, frozen=True):
 
     Attributes:
         key: See :func:`digest_of_key`.
-        fingerprint: Identifies the method and its arguments. The leader sets it.
+        fingerprint: Identifies the method and its arguments.
         json_fingerprint: The same for a JSON call before its validation, which may add random defaults; otherwise 0.
     """
 

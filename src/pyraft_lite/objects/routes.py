@@ -36,12 +36,15 @@ class Routes:
     async def stream(self, channel: StubChannel, method: str, request: bytes) -> AsyncGenerator[bytes, None]:
         """Yields the responses of a streaming method."""
         for path, mark in self._paths(method):
+            call = channel.unary_stream(path)(request, metadata=mark)
             try:
-                async for response in channel.unary_stream(path)(request, metadata=mark):
+                async for response in call:
                     yield response
                 return
             except CallError as error:
                 unknown = _if_unknown(error)
+            finally:
+                call.cancel()
         raise unknown
 
     def _paths(self, method: str) -> Iterator[tuple[str, _Metadata]]:

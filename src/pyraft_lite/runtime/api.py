@@ -1,7 +1,7 @@
 """The values that a :class:`~pyraft_lite.runtime.raft.Raft` returns."""
 
 from bisect import bisect_left
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from pyraft_lite.core import State
@@ -45,7 +45,7 @@ class MethodCalls:
     """The runs of a command or query on this node.
 
     Attributes:
-        kind: "command" or "query".
+        kind: "command", "query", or "work" for ``on_leader``.
         errors: How many of them raised an exception.
         seconds: The time of all of them.
     """
@@ -68,5 +68,5 @@ class Application:
 
     name: str
     version: str
-    calls: Mapping[str, MethodCalls]
+    calls: dict[str, MethodCalls]
     key_usage: Callable[[], tuple[int, int]]

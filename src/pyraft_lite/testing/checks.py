@@ -14,6 +14,7 @@ import msgspec
 
 from pyraft_lite.core.entry import Entry
 from pyraft_lite.objects.client.calls import ObjectClient
+from pyraft_lite.objects.client.contexts import Key
 from pyraft_lite.objects.codec.exceptions import unpack_exception
 from pyraft_lite.objects.codec.records import attributes_of
 from pyraft_lite.objects.errors import OutcomeUnknownError
@@ -126,10 +127,10 @@ def check_linearizability(kind: type[Replicated]) -> Iterator[None]:
     ticks = count()
     make_call = ObjectClient.call
 
-    async def record(client: ObjectClient, method: Method, arguments: bytes, key: bytes = b"") -> Any:
+    async def record(client: ObjectClient, method: Method, arguments: bytes, key: Key | None = None) -> Any:
         if method is READ_INDEX:
             return await make_call(client, method, arguments)
-        if key and method.is_command:
+        if key:
             raise TypeError(f"{method.name} has an idempotency key, so its calls cannot be checked")
         if "log" in method.function.__code__.co_names:
             raise TypeError(f"{method.name} uses self.log, so its calls cannot be checked")

@@ -5,7 +5,7 @@ import os
 from collections.abc import AsyncGenerator, Coroutine, Sequence
 from contextlib import aclosing, suppress
 from functools import partial
-from itertools import cycle
+from itertools import chain, cycle
 from typing import Any, Self, cast
 from weakref import WeakValueDictionary
 
@@ -17,7 +17,7 @@ from grpc_lite.tls import Tls
 from pyraft_lite.clients.backoff import Backoff
 from pyraft_lite.clients.leader_channel import FIRST_PAUSE, RETRIED, LeaderChannel, RefusedError
 from pyraft_lite.clients.targets import parse_target
-from pyraft_lite.objects.client.contexts import CALL_TIMEOUT, IDEMPOTENCY_KEY
+from pyraft_lite.objects.client.contexts import CALL_TIMEOUT, Key, key_for
 from pyraft_lite.objects.client.fallback import Fallback
 from pyraft_lite.objects.client.sending import REJECTIONS, Sender
 from pyraft_lite.objects.client.session import ClientSession
@@ -165,8 +165,8 @@ class ObjectClient:
         except CallError as error:
             raise TimeoutError(f"no leader within {timeout:g} s: {self._cause(error.details() or '')}") from None
 
-    async def call(self, method: Method, arguments: bytes, key: bytes = b"") -> Any:
-        """Calls a method of the object; a command with the digest of an idempotency key, if there is one.
+    async def call(self, method: Method, arguments: bytes, key: Key | None = None) -> Any:
+        """Calls a method of the object; a command with its idempotency key, if it has one.
 
         Raises:
             OutcomeUnknownError: A command got no response in time.
@@ -179,7 +179,7 @@ class ObjectClient:
         self._check_visible(method)
         deadline = asyncio.get_running_loop().time() + self.time_limit
         method.check_size(arguments)
-        key = key or IDEMPOTENCY_KEY.get()
+        key = key or key_for(method, arguments)
         while True:
             try:
                 response = await self._call(method, self._fallback.first(method, arguments), key, deadline)
@@ -193,7 +193,7 @@ class ObjectClient:
             await asyncio.sleep(UPGRADE_BACKOFF)
         return method.result_of(self._kind, response)
 
-    async def _call(self, method: Method, arguments: bytes, key: bytes, deadline: float) -> ExactResponse:
+    async def _call(self, method: Method, arguments: bytes, key: Key | None, deadline: float) -> ExactResponse:
         async with self._in_flight:  # Earlier calls have earlier deadlines, so this needs no timeout.
             if asyncio.get_running_loop().time() >= deadline:
                 raise TimeoutError(self._not_sent(method.name))
@@ -236,13 +236,14 @@ class ObjectClient:
         """Yields the responses to a query. Any node serves this, and the leader does if the given ones fail.
 
         Args:
-            after: The index of the oldest state that is wanted. If it is given, the leader comes first: it never lags.
+            after: The index of the oldest state that is wanted. With it, the first response comes from the leader,
+                which never lags. Later ones do not, since many streams would leave its connection no room for calls.
         """
-        last, sent = b"", arguments
+        last, sent, is_brief = b"", arguments, bool(after)
         clock = asyncio.get_running_loop().time
         deadline = clock() + self.time_limit
         async with self._any_node as nodes:
-            for channel in cycle((self._channel, nodes) if after else (nodes, nodes, self._channel)):
+            for channel in chain([self._channel] if after else [], cycle((nodes, nodes, self._channel))):
                 try:
                     node = await channel.wait_ready(min(NODE_TIMEOUT, deadline - clock()))
                 except CallError:
@@ -251,18 +252,23 @@ class ObjectClient:
                     raise TimeoutError(f"no node answers within {self.time_limit:g} s: {nodes.diagnosis}") from None
                 request = msgspec.msgpack.encode(Watch(after, method.name, msgspec.Raw(sent)))
                 try:
-                    async for data in self._routes.stream(node, "Watch", request):
-                        after, response = msgspec.msgpack.decode(data, type=tuple[int, bytes])
-                        if response != last:
-                            last = response
-                            yield response
+                    async with aclosing(self._routes.stream(node, "Watch", request)) as stream:
+                        async for data in stream:
+                            after, response = msgspec.msgpack.decode(data, type=tuple[int, bytes])
+                            if response != last:
+                                last = response
+                                yield response
+                            if is_brief:
+                                break
                 except CallError as error:
                     if error.code() not in RETRIED:
                         sent = self._after_rejection(method, sent, error, node.address)
-                await asyncio.sleep(FIRST_PAUSE)
-                deadline = clock() + self.time_limit
+                await asyncio.sleep(0 if is_brief else FIRST_PAUSE)
+                deadline, is_brief = clock() + self.time_limit, False
 
-    async def _run_command(self, method: Method, arguments: msgspec.Raw, key: bytes, deadline: float) -> ExactResponse:
+    async def _run_command(
+        self, method: Method, arguments: msgspec.Raw, key: Key | None, deadline: float
+    ) -> ExactResponse:
         name = method.name
         while True:
             session = self._session

@@ -7,7 +7,7 @@ from dataclasses import MISSING
 from types import MemberDescriptorType
 from typing import Any
 
-from pyraft_lite.objects.client.contexts import IDEMPOTENCY_KEY
+from pyraft_lite.objects.client.contexts import key_for
 from pyraft_lite.objects.codec.records import fields_of
 from pyraft_lite.objects.methods import Method
 
@@ -21,8 +21,9 @@ class Proxy:
         """Keeps the hooks of the program from seeing this class."""
 
     def _call_replicated(self, method: Method, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+        arguments = method.encode_arguments(args, kwargs)
         # The key is read here, since a coroutine may be awaited after the block that has the key.
-        return self._client.call(method, method.encode_arguments(args, kwargs), IDEMPOTENCY_KEY.get())
+        return self._client.call(method, arguments, key_for(method, arguments))
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} on {self._client.nodes}>"

@@ -69,7 +69,7 @@ class Sender:
         self._flushing: asyncio.Handle | None = None
         self._sending: dict[asyncio.Task[None], list[_Call]] = {}
         self._alone_until = 0.0
-        self._has_one_caller = False  # The last batch had one call.
+        self._is_direct = False  # A call is in ``_send_first``.
         self.index = 0
 
     def send(self, request: bytes, deadline: float) -> Awaitable[bytes]:
@@ -78,22 +78,31 @@ class Sender:
         if self._alone_until and loop.time() < self._alone_until:
             return self._send_single(request, deadline)
         call, is_large = _Call(request, deadline, loop.create_future()), len(request) > LARGE_CALL
-        if self._has_one_caller and not self._waiting and all(task.done() for task in self._sending):
-            return self._send_now(call)
+        is_busy = self._is_direct or not all(task.done() for task in self._sending)
         if is_large:
             self._flush()
         self._waiting.append(call)
         if is_large or len(self._waiting) == MOST_CALLS:
             self._flush()
+        elif len(self._waiting) == 1 and not is_busy:
+            return self._send_first(call)
         elif self._flushing is None:
-            self._flushing = loop.call_later(LINGER, self._flush) if self._sending else loop.call_soon(self._flush)
+            self._flushing = loop.call_later(LINGER, self._flush)
         return call.outcome
 
-    async def _send_now(self, call: _Call) -> bytes:
-        """Sends a call from the caller's task, which saves a task and three turns of the event loop."""
-        self._has_one_caller = False  # Calls that start meanwhile are batched.
-        await self._send_batch([call])
-        self._has_one_caller = not self._waiting and not self._sending
+    async def _send_first(self, call: _Call) -> bytes:
+        """Starts the batch of this turn. A call that stays alone is sent from its caller's task, which saves a task."""
+        self._is_direct = True
+        try:
+            await asyncio.sleep(0)
+            if len(self._waiting) == 1 and self._waiting[0] is call:
+                await self._send_batch([self._waiting.pop()])
+        except BaseException:
+            call.outcome.cancel()
+            raise
+        finally:
+            self._is_direct = False
+            self._flush()
         return await call.outcome
 
     def _flush(self) -> None:
@@ -106,7 +115,6 @@ class Sender:
     def _start(self, batch: list[_Call]) -> None:
         task = asyncio.get_running_loop().create_task(self._send_batch(batch))
         self._sending[task] = batch
-        self._has_one_caller = len(batch) == 1
         task.add_done_callback(self._sent)
 
     def _sent(self, task: asyncio.Task[None]) -> None:
@@ -115,7 +123,8 @@ class Sender:
         if isinstance(error, Exception):  # No timer would wake the callers.
             for call in batch:
                 _finish(call.outcome, error)
-        self._flush()
+        if not self._is_direct:
+            self._flush()
 
     async def _send_single(self, request: bytes, deadline: float) -> bytes:
         try:

@@ -5,6 +5,7 @@ import asyncio
 import msgspec
 
 from grpc_lite import system
+from pyraft_lite.objects.client.contexts import Key
 from pyraft_lite.objects.messages import MAX_UNCONFIRMED, SESSION_TIMEOUT, Command, KeyedCommand, SessionCommand
 
 
@@ -58,10 +59,10 @@ class ClientSession:
         if finished := self.in_flight.pop(number):
             finished.set()
 
-    def command(self, number: int, name: str, arguments: msgspec.Raw, key: bytes = b"") -> Command:
+    def command(self, number: int, name: str, arguments: msgspec.Raw, key: Key | None = None) -> Command:
         fields = self.token, number, self.unconfirmed, name, arguments
         if key:
-            return KeyedCommand(*fields, self.opened, key)
+            return KeyedCommand(*fields, self.opened, *key)
         return SessionCommand(*fields, self.opened) if self.opened else Command(*fields)
 
     def abandon(self, command: Command) -> None:

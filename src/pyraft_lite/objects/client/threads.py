@@ -13,6 +13,7 @@ from weakref import WeakSet
 
 from grpc_lite import system
 from pyraft_lite.objects.client.call_queue import CallQueue
+from pyraft_lite.objects.client.contexts import Key
 from pyraft_lite.objects.client.waiting import current_results
 from pyraft_lite.objects.methods import Method
 
@@ -35,7 +36,7 @@ class Client(Protocol):
     async def __aenter__(self) -> Self: ...
     async def __aexit__(self, *reason: Any) -> None: ...
     async def ready(self, timeout: float) -> None: ...
-    async def call(self, method: Method, arguments: bytes, key: bytes = b"") -> Any: ...
+    async def call(self, method: Method, arguments: bytes, key: Key | None = None) -> Any: ...
     def watch(self, method: Method, arguments: bytes, *, is_current: bool = False) -> AsyncGenerator[Any, None]: ...
 
 
@@ -206,7 +207,7 @@ class BlockingCalls:
         twin.__dict__["_client"] = self._client
         return twin, self._thread
 
-    def call(self, method: Method, arguments: bytes, key: bytes = b"") -> Any:
+    def call(self, method: Method, arguments: bytes, key: Key | None = None) -> Any:
         if method.is_local and self._local and (found := self._local.run(method, arguments)):
             return found[0]
         return self._thread.run(self._client.call(method, arguments, key))
@@ -232,7 +233,7 @@ class AwaitedCalls:
         self._thread = thread
         self._local = thread.local_queries = getattr(client, "local_queries", None)  # Only a node has them.
 
-    async def call(self, method: Method, arguments: bytes, key: bytes = b"") -> Any:
+    async def call(self, method: Method, arguments: bytes, key: Key | None = None) -> Any:
         if method.is_local and self._local and (found := self._local.run(method, arguments)):
             return found[0]
         return await self._thread.wait(self._client.call(method, arguments, key))

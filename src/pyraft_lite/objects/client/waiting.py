@@ -21,14 +21,17 @@ async def current_results(
 ) -> AsyncGenerator[Any, None]:
     """Yields the results of a query, of which the first is linearizable, and raises TimeoutError after ``timeout``.
 
-    With a timeout of 0, the first result may take as long as a call.
+    With a timeout of 0 or less, the first result may take as long as a call.
     """
-    deadline = None if timeout is None else asyncio.get_running_loop().time() + timeout
-    limit, problem = deadline if timeout else None, "got no response"
+    clock = asyncio.get_running_loop().time
+    deadline = None if timeout is None else clock() + timeout
+    limit, problem = deadline if timeout and timeout > 0 else None, "got no response"
     async with aclosing(client.watch(method, arguments, is_current=True)) as results:
         while True:
             try:
                 async with asyncio.timeout_at(limit) as timer:
+                    if limit is not None and clock() >= limit:
+                        await asyncio.Event().wait()  # A result that is ready would come before the timer.
                     result = await anext(results)
             except TimeoutError:
                 if timer.expired():

@@ -19,6 +19,7 @@ import msgspec
 
 from pyraft_lite.objects.codec import conversions
 from pyraft_lite.objects.codec.annotations import Schema
+from pyraft_lite.objects.codec.canonical import encode_canonical
 from pyraft_lite.objects.codec.forms import MAX_DEPTH, MismatchError, Shape
 from pyraft_lite.objects.codec.packing import Packer, PostInitNeededError, check_remade, encode_scalars
 from pyraft_lite.objects.codec.unpacking import LegacyUnpacker, Unpacker
@@ -162,21 +163,10 @@ class Arguments:
         return None
 
     def canonical(self, data: bytes) -> bytes:
-        """Returns bytes that are the same for equal arguments, whatever their format and the order of their keys.
-
-        Trailing defaults are left out, since a later version of the caller may have more parameters.
-        """
-        while shorter := self.without_default(data):
-            data = shorter
+        """Returns bytes that are the same for equal arguments, and only for those."""
+        defaults = [self._defaults.get(name, Parameter.empty) for name in self.names]
         values = [*self.decode(data).values()][: len(split(data))]
-        packed = Packer(self.schema, details=False, attributes=False).encode(values)
-        return msgspec.msgpack.encode(_sort_keys([*map(msgspec.msgpack.decode, packed)]))
-
-
-def _sort_keys(packed: Any) -> Any:
-    if isinstance(packed, dict):
-        return {key: _sort_keys(packed[key]) for key in sorted(packed, key=msgspec.msgpack.encode)}
-    return [*map(_sort_keys, packed)] if isinstance(packed, list) else packed
+        return encode_canonical(self.schema, values, defaults, attributes=is_exact(data))
 
 
 def _unpack(unpacker: Unpacker, data: bytes) -> list[Any]:

@@ -171,14 +171,13 @@ def lineage_of(kind: type) -> list[type]:
     return [kind, *(each for each in kind.__mro__[1:] if issubclass(each, Base) and Base not in (each, each.__base__))]
 
 
-def home_of(root: type, stored: Sequence[str]) -> str:
-    """Returns the module of the base that wrote a snapshot with these fields; "" if the root itself did.
+def home_of(writers: Sequence[type], stored: Sequence[str]) -> str:
+    """Returns the module of the class that wrote a snapshot with these fields; "" if it is none of ``writers``.
 
-    Snapshots do not name their class, so this is the smallest class that knows all the fields.
+    Of several that know all the fields, it is the most basic one.
     """
-    writers = [x for x in lineage_of(root) if {*stored} <= {*fields_of(x), *chain(*changes_of(x))}]
-    writer = min(writers, key=lambda each: len(fields_of(each)), default=root)
-    return writer.__module__ if stored and writer is not root else ""
+    known = [x for x in writers if len(writers) == 1 or {*stored} <= {*fields_of(x), *chain(*changes_of(x))}]
+    return min(known, key=lambda each: len(each.__mro__)).__module__ if known else ""
 
 
 def check_declaration(kind: type) -> None:

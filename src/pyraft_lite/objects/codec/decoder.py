@@ -64,6 +64,7 @@ class Decoder:
         parts: What the encoder returned.
         target: Receives the attributes of the root.
         marks: The fields that have their defaults, by class.
+        writers: The root and those of its bases that may have written the parts.
     """
 
     def __init__(
@@ -72,7 +73,9 @@ class Decoder:
         parts: Sequence[msgspec.Raw | bytes],
         target: object = None,
         marks: Mapping[type, Set[str]] | None = None,
+        writers: Sequence[type] = (),
     ) -> None:
+        self._writers = writers
         self._names, self._root, self._marks = names, type(target), marks or {}
         self._lacking: WeakValueDictionary[str, StorageError] = WeakValueDictionary()
         self._parts = parts
@@ -230,7 +233,7 @@ class Decoder:
 
     def _new_shape(self, kind: type | None, known: Sequence[str], names: Sequence[str]) -> Shape:
         if kind is None:
-            self._home = home_of(self._root, known)
+            self._home = home_of(self._writers, known)
         return _shape(self._marks, kind or self._root, known, names)
 
     def _object(self, shape: Shape, value: list[Any], start: int) -> Any:

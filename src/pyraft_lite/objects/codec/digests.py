@@ -23,6 +23,8 @@ from pyraft_lite.objects.codec.rules import Met, Rule, canonical, compared_field
 from pyraft_lite.objects.codec.standard import MAPPINGS, SCALARS, SEQUENCES
 from pyraft_lite.objects.codec.state import StateCodec
 
+_ROOT = "(root)"
+
 BUDGET = 50_000
 """The cost of one slice."""
 
@@ -132,21 +134,21 @@ def compare(own: Slice, theirs: Slice, kind: type) -> tuple[list[str], dict[str,
             skipped[name] = ours.error or other.error
         elif (ours.digest, ours.is_last) != (other.digest, other.is_last):
             owner = _owner_of(kind, name)
-            if changed := next((each for each in other.versions if _has_changed(each, ours, other, owner)), None):
+            if changed := next((each for each in other.versions if _has_changed(each, ours, other, owner, kind)), None):
                 skipped[name] = f"the nodes have different versions of {changed.partition(':')[2]}"
             else:
                 different.append(name)
     return different, skipped
 
 
-def _has_changed(name: str, own: Part, theirs: Part, kind: type) -> bool:
+def _has_changed(name: str, own: Part, theirs: Part, owner: type, root: type) -> bool:
     """Returns whether a class or function of the other node is defined differently here, or not at all."""
     if name in own.versions:
         return own.versions[name] != theirs.versions[name]
-    names = Names(kind)
+    names, (module, qualified) = Names(owner), name.split(":", 1)
     try:
-        found = names.find(*name.split(":", 1))
-        return names.has_lost or _name_of(found, kind) != name or version_of(found) != theirs.versions[name][0]
+        found = names.find(root.__module__ if module == _ROOT else module, qualified)
+        return names.has_lost or _name_of(found, owner, root) != name or version_of(found) != theirs.versions[name][0]
     except Exception:  # The name means something else here, or an annotation is invalid.
         return True
 
@@ -156,8 +158,10 @@ def _owner_of(kind: type, field: str) -> type:
     return next((each for each in reversed(lineage_of(kind)) if field in fields_of(each)), kind)
 
 
-def _name_of(definition: Any, root: type) -> str:
-    return f"{'' if definition.__module__ == root.__module__ else definition.__module__}:{definition.__qualname__}"
+def _name_of(definition: Any, owner: type, root: type) -> str:
+    """The modules of the owner and the root have no names here, since a node may run either as ``__main__``."""
+    modules = {root.__module__: _ROOT, owner.__module__: ""}
+    return f"{modules.get(definition.__module__, definition.__module__)}:{definition.__qualname__}"
 
 
 def _fields_of_root(state: object) -> list[str]:
@@ -198,7 +202,7 @@ class _Walk:
 
     def part(self, is_last: bool = False) -> Part:
         versions = {
-            _name_of(each, self._owner): (version_of(each), crc64.xz(_pack_any(sorted(attributes))))
+            _name_of(each, self._owner, type(self._root)): (version_of(each), crc64.xz(_pack_any(sorted(attributes))))
             for each, attributes in self._met.items()
         }
         return Part(self._digest, dict(sorted(versions.items())), is_last)
@@ -296,7 +300,8 @@ class _Walk:
         if kind not in self._rules:
             if (base := canonical(kind)) is not kind:
                 return self._rule(base)
-            self._rules[kind] = rule_for(kind, self._met)._replace(origin=_name_of(kind, self._owner))
+            origin = _name_of(kind, self._owner, type(self._root))
+            self._rules[kind] = rule_for(kind, self._met)._replace(origin=origin)
         return self._rules[kind]
 
     def _spend(self, cost: int) -> None:

@@ -23,7 +23,13 @@ canonical = msgspec.json.Encoder(decimal_format="number", order="sorted").encode
 
 def parse(text: str) -> Any:
     """Parses JSON without rounding its numbers. Raises ValueError if it is malformed, or has a name twice."""
-    return json.loads(text, object_pairs_hook=_unique, parse_float=Decimal, parse_constant=str)
+    return json.loads(text, object_pairs_hook=_unique, parse_float=_number, parse_constant=str)
+
+
+def _number(text: str) -> Decimal | int:
+    """An ``int`` parameter accepts ``5.0``, but through a float, which would round a large number."""
+    whole, _, fraction = text.partition(".")
+    return int(whole) if len(whole) > 15 and fraction and not fraction.strip("0") else Decimal(text)
 
 
 def _unique(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
@@ -76,7 +82,7 @@ class JsonType:
             value = self._decoder.decode(_write(data))
             conversions.check_keys(data, value)
             return value
-        except Exception as error:  # The program's validators may raise any.
+        except (Exception, SystemExit) as error:  # The program's validators may raise any.
             if self._adapter is not None and isinstance(error, ValueError) and hasattr(error, "errors"):
                 reasons = [
                     f"{'.'.join(map(str, (self._parameter, *x['loc'])))}: {x['msg']}" for x in error.errors()[:10]

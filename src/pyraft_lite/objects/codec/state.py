@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from pyraft_lite.objects.base import Base
-from pyraft_lite.objects.codec.classes import Lost, Names
+from pyraft_lite.objects.codec.classes import Lost, Names, home_of
 from pyraft_lite.objects.codec.decoder import Decoder
 from pyraft_lite.objects.codec.encoder import Encoder, find_path
 from pyraft_lite.objects.codec.records import attributes_of, fields_of
@@ -70,8 +70,11 @@ class StateCodec:
     def encode_value(self, value: Any) -> tuple[bytes, ...]:
         return Encoder(self._names).encode(value)
 
-    def decode(self, parts: Sequence[msgspec.Raw | bytes], *, marks: bool = False) -> Any:
+    def decode(self, parts: Sequence[msgspec.Raw | bytes], *, marks: bool = False, writers: Sequence[type] = ()) -> Any:
         """Returns the object. A field that it lacks has its default. ``marks`` tells whether the parts have marks.
+
+        Args:
+            writers: The class and those of its bases that may have written the parts.
 
         Raises:
             StorageError: This version of the program lacks a class or field of the object.
@@ -81,8 +84,9 @@ class StateCodec:
         new = _state_of(state)
         for name in new:  # So that the missing ones show.
             object.__delattr__(state, name)
-        marked = self._decode_marks(parts[-1], new.keys() - fields_of(self._kind).keys()) if marks else {}
-        Decoder(self._names, parts, state, marked).decode()
+        attributes = new.keys() - fields_of(self._kind).keys()
+        marked = self._decode_marks(parts[-1], attributes, home_of(writers, ())) if marks else {}
+        Decoder(self._names, parts, state, marked, writers).decode()
         self._names.check_lost()
         missing = new.keys() - _state_of(state).keys()  # Among them those that are new in this version.
         for name, value in (new | _state_of(state)).items():
@@ -90,14 +94,15 @@ class StateCodec:
                 object.__delattr__(state, name)
             object.__setattr__(state, name, value)
         if missing and hasattr(state, "__post_init__"):
-            self._make_again(state, missing, Decoder(self._names, parts, state, marked))
+            self._make_again(state, missing, Decoder(self._names, parts, state, marked, writers))
         return state
 
-    def _decode_marks(self, part: msgspec.Raw | bytes, attributes: Set[str]) -> dict[type, set[str]]:
+    def _decode_marks(self, part: msgspec.Raw | bytes, attributes: Set[str], home: str) -> dict[type, set[str]]:
         """Returns the marked fields by class, except those that are plain attributes of this version's root."""
         found: dict[type, set[str]] = {}
         for name, fields in msgspec.msgpack.decode(part):
-            kind, marked = (self._names.find(*name), {*fields}) if name else (self._kind, {*fields} - attributes)
+            kind = self._names.find(home if name[0] == "" else name[0], name[1]) if name else self._kind
+            marked = {*fields} if name else {*fields} - attributes
             if not issubclass(kind, Lost):  # A reference would keep the stand-in alive.
                 found[kind] = found.get(kind, marked) & marked  # Two names may be aliases of one class.
         return found

@@ -32,6 +32,7 @@ class History(ObjectMachine):
         super().__init__(_Stateless)
         self._start, self._first_uses = start, keys.stored.uses
         self._known_sessions: set[int] = set()
+        self._first = 0  # The index of the first command.
         self._ran: Command | None = None
 
     def replay(self, entries: Iterable[Entry]) -> Iterator[tuple[int, float, Command | None]]:
@@ -43,14 +44,19 @@ class History(ObjectMachine):
             except msgspec.DecodeError:
                 yield entry.index, time, None
                 continue
-            if isinstance(found, Command | End) and found.session not in self._known_sessions:
-                self._known_sessions.add(found.session)
-                is_opening = isinstance(found, Command) and not found.number
-                if not is_opening and time <= self._start + SESSION_TIMEOUT:  # A compacted entry has opened it.
-                    self._sessions.open(found.session, getattr(found, "opened", 0), time)
+            self._first = self._first or entry.index
+            if isinstance(found, End) or (isinstance(found, Command) and found.number):
+                self._adopt(found.session, getattr(found, "opened", 0), time)
             self.apply(entry)
             if self._ran is not None:
                 yield entry.index, self._time, self._ran
+
+    def _adopt(self, session: int, opened: int, time: float) -> None:
+        """Opens a session at its first use, if a compacted entry has opened it. The log may have a retry of that."""
+        if session not in self._known_sessions and opened < self._first and time <= self._start + SESSION_TIMEOUT:
+            self._sessions.open(session, opened, time)
+            self._sessions.by_token[session].opened = opened or self._sessions.by_token[session].opened
+        self._known_sessions.add(session)
 
     def decode_entry(self, data: bytes) -> Any:
         """Accepts the entries of all cluster versions, since the entry that switched them may be compacted."""

@@ -55,6 +55,11 @@ class IdempotencyKeys:
         return MAX_BYTES // KEY_BYTES
 
     @property
+    def size(self) -> int:
+        """The bytes that count against the limit."""
+        return len(self) * KEY_BYTES + self._response_bytes
+
+    @property
     def stored(self) -> StoredKeys:
         return StoredKeys(self._uses, self._responses)
 
@@ -79,7 +84,7 @@ class IdempotencyKeys:
         self._uses[command.key] = Use(time, command.fingerprint, command.json_fingerprint)
         self._responses[command.key] = response
         self._response_bytes += len(response) + RESPONSE_OVERHEAD
-        while self._responses and len(self) * KEY_BYTES + self._response_bytes > MAX_BYTES:
+        while self._responses and self.size > MAX_BYTES:
             self._drop_response(next(iter(self._responses)))
 
     def expire(self, time: float) -> None:

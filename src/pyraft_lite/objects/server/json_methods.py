@@ -6,7 +6,7 @@ import re
 from typing import Any, get_type_hints
 
 from pyraft_lite.objects.codec.exceptions import unpack_exception
-from pyraft_lite.objects.codec.json_values import JsonType
+from pyraft_lite.objects.codec.json_values import JsonType, parse
 from pyraft_lite.objects.messages import RESPONSE_DROPPED, ExactResponse
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.pb.raft_calls_pb2 import MethodDescription, Outcome, Raised
@@ -50,8 +50,10 @@ class JsonMethod:
         else:
             self.description.arguments_schema, self.description.result_schema = schemas
 
-    def encode_arguments(self, data: dict[str, Any]) -> bytes:
-        """Validates parsed JSON, and returns the arguments as a Python client sends them."""
+    def encode_arguments(self, text: str) -> bytes:
+        """Validates JSON, and returns the arguments as a Python client sends them."""
+        if not isinstance(data := parse(text), dict):
+            raise ValueError(f"expected a JSON object with the arguments by name: {self.description.signature}")
         problems = [f"{name!r:.100} is unknown" for name in data if name not in self._parameters]
         problems += [f"{name!r} is missing" for name in self._required if name not in data]
         if problems:

@@ -29,6 +29,9 @@ from pyraft_lite.runtime import Raft, State
 
 MAX_WATCHES = 10_000
 
+MAX_THREADS = 2
+"""Validators that run at a time. Snapshots and name lookups need the other threads of the executor."""
+
 LARGE = 16 * 1024
 """Bytes from which a value is converted on a thread, so that heartbeats do not wait."""
 
@@ -43,6 +46,7 @@ class JsonService:
     def __init__(self, raft: Raft, kind: type[Base], machine: ObjectMachine, service: ObjectService) -> None:
         self._raft, self._kind, self._machine, self._service = raft, kind, machine, service
         self._leadership = cast(StateGuard, raft.guard).leadership
+        self._threads = asyncio.Semaphore(MAX_THREADS)
 
     @cached_property
     def _methods(self) -> dict[str, JsonMethod]:
@@ -58,14 +62,14 @@ class JsonService:
         method = self._find(request.method)
         if method.method.is_command:
             return await _outcome(method, await self._command(method, request))
-        query = messages.Command(0, 0, 0, request.method, await _validate(method, request.arguments))
+        query = messages.Command(0, 0, 0, request.method, await self._validate(method, request.arguments))
         return await _outcome(method, await self._service.query(encode(query), context))
 
     async def Watch(self, request: pb.WatchRequest, context: object) -> AsyncIterator[pb.WatchResponse]:
         method = self._find(request.method)
         if method.method.is_command:
             raise CallError(StatusCode.INVALID_ARGUMENT, f"{request.method} is a command: only a query can be watched")
-        watch = messages.Watch(request.after, request.method, await _validate(method, request.arguments))
+        watch = messages.Watch(request.after, request.method, await self._validate(method, request.arguments))
         async with aclosing(cast(Any, self._service.watch(encode(watch), context))) as responses:
             async for each in responses:
                 index, response = msgspec.msgpack.decode(each)
@@ -100,19 +104,20 @@ class JsonService:
             # Different JSON may still mean the same arguments, which only the validated call shows.
             if stored and decode_response(stored).error not in _KEY_ERRORS:
                 return stored
-        command = msgspec.structs.replace(command, arguments=await _validate(method, text))
+        arguments = await self._validate(method, text)
+        fingerprint = await self._on_thread(method.method.fingerprint, bytes(arguments)) if command.key else 0
+        command = msgspec.structs.replace(command, arguments=arguments, fingerprint=fingerprint)
         await self._leadership.admit_command()
         return cast(bytes, (await self._raft.apply(encode(self._service.admit(command)))).response)
 
+    async def _validate(self, method: JsonMethod, text: str) -> msgspec.Raw:
+        with _rejecting(method.method.name):
+            return msgspec.Raw(await self._on_thread(method.encode_arguments, text or "{}"))
 
-async def _validate(method: JsonMethod, text: str) -> msgspec.Raw:
-    def validate(text: str) -> msgspec.Raw:
-        if not isinstance(data := parse(text or "{}"), dict):
-            raise ValueError(f"expected a JSON object with the arguments by name: {method.description.signature}")
-        return msgspec.Raw(method.encode_arguments(data))
-
-    with _rejecting(method.method.name):
-        return await _convert(validate, text)
+    async def _on_thread(self, function: Callable[[Any], T], argument: object) -> T:
+        """Runs code of the program, such as a validator that looks something up, where it delays no heartbeat."""
+        async with self._threads:
+            return await asyncio.to_thread(function, argument)
 
 
 async def _outcome(method: JsonMethod, data: bytes) -> pb.Outcome:

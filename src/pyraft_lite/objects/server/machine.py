@@ -46,8 +46,8 @@ from pyraft_lite.objects.server.sessions import Sessions
 from pyraft_lite.objects.server.snapshot import Contents, ObjectSnapshot, read_snapshot
 from pyraft_lite.program.logs import escape_control
 
-SECONDS_PER_OBJECT, SECONDS_PER_KEY = 2e-6, 3e-7
-"""About how long it takes to encode a small object, and an idempotency key."""
+SECONDS_PER_OBJECT, SECONDS_PER_BYTE = 2e-6, 1.5e-9
+"""About how long it takes to encode a small object, and a byte of the idempotency keys."""
 
 T = TypeVar("T")
 
@@ -243,7 +243,7 @@ class ObjectMachine:
     def snapshot_time(self) -> float:
         """Seconds that a snapshot will take, by the number of objects in the fields."""
         objects = sum(len(each) for each in vars(self.state).values() if isinstance(each, Sized))
-        return SECONDS_PER_OBJECT * objects + SECONDS_PER_KEY * len(self.keys)
+        return SECONDS_PER_OBJECT * objects + SECONDS_PER_BYTE * self.keys.size
 
     def interrupt_snapshot(self) -> None:
         self._is_interrupted = True

@@ -153,7 +153,6 @@ class ObjectService:
             method = self._method_of(command, is_command=True)
             if isinstance(command, KeyedCommand):
                 self.versions.require_newest(method.name)
-                command = method.with_fingerprint(command)
             arguments = self.versions.admit(method, bytes(command.arguments))
         except (UpgradeNeededError, MismatchError) as error:
             raise _upgrade_needed(error) from None

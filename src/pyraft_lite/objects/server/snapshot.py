@@ -1,7 +1,7 @@
 """Snapshots of a replicated class: arrays of MessagePack.
 
-The elements are a head that tells the cluster version; the clock of the log; the sessions; the members, timers and
-idempotency keys; and the parts of the state, which end with its marks from cluster version 4.
+The elements are a head that tells the cluster version; the clock of the log; the sessions; the members, timers,
+idempotency keys and the class's name; and the parts of the state, which end with its marks from cluster version 4.
 """
 
 from collections.abc import Callable
@@ -10,10 +10,12 @@ from typing import Any, NamedTuple
 import msgspec
 
 from pyraft_lite.core.errors import StorageError
-from pyraft_lite.objects.codec.classes import Names
+from pyraft_lite.objects.codec.classes import Names, lineage_of
 from pyraft_lite.objects.codec.decoder import Decoder
 from pyraft_lite.objects.codec.state import StateCodec
+from pyraft_lite.objects.inheritance import service_names
 from pyraft_lite.objects.messages import ClusterVersion, Member
+from pyraft_lite.objects.methods import methods_of
 from pyraft_lite.objects.server import legacy
 from pyraft_lite.objects.server.idempotency import StoredKeys
 from pyraft_lite.objects.server.sessions import Session
@@ -42,6 +44,7 @@ class _Cluster(NamedTuple):
     members: dict[str, Member]
     timers: dict[str, int]
     keys: StoredKeys | None = None
+    writer: tuple[str, str] | None = None  # The module and the name of the class, from cluster version 4.
 
 
 class ObjectSnapshot:
@@ -59,7 +62,8 @@ class ObjectSnapshot:
             head, *parts = legacy.encode_state(state)
         else:
             head, *parts = _encode(_HEADS[version]), *codec.encode(state, check, marks=not is_legacy)
-        cluster = legacy.encode_announcements(members, timers) if is_legacy else _encode((members, timers, keys))
+        facts = _Cluster(members, timers, keys, (type(state).__module__, type(state).__name__))
+        cluster = legacy.encode_announcements(members, timers) if is_legacy else _encode(facts)
         self.parts = (head, _encode(time), _encode(sessions), cluster, *parts)
 
     def persist(self, sink: Sink) -> None:
@@ -98,6 +102,22 @@ def read_snapshot(snapshot: bytes, kind: type, codec: StateCodec) -> Contents:
         raise StorageError(text) from error
     version = next((each for each in _HEADS if _HEADS[each] == _decode(head)), ClusterVersion.FIRST)
     is_first, is_legacy = version is ClusterVersion.FIRST, version < ClusterVersion.EXACT_CALLS
-    state = legacy.decode_state(kind, _decode(head), parts[0]) if is_first else codec.decode(parts, marks=not is_legacy)
     found = _Cluster(*legacy.decode_announcements(cluster)) if is_legacy else _decode(cluster, type=_Cluster)
-    return Contents(version, _decode(time), _decode(sessions, type=dict[int, Session]), *found, state)
+    if is_first:
+        state = legacy.decode_state(kind, _decode(head), parts[0])
+    else:
+        state = codec.decode(parts, marks=not is_legacy, writers=_writers(kind, found))
+    clients = _decode(sessions, type=dict[int, Session])
+    return Contents(version, _decode(time), clients, found.members, found.timers, found.keys, state)
+
+
+def _writers(kind: type, cluster: _Cluster) -> list[type]:
+    """Returns which of a class and its bases may have written a snapshot. Its records are named relative to that."""
+    if cluster.writer is not None:
+        module, name = cluster.writer
+        named = service_names(kind).get(name, [])
+        return ([each for each in named if each.__module__ == module] or named)[:1]
+    # A legacy snapshot does not name its class. A base has not written it if the subclass has run a command of its own.
+    methods = methods_of(kind)
+    announced = {name for member in cluster.members.values() for name in member.commands} & methods.keys()
+    return [each for each in lineage_of(kind) if all(methods_of(each).get(x) is methods[x] for x in announced)]
