@@ -162,7 +162,8 @@ async def test_a_backup_comes_from_a_member_that_matches(nodes, tmp_path):
     async def back_up():
         code, _, errors = await run("raftadmin", leader.address, "backup", str(tmp_path / "file"))
         assert code == 0, errors
-        return errors.partition("holds the state of ")[2].splitlines()
+        *warnings, source = errors.splitlines()
+        return [source.partition("holds the state of ")[2], *warnings]
 
     second.differ(difference())
     assert await back_up() == ["node-c"]

@@ -9,9 +9,11 @@ from tests.docs.walk_through import ROOT, blocks, commands, kept_ports, run
 GUIDE = "docs/your-application.md"
 
 
-@pytest.mark.parametrize(("guide", "example"), [("docs/replicated-class.md", "jobs.py"), (GUIDE, "grpc_kv_store.py")])
-def test_excerpts_are_in_the_example_as_they_are_shown(guide: str, example: str) -> None:
-    example = (ROOT / "examples" / example).read_text()
+@pytest.mark.parametrize(
+    ("guide", "files"), [("docs/replicated-class.md", ["jobs.py", "back_office.py"]), (GUIDE, ["grpc_kv_store.py"])]
+)
+def test_excerpts_are_in_the_examples_as_they_are_shown(guide: str, files: list[str]) -> None:
+    example = "".join((ROOT / "examples" / each).read_text() for each in files)
     excerpts = [block for block in blocks(guide, "python") if "asyncio.run" not in block]
     assert excerpts
     assert not [excerpt for excerpt in excerpts if excerpt not in example]
