@@ -14,7 +14,7 @@ from bench.clusters import ROOT
 from bench.results import Cases, markdown, shown, table
 
 REFERENCE = Path("bench/results/reference")
-PAGES = ("README.md", "docs/choosing.md", "docs/performance.md")
+PAGES = ("README.md", "docs/pysyncobj.md", "docs/performance.md")
 
 TABLE = re.compile(r"^(<!-- bench: (.+) -->\n)(?:\n(?:\|.*\n)+)?", re.MULTILINE)
 HEADLINE = re.compile(r"(?<=For one caller and for 64, that is ).*? in streams")

@@ -54,8 +54,8 @@ def test_adopting_a_run_replaces_the_figures_and_keeps_the_text(tmp_path, reposi
 
     pages = {name: (repository / name).read_text() for name in PAGES}
     assert "that is 120 and 46,000 a second with a replicated class" in pages["README.md"]
-    assert "| --- | --- | --- |\n| in both | 11 | 22 |\n\n" in pages["docs/choosing.md"]
-    assert "| kill -9 | Replicated | -1,234 |\n\n" in pages["docs/choosing.md"]
+    assert "| --- | --- | --- |\n| in both | 11 | 22 |\n\n" in pages["docs/pysyncobj.md"]
+    assert "| kill -9 | Replicated | -1,234 |\n\n" in pages["docs/pysyncobj.md"]
     assert f"-->\n\n{table(classes)}\n\n" in pages["docs/performance.md"]
     assert json.loads((repository / REFERENCE / "results.json").read_text()) == results
     for name, page in pages.items():

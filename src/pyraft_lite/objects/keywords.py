@@ -39,7 +39,7 @@ def check_keywords(on_leader: Work[Any] | None, version: str | None) -> None:
 
 
 class NodeKeywords(TypedDict, total=False):
-    """The flags of a node's program; see ``docs/programs.md``. None selects the default."""
+    """The flags of a node's program; see ``docs/command-line.md``. None selects the default."""
 
     id: str | None
     bootstrap: bool | None

@@ -1,7 +1,7 @@
 """Services whose methods are generators, as programs wrote them before methods were coroutines.
 
 A method yields a command, and receives its outcome. It yields :data:`READ` before a linearizable read. New programs
-await :meth:`Raft.apply` and :meth:`Raft.read_index` instead; see ``docs/your-application.md``.
+await :meth:`Raft.apply` and :meth:`Raft.read_index` instead; see ``docs/grpc-services.md``.
 """
 
 from collections import deque

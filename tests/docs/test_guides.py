@@ -6,7 +6,7 @@ import pytest
 
 from tests.docs.walk_through import ROOT, blocks, commands, kept_ports, run
 
-GUIDE = "docs/your-application.md"
+GUIDE = "docs/grpc-services.md"
 
 
 @pytest.mark.parametrize(
