@@ -62,11 +62,24 @@ def call_without_event_loop() -> None:
 def test_applications_import_everything_from_one_module_which_loads_no_grpc() -> None:
     names = """
         Applied CallError CallInterrupted CommandError Entry FSM FSMSnapshot IdempotencyKeyError LeaderChannel
-        LeaderStream Load LoadError LoadResult Node NodeOptions OutcomeUnknownError READ Raft RaftError Replicated
-        ReplicatedService Sink Tls UpgradeNeededError call_timeout command idempotency_key node_program query replicated
-        replicated_stream run_process serve tls_flags
+        LeaderStream Load LoadError LoadResult Node NodeOptions OutcomeUnknownError Raft RaftError Replicated Sink Tls
+        UpgradeNeededError call_timeout command idempotency_key node_program query run_process serve tls_flags
     """
     assert sorted(pyraft_lite.__all__) == names.split()
     assert all(hasattr(pyraft_lite, name) for name in pyraft_lite.__all__)
     result = run(sys.executable, "-c", "import sys; from pyraft_lite import Replicated; print('grpc' in sys.modules)")
     assert result.stdout == "False\n"
+
+
+def test_the_library_does_not_load_deprecated_code() -> None:
+    program = """
+import sys
+from pyraft_lite import *
+from pyraft_lite import locks, sim, testing
+from pyraft_lite.admin import raftadmin
+from pyraft_lite.node import http
+sim.PROFILES["calm"](__import__("random").Random(1))
+print("pyraft_lite.deprecated" in sys.modules)
+"""
+    result = run(sys.executable, "-c", program)
+    assert result.stdout == "False\n", result.stderr

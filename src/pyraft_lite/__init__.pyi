@@ -9,10 +9,6 @@ from .core.errors import RaftError as RaftError
 from .node.node import Node as Node
 from .node.options import NodeOptions as NodeOptions
 from .node.program import node_program as node_program
-from .node.services.replicated_service import READ as READ
-from .node.services.replicated_service import ReplicatedService as ReplicatedService
-from .node.services.replicated_service import replicated as replicated
-from .node.services.replicated_service import replicated_stream as replicated_stream
 from .objects.errors import CommandError as CommandError
 from .objects.errors import IdempotencyKeyError as IdempotencyKeyError
 from .objects.errors import OutcomeUnknownError as OutcomeUnknownError

@@ -13,10 +13,10 @@ import grpc
 import pytest
 
 from pyraft_lite.core.configuration import Configuration, Server
-from pyraft_lite.core.effects import StoreWrite
+from pyraft_lite.core.effects import HardState, StoreWrite
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.core.messages import Peer
-from pyraft_lite.deprecated import MODULES, NAMES
+from pyraft_lite.deprecated.names import MODULES, NAMES
 from pyraft_lite.deprecated.rpc import LeaderClient, channel_options, grpc_target, stream_to_leader
 from pyraft_lite.deprecated.sim import draw_profile, shrink
 from pyraft_lite.deprecated.storage import LmdbStore, MemorySnapshotStore, MemoryStore
@@ -24,7 +24,7 @@ from pyraft_lite.runtime import Config, Raft, Settings, State, bootstrap_cluster
 from pyraft_lite.sim import PROFILES, Profile, Read, Simulation, Violation, Write
 from pyraft_lite.sim.workload import AppendLists
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore
-from pyraft_lite.transport.grpc_transport import GrpcTransport
+from pyraft_lite.transport.grpc_transport import Deadlines, GrpcTransport
 from raftexample.pb.example_pb2 import AddWordRequest, AddWordResponse, AddWordsRequest
 from raftexample.pb.example_pb2_grpc import ExampleStub
 from tests.clients.test_leader_stream import TEN, Streams
@@ -36,20 +36,20 @@ from tests.sim.mutants import MUTANTS
 THREE = Configuration((Server("a", "localhost:1"),))
 
 
-@pytest.mark.parametrize("name", [name for name, (provider, _) in MODULES.items() if provider])
+@pytest.mark.parametrize("name", MODULES)
 def test_an_earlier_module_has_the_names_of_its_provider(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delitem(sys.modules, name, raising=False)
-    with pytest.warns(DeprecationWarning, match=f"^{name} is deprecated: use .+"):
+    with pytest.warns(DeprecationWarning, match=f"^{name} is deprecated since {MODULES[name].since}: use .+"):
         earlier = vars(import_module(name))
-    provided = vars(import_module(MODULES[name][0]))
+    provided = vars(import_module(MODULES[name].provider))
     assert all(earlier[each] is provided[each] for each in provided if not each.startswith("__"))
 
 
 @pytest.mark.parametrize("name", NAMES)
 def test_an_earlier_name_is_found_where_it_was(name: str) -> None:
     module, _, attribute = name.rpartition(".")
-    with pytest.warns(DeprecationWarning, match=f"^{name} is deprecated: use .+") as warned:
-        assert getattr(import_module(module), attribute)
+    with pytest.warns(DeprecationWarning, match=f"^{name} is deprecated since {NAMES[name].since}: use .+") as warned:
+        getattr(import_module(module), attribute)
     assert warned[0].filename == __file__
 
 
@@ -92,6 +92,29 @@ def test_a_recovery_accepts_the_state_machine_that_it_needed() -> None:
     store.close()
 
 
+def test_a_transport_accepts_its_node_before_the_deadlines() -> None:
+    deadlines = Deadlines(control=2)
+    with pytest.warns(DeprecationWarning, match=r"since 0\.2\.0: use the arguments deadlines, tls") as warned:
+        assert GrpcTransport(Peer("a", "localhost:1"), deadlines)._deadlines is deadlines
+    assert warned[0].filename == __file__
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+def test_a_separate_store_with_a_vote_is_rejected() -> None:
+    log, stable, snapshots = MemoryStore(), MemoryStore(), MemorySnapshotStore()
+    assert not has_existing_state(log, stable, snapshots)
+    stable.write(StoreWrite(hard_state=HardState(1, "b")))
+    with pytest.raises(TypeError, match="pass one store"):
+        has_existing_state(log, stable, snapshots)
+    log.close()
+    stable.close()
+
+
+def test_a_call_that_matches_no_signature_is_a_type_error() -> None:
+    with pytest.raises(TypeError, match=r"has_existing_state\(\) missing 2 required"):
+        has_existing_state()
+
+
 def test_memory_stores_need_no_temporary_directory(tmp_path, monkeypatch):
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "missing"))
     store, snapshots = MemoryStore(), MemorySnapshotStore()
@@ -112,12 +135,13 @@ def test_a_store_that_names_no_node_belongs_to_the_next_one(tmp_path: Path) -> N
 
 def test_a_snapshot_store_has_the_methods_of_earlier_versions(tmp_path: Path) -> None:
     store = FileSnapshotStore(tmp_path)
-    with pytest.warns(DeprecationWarning, match=r"create\(index=…\) is deprecated: use"):
+    with pytest.warns(DeprecationWarning, match=r"FileSnapshotStore\.create is deprecated since 0\.2\.0: use"):
         sink = store.create(index=7, term=2, configuration=THREE, configuration_index=1)
     sink.write(b"one\ntwo")
     created = sink.close()
-    with pytest.warns(DeprecationWarning, match="use list"):
+    with pytest.warns(DeprecationWarning, match="use list") as warned:
         meta, state = store.open(created.id)
+    assert warned[0].filename == __file__
     assert (meta, state.read()) == (created, b"one\ntwo")  # type: ignore[comparison-overlap,attr-defined]
     source = store.stream(created.id)
     assert (source.read(3), source.read(9), source.read(1)) == (b"one", b"\ntwo", b"")

@@ -1,4 +1,4 @@
-"""The gRPC clients and servers of 0.1.0."""
+"""The gRPC clients and servers of 0.1.0, deprecated since 0.2.0."""
 # ruff: noqa: F401  Programs import the imported names, too.
 
 import asyncio

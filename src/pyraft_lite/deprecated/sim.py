@@ -1,4 +1,4 @@
-"""Functions of the simulator in 0.1.0."""
+"""Functions of the simulator in 0.1.0, deprecated since 0.2.0."""
 
 from functools import partial
 from random import Random

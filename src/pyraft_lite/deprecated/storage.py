@@ -1,4 +1,4 @@
-"""The stores of 0.1.0."""
+"""The stores of 0.1.0, deprecated since 0.2.0."""
 
 from pathlib import Path
 from tempfile import TemporaryDirectory

@@ -10,7 +10,7 @@ from prometheus_client.registry import Collector
 
 from grpc_lite import system
 from grpc_lite.server.interface import GrpcServer
-from pyraft_lite.deprecated.leader_changes import LeaderChanges
+from pyraft_lite.core.effects import RoleChanged
 from pyraft_lite.node.services.cluster_status import findings_of
 from pyraft_lite.node.services.verdict import LONGEST_SILENCE
 from pyraft_lite.runtime import Raft, State
@@ -29,19 +29,22 @@ class NodeMetrics(Collector):
         self._server = server
         self._lag = 0.0
         self._progress: dict[str, tuple[int, float]] = {}  # The last index that each peer has stored, and since when.
+        self._leader = raft.leader.id
+        self._leader_changes = 0
+        self._stop_observing = raft.observe(self._count_leader_change)
         self._measure(system.monotonic())
 
     def registry(self) -> CollectorRegistry:
         """Returns a registry with these metrics and those of the process."""
         registry = CollectorRegistry()
         registry.register(self)
-        registry.register(LeaderChanges(self._raft))
         ProcessCollector(registry=registry)
         PlatformCollector(registry=registry)
         return registry
 
     def close(self) -> None:
         self._measuring.cancel()
+        self._stop_observing()
 
     def collect(self) -> Iterator[Metric]:
         raft, tls = self._raft, self._server.tls
@@ -101,6 +104,13 @@ class NodeMetrics(Collector):
         if raft.application is not None:
             yield from _application_metrics(raft.application)
         yield from self._state_checks()
+        text = "Deprecated: use raft_elections_won_total."  # Since 0.2.0.
+        yield CounterMetricFamily("raft_leader_changes", text, self._leader_changes)
+
+    def _count_leader_change(self, change: RoleChanged) -> None:
+        if change.leader.id not in ("", self._leader):
+            self._leader = change.leader.id
+            self._leader_changes += 1
 
     def _state_checks(self) -> Iterator[Metric]:
         if (findings := findings_of(self._raft)) is None:

@@ -35,7 +35,6 @@ from pyraft_lite.node.services.cluster_status import StatusService
 from pyraft_lite.node.services.health import LeaderHealth
 from pyraft_lite.node.services.interceptor import Interceptor
 from pyraft_lite.node.services.reflection import add_reflection
-from pyraft_lite.node.services.replicated_service import ReplicatedService
 from pyraft_lite.node.services.router import Router
 from pyraft_lite.node.start import can_be_spared, choose_start, find_id, introduce, recover, report_membership
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub, add_RaftAdminServicer_to_server
@@ -199,9 +198,8 @@ class Node:
             peers_only: Methods that, with TLS, only nodes may call. Their callers do not count as clients.
             aliases: Further names under which ``add_to_server`` adds the service. All names share the limits.
         """
-        if isinstance(servicer, ReplicatedService):
-            servicer.security = self._security
-            self._exit.push_async_callback(servicer.close)
+        if attach := getattr(type(servicer), "_attach_to_node", None):  # The hook of deprecated/generators.py.
+            attach(servicer, self._security, self._exit)
         interceptor = Interceptor(self.raft, self._security, forward, unrepeatable)
         self._exit.push_async_callback(interceptor.close)
         peers = self._security.callers("RaftTransport")

@@ -1,5 +1,5 @@
 """What all programs share: flags, logs, TLS, signals and the settings of the interpreter."""
 
-from pyraft_lite.deprecated import keep_earlier_names
+from pyraft_lite._compat import deprecated_names
 
-keep_earlier_names(__name__)
+__getattr__ = deprecated_names(__name__, "node_program")

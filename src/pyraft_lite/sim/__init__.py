@@ -7,7 +7,7 @@ guarantees at every step. If one is violated, it raises ``Violation``; the same 
 ``Workload`` to simulate your own application. See docs/simulation.md.
 """
 
-from pyraft_lite.deprecated import keep_earlier_names
+from pyraft_lite._compat import deprecated_names
 from pyraft_lite.sim.invariants import Violation
 from pyraft_lite.sim.profile import PROFILES, Profile
 from pyraft_lite.sim.simulation import Report, Simulation
@@ -15,4 +15,4 @@ from pyraft_lite.sim.workload import Read, Workload, Write
 
 __all__ = ["PROFILES", "Profile", "Read", "Report", "Simulation", "Violation", "Workload", "Write"]
 
-keep_earlier_names(__name__)
+__getattr__ = deprecated_names(__name__, "Fault", "Kind", "draw_profile")

@@ -10,9 +10,10 @@ import grpc
 import pytest
 
 from grpc_lite.server.interface import CallContext
-from pyraft_lite import READ, Applied, ReplicatedService, replicated, replicated_stream
+from pyraft_lite import Applied
 from pyraft_lite.core.errors import LeadershipLostError, NotLeaderError
 from pyraft_lite.core.messages import Peer
+from pyraft_lite.deprecated.generators import READ, ReplicatedService, replicated, replicated_stream
 from pyraft_lite.node.services.interceptor import Interceptor
 from pyraft_lite.program.security import PLAINTEXT
 from pyraft_lite.runtime.api import State

@@ -1,12 +1,12 @@
-"""Services whose methods are generators, as programs wrote them before methods were coroutines.
+"""The generator-based service API, deprecated since 0.12.0.
 
-A method yields a command, and receives its outcome. It yields :data:`READ` before a linearizable read. New programs
-await :meth:`Raft.apply` and :meth:`Raft.read_index` instead; see ``docs/grpc-services.md``.
+A method yields a command and receives its outcome, or yields :data:`READ` before a linearizable read. New programs
+write coroutine methods that await ``Raft.apply`` and ``Raft.read_index``; see ``docs/grpc-services.md``.
 """
 
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Generator, Sequence
-from contextlib import aclosing
+from contextlib import AsyncExitStack, aclosing
 from functools import cached_property, partial, wraps
 from typing import Any, ClassVar
 
@@ -31,6 +31,11 @@ class ReplicatedService:
     def __init__(self, raft: Raft, *, forward: bool = False) -> None:
         self.raft = raft
         self._forwards = forward
+
+    def _attach_to_node(self, security: Security, cleanup: AsyncExitStack) -> None:
+        """Called by ``Node.add_service``."""
+        self.security = security
+        cleanup.push_async_callback(self.close)
 
     @cached_property
     def interceptor(self) -> Interceptor:
