@@ -298,7 +298,7 @@ def unlimited_log(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize("order", list(permutations(range(3))))
 @pytest.mark.virtual_time
 async def test_no_call_goes_to_the_leader_of_a_smaller_cluster(order, caplog, monkeypatch):
-    monkeypatch.setattr("pyraft_lite.clients.nodes.PATIENCE", 0.2)
+    monkeypatch.setattr("pyraft_lite.clients.nodes.CLUSTER_CHOICE_TIMEOUT", 0.2)
     async with running("a", "b", "c") as nodes:
         a, b, c = (nodes[each] for each in order)
         form("ours", [a, b, c])

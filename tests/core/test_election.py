@@ -3,7 +3,7 @@
 import pytest
 
 from pyraft_lite.core import HardState, State
-from pyraft_lite.core.candidate import PATIENCE
+from pyraft_lite.core.candidate import TIMEOUTS_BEFORE_WARNING
 from pyraft_lite.core.effects import Level, LogMessage, Removed
 from pyraft_lite.core.events import RpcResponse
 from pyraft_lite.core.messages import (
@@ -155,7 +155,7 @@ def test_a_candidate_without_a_quorum_names_the_missing_voters_once() -> None:
                 node.fail(send)
         node.tick_at_deadline()
         lines += [(note.level, note.message, note.fields.get("error")) for note in node.of(LogMessage)]
-        assert not lines or node.now >= began + PATIENCE, "the others may still be starting"
+        assert not lines or node.now >= began + TIMEOUTS_BEFORE_WARNING, "the others may still be starting"
     text = "start C, D, E; if they are lost for good, recover with peers.json on the others"
     assert lines == [(Level.WARNING, "too few voters answer", text)]
 

@@ -63,12 +63,12 @@ class Cluster:
     Only given nodes can introduce a cluster, since another one may have taken over the address of a former member.
 
     Attributes:
-        is_patient: The first choice waits for given nodes that may change it, until they have answered or failed.
+        waits_for_given: The first choice waits for given nodes that may change it, until they have answered or failed.
         leadership: The answer that names the latest leader, or an empty one.
     """
 
     def __init__(self, given: Iterable[str], nodes: Collection[KnownNode]) -> None:
-        self.is_patient = True
+        self.waits_for_given = True
         self.leadership = Members()
         self._given = frozenset(given)
         self._nodes = nodes  # Also those that the client will know later.
@@ -99,7 +99,7 @@ class Cluster:
             return is_successor, counts[cluster], cluster == current, bool(found[cluster].leader), cluster
 
         best, *others = sorted(found, key=rank, reverse=True)
-        if not self._latest.members and self.is_patient:
+        if not self._latest.members and self.waits_for_given:
             lead = counts[best] - max((counts[each] for each in others), default=0)
             if 0 < self._count_open(found[best]) >= lead:
                 return

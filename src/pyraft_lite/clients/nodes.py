@@ -35,7 +35,7 @@ SEARCH = 5.0, 20.0
 """Seconds after which clients with and without waiting calls connect to nodes that are not named as the leader. Most
 elections end before that, and thousands of clients would delay them."""
 
-PATIENCE = 1.0
+CLUSTER_CHOICE_TIMEOUT = 1.0
 """Seconds that the given nodes have to say to which cluster they belong."""
 
 M = TypeVar("M", bound=Message)
@@ -80,7 +80,7 @@ class Nodes:
         self._connections: dict[GrpcConnection, None] = {}
         self.kept: set[GrpcConnection] = set()  # Only closing ends them.
         self._lost = asyncio.Event()
-        self._patience: asyncio.TimerHandle | None = None
+        self._choice_timer: asyncio.TimerHandle | None = None
 
     @property
     def failure(self) -> str:
@@ -127,14 +127,14 @@ class Nodes:
             await resolved
             if self._nodes:
                 self._spawn(self._resolve_again())
-                self._patience = asyncio.get_running_loop().call_later(PATIENCE, self._stop_waiting)
+                self._choice_timer = asyncio.get_running_loop().call_later(CLUSTER_CHOICE_TIMEOUT, self._stop_waiting)
                 return
         raise ValueError(f"cannot resolve {' or '.join(self._addresses)}")
 
     async def close(self) -> None:
         """Closes all connections, which ends their calls."""
-        if self._patience is not None:
-            self._patience.cancel()
+        if self._choice_timer is not None:
+            self._choice_timer.cancel()
         for node in self._nodes.values():
             self._rest(node)
         for task in self._tasks:
@@ -184,7 +184,7 @@ class Nodes:
         self._update()
 
     def _stop_waiting(self) -> None:
-        self._cluster.is_patient = False
+        self._cluster.waits_for_given = False
         self._update()
 
     def _update(self) -> None:

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from pyraft_lite.core.raw_node import RawNode
 
 
-PATIENCE = 5
+TIMEOUTS_BEFORE_WARNING = 5
 """Election timeouts after which a candidate logs why no node is elected."""
 
 
@@ -67,7 +67,7 @@ class Candidate(Role):
     def _report_obstacle(self) -> None:
         """Logs why there is no leader yet, and what to do, unless the other voters may still be starting."""
         node, voters = self.node, self.node.configurations.latest.voters
-        if node.now < self._since + PATIENCE * node.settings.election_timeout:
+        if node.now < self._since + TIMEOUTS_BEFORE_WARNING * node.settings.election_timeout:
             return
         missing = self._unreachable | {server.id for server in self._asked.values()}
         if not majority_reached(voter.id not in self._lost_disks for voter in voters):

@@ -43,11 +43,11 @@ async def check_identity(
 async def _identify(transport: Transport, me: Peer, address: str, seconds: float) -> tuple[Peer, int]:
     """Asks who answers at ``address``. Waits for a node that is starting."""
     clock = asyncio.get_running_loop().time
-    patience = clock() + seconds
+    deadline = clock() + seconds
     while True:
         try:
             return await transport.identify(address, me._replace(cluster_id=""))
         except TransportError:
-            if clock() >= patience:
+            if clock() >= deadline:
                 raise
             await asyncio.sleep(0.1)
