@@ -36,20 +36,21 @@ MOST_GROUPS = 2 * INTERVALS + round(1 / SHORTEST)
 
 
 class LoadError(Exception):
-    """A call failed, and others would fail as well."""
+    """A call failed in a way that stops the load test."""
 
 
 class Responses:
-    """The acknowledged items of a load, counted by time and latency, so that their number needs no memory.
+    """A histogram of the acknowledged items of a load test, by time and latency.
 
-    Latencies have a precision of 0.5 %. Times have one of :attr:`width`, and of SHORTEST in the last second.
+    Its memory does not grow with the number of items. Latencies are accurate to 0.5 %. Times are accurate to
+    :attr:`width`, and to 1/128 s within the last second.
 
     Attributes:
         count: The number of items.
-        last: When the last one was acknowledged, in seconds since the load began.
-        longest_gap: The longest time between two responses, and when it began, in seconds.
-        width: Seconds in an interval. The load has up to INTERVALS of them, and more than half as many if it is longer
-            than a second.
+        last: The time of the last acknowledgement, in seconds since the test started.
+        longest_gap: The duration and the start of the longest gap between two responses, in seconds.
+        width: The length of a time interval, in seconds. A test has at most 120 intervals, and more than 60 if it runs
+            for longer than a second.
     """
 
     def __init__(self) -> None:
@@ -85,14 +86,17 @@ class Responses:
         self._starts, self._groups = list(merged), list(merged.values())
 
     def between(self, start: float, end: float) -> "Responses":
-        """Returns the items that were acknowledged from ``start`` until before ``end``."""
+        """Returns the items that were acknowledged at or after ``start`` and before ``end``, in seconds."""
         part, found = slice(bisect_left(self._starts, start), bisect_left(self._starts, end)), Responses()
         found._starts, found._groups = self._starts[part], self._groups[part]
         found.count = sum(group.total() for group in found._groups)
         return found
 
     def latency_ms(self) -> dict[str, float]:
-        """Returns the latency in milliseconds by the names of PERCENTILES; empty if there are no items."""
+        """Returns the latency percentiles in milliseconds, or an empty dictionary if there are no items.
+
+        The keys are ``p50``, ``p90``, ``p99``, ``p99.9`` and ``max``.
+        """
         latencies: Counter[int] = Counter()
         for group in self._groups:
             latencies.update(group)
@@ -105,7 +109,7 @@ class Responses:
 
     @property
     def times(self) -> "array[float]":
-        """When each item was acknowledged, in seconds since the load began."""
+        """The time at which each item was acknowledged, in seconds since the test started."""
         groups = zip(self._starts, self._groups, strict=True)
         return array("f", chain.from_iterable(repeat(start, group.total()) for start, group in groups))
 
@@ -117,17 +121,18 @@ class Responses:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LoadResult:
-    """The result of a load.
+    """The result of a load test.
 
     Attributes:
-        seconds: The length of the load.
-        responses: The acknowledged items.
-        acknowledged: Their number.
-        per_second: Their number per second, until the last one.
-        latency_ms: Their latency; see :meth:`Responses.latency_ms`.
-        longest_gap: The longest time without a response, and when it began, in seconds.
-        errors: Items whose call failed, or that could not be sent in time. The former may have taken effect.
-        first_error: The reason for the first error.
+        seconds: The duration of the test.
+        responses: The histogram of the acknowledged items.
+        acknowledged: The number of acknowledged items.
+        per_second: The throughput in items per second, up to the last acknowledgement.
+        latency_ms: The latency percentiles; see :meth:`Responses.latency_ms`.
+        longest_gap: The duration and the start of the longest period without a response, in seconds.
+        errors: The number of items whose call failed, or that could not be sent in time. A failed call may still have
+            taken effect.
+        first_error: The message of the first error, or an empty string.
     """
 
     seconds: float
@@ -141,23 +146,23 @@ class LoadResult:
 
 
 class Load:
-    """Calls a service with numbered items, such as words to add.
+    """A load generator that sends numbered items, such as words to add, and measures throughput and latency.
 
-    With a rate, each item is due at a fixed time, and its latency counts from then. So the result includes the items
-    that a slow service delays.
+    With a ``rate``, each item is due at a fixed time, and its latency is measured from that time. The result therefore
+    includes the time that items spend waiting for a slow service, which avoids coordinated omission.
 
     Args:
-        send: Sends the items with these numbers in one call.
-        timeout: Seconds that a call may take.
-        callers: Number of calls in flight.
-        batch: Most items in a call.
-        count: Number of items.
-        duration: Seconds during which items are sent. The load ends within ``duration + timeout``, and the result
-            includes errors. Without a duration, the first error ends the load.
-        rate: Items per second, for a load with a duration; None: as many as the callers can send.
+        send: A coroutine function that sends the items with the given numbers in one call.
+        timeout: The time limit for each call, in seconds.
+        callers: The number of concurrent calls.
+        batch: The maximum number of items in one call.
+        count: The total number of items. Ignored if there is a ``rate``.
+        duration: How long to send items, in seconds. The test finishes within ``duration + timeout``, and counts
+            timeouts and retriable errors in its result. Without a duration, the first error stops the test.
+        rate: The number of items per second, which requires a ``duration``. None sends as fast as the callers can.
 
     Attributes:
-        responses: The items that are acknowledged so far.
+        responses: The items that have been acknowledged so far.
     """
 
     def __init__(
@@ -187,10 +192,11 @@ class Load:
         self._limit = asyncio.Timeout(None)
 
     async def run(self) -> LoadResult:
-        """Runs the load once.
+        """Runs the test and returns its result. Call it only once.
 
         Raises:
-            LoadError: A call failed with a status that a retry would not change; or, without a duration, any call.
+            LoadError: A call failed with a status that a retry would not change. Without a ``duration``, any failed
+                call raises it.
         """
         self._limit = asyncio.timeout(self._duration + self._timeout)
         try:
@@ -204,7 +210,7 @@ class Load:
         return self._result()
 
     def stop(self) -> None:
-        """Stops sending. The load ends after the last response, or after STOP_TIMEOUT."""
+        """Stops sending. :meth:`run` returns after the last response, or after 5 seconds at the latest."""
         self._count = self._next
         self._too_late = f"no response within {STOP_TIMEOUT:g} s after the load was stopped"
         end = asyncio.get_running_loop().time() + STOP_TIMEOUT
@@ -212,11 +218,11 @@ class Load:
             self._limit.reschedule(min(self._limit.when() or inf, end))
 
     def elapsed(self) -> float:
-        """Returns the seconds since the load was created."""
+        """Returns the seconds since this object was created."""
         return perf_counter() - self._began
 
     def progress(self) -> float:
-        """Returns how much of the load is done; 1 is all."""
+        """Returns the completed fraction of the test, where 1 means finished."""
         return self.responses.count / self._count if self._duration == inf else self.elapsed() / self._duration
 
     async def _call(self) -> None:

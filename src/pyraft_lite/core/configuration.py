@@ -33,10 +33,11 @@ class Server:
     """A member of the cluster.
 
     Attributes:
-        id: Never changes.
-        address: The ``host:port`` that peers connect to.
-        disk_id: Names the data directory of the member (R22). Empty if the leader does not know it: the member runs
-            hashicorp/raft or an earlier version, or such a leader wrote the configuration.
+        id: The member's id, which never changes.
+        address: The ``host:port`` at which peers reach the member.
+        suffrage: Whether the member votes.
+        disk_id: The id of the member's data directory (R22). It is empty if the member, or the leader that wrote the
+            configuration, runs hashicorp/raft or an older release without disk ids.
     """
 
     id: str
@@ -46,6 +47,7 @@ class Server:
 
     @property
     def is_voter(self) -> bool:
+        """Whether the member votes and counts toward the quorum."""
         return self.suffrage is Suffrage.VOTER
 
     def __str__(self) -> str:
@@ -54,10 +56,11 @@ class Server:
 
 @dataclass(frozen=True, slots=True)
 class Configuration:
-    """The members of the cluster, in the order they were added.
+    """The membership of a cluster. Iterating over it yields the servers.
 
     Attributes:
-        cluster_id: Names the cluster (R21). Empty if hashicorp/raft wrote the configuration.
+        servers: All members, in the order in which they were added.
+        cluster_id: The id of the cluster (R21). It is empty if hashicorp/raft wrote the configuration.
         voters: The members that vote.
     """
 
@@ -94,12 +97,15 @@ class Configuration:
         return ", ".join(new + removed) or "no change"
 
     def get(self, server_id: str) -> Server | None:
+        """Returns the member with this id, or None."""
         return next((server for server in self.servers if server.id == server_id), None)
 
     def at_address(self, address: str) -> Server | None:
+        """Returns the member with this address, or None."""
         return next((server for server in self.servers if server.address == address), None)
 
     def is_voter(self, server_id: str) -> bool:
+        """Returns whether a member has this id and is a voter."""
         server = self.get(server_id)
         return server is not None and server.is_voter
 

@@ -189,7 +189,13 @@ class Fail(Action):
 
 
 class RoleChanged(Action):
-    """The node's role, its term or the leader that it knows changed. ``leader`` is ``Peer()`` if unknown."""
+    """A change of the node's role, term or leader.
+
+    Attributes:
+        state: The new role.
+        term: The current term.
+        leader: The leader, or an empty ``Peer()`` if the node knows none.
+    """
 
     state: State
     term: int

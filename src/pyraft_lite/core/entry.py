@@ -38,15 +38,18 @@ class Position(NamedTuple):
 
 
 class Entry(NamedTuple):
-    """One entry of the log. A named tuple, because Python creates it faster than a dataclass.
+    """One entry of the replicated log.
+
+    Entries are named tuples, because Python creates those faster than dataclasses.
 
     Attributes:
-        index: The position in the log, from 1.
+        index: The position in the log, starting at 1.
         term: The term of the leader that created the entry.
+        type: The kind of entry. A state machine receives only commands.
         data: The command, or the encoded configuration.
-        extensions: More bytes for the state machine (hashicorp/raft's ``Log.Extensions``).
-        appended_at: When the leader appended the entry, in nanoseconds since the Unix epoch. It never goes back, except
-            below leaders that run hashicorp/raft or an earlier version of the program.
+        extensions: Additional bytes for the state machine, like ``Log.Extensions`` in hashicorp/raft.
+        appended_at: The time at which the leader appended the entry, in nanoseconds since the Unix epoch. It never
+            decreases along the log, unless a leader runs hashicorp/raft or an older release of this library.
     """
 
     index: int  # type: ignore[assignment]  # hides tuple.index, which nobody needs
@@ -58,7 +61,7 @@ class Entry(NamedTuple):
 
     @property
     def size(self) -> int:
-        """An upper limit of the encoded size, in bytes."""
+        """An upper bound on the encoded size of the entry, in bytes."""
         return len(self.data) + len(self.extensions) + ENTRY_OVERHEAD
 
 

@@ -2,10 +2,12 @@
 
 
 class RaftError(Exception):
-    """Base class of the errors of all operations on a node.
+    """The base class of all errors that operations on a node raise.
 
     Attributes:
-        had_no_effect: The operation was rejected before it reached the log. Otherwise it may still take effect.
+        message: The default message of the class.
+        had_no_effect: True if the operation was rejected before it reached the log, so a retry is safe. Otherwise the
+            operation may still take effect.
     """
 
     message = ""
@@ -16,7 +18,7 @@ class RaftError(Exception):
 
 
 class NotLeaderError(RaftError):
-    """The operation needs the leader, and this node does not lead."""
+    """The operation needs the leader, and this node is not the leader. The operation had no effect."""
 
     message = "node is not the leader"
     had_no_effect = True
@@ -29,27 +31,29 @@ class LeadershipLostError(RaftError):
 
 
 class ShutdownError(RaftError):
+    """The node has shut down. An operation that was in flight may still take effect."""
+
     message = "raft is already shutdown"
 
 
 class TransferInProgressError(RaftError):
-    """The leader refuses new operations during a leadership transfer."""
+    """The leader rejects new operations during a leadership transfer. The operation had no effect."""
 
     message = "leadership transfer in progress"
     had_no_effect = True
 
 
 class OverloadedError(RaftError):
-    """Too many operations are in progress; the message says of which kind. This one has no effect.
+    """Too many operations of one kind are in flight; the message names the kind. The operation had no effect.
 
-    hashicorp/raft would queue the operation, and fail it later with "timed out enqueuing operation".
+    hashicorp/raft would instead queue the operation, and fail it later with "timed out enqueuing operation".
     """
 
     had_no_effect = True
 
 
 class DiskFullError(RaftError):
-    """The disks of these servers have no room for more commands. The operation has no effect."""
+    """The disks of the named servers are too full for more commands. The operation had no effect."""
 
     had_no_effect = True
 
@@ -59,7 +63,7 @@ class DiskFullError(RaftError):
 
 
 class NothingToSnapshotError(RaftError):
-    """No entry was applied since the last snapshot."""
+    """This node has applied no entry yet, or has just received a newer snapshot from the leader."""
 
     message = "nothing new to snapshot"
 
@@ -75,7 +79,7 @@ class ConfigurationError(RaftError):
 
 
 class CatchUpError(RaftError):
-    """A new voter could not be reached, or did not catch up. It does not vote."""
+    """A new voter was unreachable or did not catch up, so it was not given a vote."""
 
 
 class TransferError(RaftError):
@@ -89,7 +93,7 @@ class CommandTooLargeError(RaftError):
 
 
 class StorageError(RaftError):
-    """The disk failed, or its contents contradict themselves. The node stops."""
+    """The disk failed, or the stored data is inconsistent. The node stops."""
 
 
 class IncompatibleError(StorageError):

@@ -10,8 +10,14 @@ from pyraft_lite.core.entry import Entry
 
 
 class Peer(NamedTuple):
-    """The sender of a message. hashicorp/raft sends no ``cluster_id`` and no ``disk_id``, and its versions 1.1-1.2 no
-    ``id``."""
+    """The identity of a node, such as the leader or the sender of a message. Unknown fields are empty.
+
+    Attributes:
+        id: The node's id. Versions 1.1 and 1.2 of hashicorp/raft do not send it.
+        address: The ``host:port`` at which peers reach the node.
+        cluster_id: The id of the node's cluster. hashicorp/raft does not send it.
+        disk_id: The id of the node's data directory. hashicorp/raft does not send it.
+    """
 
     id: str = ""
     address: str = ""
@@ -23,16 +29,19 @@ class Peer(NamedTuple):
 
     @property
     def vote(self) -> str:
-        """What a node stores when it votes for this candidate (R4)."""
+        """The value that a node stores when it votes for this candidate (R4)."""
         return f"{self.address} {self.disk_id}".rstrip()
 
     def is_foreign_to(self, other: "Peer") -> bool:
-        """Returns True if the two are known to belong to different clusters (R21)."""
+        """Returns whether the two nodes are known to belong to different clusters (R21)."""
         return self.cluster_id != other.cluster_id and bool(self.cluster_id and other.cluster_id)
 
     def is_removed_by(self, configuration: Configuration) -> bool:
-        """Returns True if no member is this peer (R12). One whose disk was replaced is a member: the leader gives the
-        vote to the disk that answers at its address (R23)."""
+        """Returns whether ``configuration`` excludes this node (R12).
+
+        A node whose disk was replaced still counts as a member, because the leader gives the member's vote to the disk
+        that answers at its address (R23).
+        """
         member = configuration.get(self.id)
         is_there = member is not None and member.address == self.address
         return not is_there and configuration.names(self.id, self.disk_id) is None

@@ -93,20 +93,28 @@ Servicer = TypeVar("Servicer")
 
 
 class Node:
-    """Starts Raft on entering its context, and stops in the reverse order.
+    """A complete node: storage, Raft, the gRPC server and signal handling.
 
-    If the directory contains ``peers.json``, the node first recovers from the loss of a quorum, as hashicorp/raft does.
-    If its data is damaged, and the cluster of ``peers`` or ``join`` has a quorum without this node, it sets the files
-    aside and starts as an empty node.
+    Use it as an asynchronous context manager. Entering it opens the storage and starts Raft, and leaving it stops them
+    in reverse order. In between, call :meth:`add_service` and then :meth:`run`.
+
+    If the data directory contains ``peers.json``, the node first recovers from the loss of a quorum, as hashicorp/raft
+    does. If its data is corrupt, and the cluster in ``peers`` or ``join`` has a quorum without this node, the node
+    moves the files aside and starts empty.
+
+    Args:
+        options: The node's identity, addresses and other options.
+        fsm: The state machine to replicate.
 
     Attributes:
-        raft: The operations of Raft.
-        is_serving: Set when peers and clients can reach this node.
-        before_stop: Awaited after a signal or :meth:`stop`, while the node still serves and leads.
+        raft: The node's :class:`Raft`, available once the context is entered.
+        is_serving: An event that is set once peers and clients can reach this node.
+        before_stop: An optional coroutine function that is awaited after a signal or :meth:`stop`, while the node still
+            serves and before it transfers leadership.
 
     Raises:
-        StorageError: On entering or leaving: the data cannot be read or written, or the state machine failed.
-        RaftError: On entering: ``peers.json`` is invalid.
+        StorageError: On entering or leaving, if the data cannot be read or written, or the state machine failed.
+        RaftError: On entering, if ``peers.json`` is invalid.
     """
 
     raft: Raft
@@ -179,24 +187,28 @@ class Node:
         peers_only: Collection[str] = (),
         aliases: Collection[str] = (),
     ) -> None:
-        """Adds a service of the application. Its health is SERVING on the leader.
+        """Registers a gRPC service of the application. Its health status is SERVING on the leader only.
 
-        Its methods are coroutines, or asynchronous generators, as for ``grpc.aio``. They may raise the errors of
-        :attr:`raft`, which tell clients whether to retry, and ValueError, which becomes INVALID_ARGUMENT.
+        As with ``grpc.aio``, the methods of the servicer are coroutines or asynchronous generators. If a method raises
+        a :class:`RaftError`, the client receives a status that tells it whether to retry. A ValueError becomes
+        INVALID_ARGUMENT.
 
         Args:
-            name: The full name of the service.
-            servicer: The servicer.
-            add_to_server: The function of the generated code that adds it.
-            calls: Calls in flight; further ones are refused.
-            streams: Streams in flight.
-            forward: The generated stub, if this node shall forward calls that need the leader; else clients have to
-                find it. Streams of requests are always forwarded. A method that the stub lacks runs on this node.
-            unrepeatable: Methods whose commands must not be applied twice. If the outcome of such a call is unknown,
-                its status is not one that clients retry. A mapping has a function for each method, which decides by
-                the request and the error.
-            peers_only: Methods that, with TLS, only nodes may call. Their callers do not count as clients.
-            aliases: Further names under which ``add_to_server`` adds the service. All names share the limits.
+            name: The fully qualified name of the service.
+            servicer: The object that implements the service.
+            add_to_server: The generated function that registers the servicer, such as
+                ``add_CounterServicer_to_server``.
+            calls: The maximum number of calls in flight. Further calls are rejected.
+            streams: The maximum number of streams in flight.
+            forward: The generated stub class, if this node should forward calls that need the leader. Without it,
+                clients must find the leader themselves. With it, streaming calls always go to the leader, and a method
+                that the stub lacks always runs on this node.
+            unrepeatable: The names of methods that are not idempotent. If the outcome of such a call is unknown, it
+                fails with a status that clients do not retry. To decide for each call, pass a mapping from method names
+                to functions that take the request and the error, and return True if a retry is unsafe.
+            peers_only: The names of methods that, with TLS, only other nodes may call. Their callers do not count
+                toward the client limit.
+            aliases: Additional names under which ``add_to_server`` registers the service. All names share the limits.
         """
         if attach := getattr(type(servicer), "_attach_to_node", None):  # The hook of deprecated/generators.py.
             attach(servicer, self._security, self._exit)
@@ -230,14 +242,16 @@ class Node:
         return self._transport.channel(address)
 
     def stop(self) -> None:
-        """Lets :meth:`run` return, as a signal does."""
+        """Asks :meth:`run` to stop gracefully and return, as a signal does."""
         self._stop.set()
 
     async def run(self) -> None:
-        """Serves until a signal, :meth:`stop` or a failure of storage. A leader transfers its leadership first (R20).
+        """Serves requests until a signal arrives, :meth:`stop` is called, or the storage fails.
+
+        On a graceful stop, a leader first transfers leadership (R20). See also ``NodeOptions.exit_on_shutdown``.
 
         Raises:
-            ListenError: The address to listen on is invalid, not of this machine, or in use.
+            ListenError: The listen address is invalid, does not belong to this machine, or is in use.
         """
         admin = AdminService(self.raft)
         health = LeaderHealth(self.raft, (*self._services, RAFT_LEADER))

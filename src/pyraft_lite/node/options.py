@@ -12,27 +12,30 @@ STATE_CHECKS = "repair", "report", "off"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeOptions:
-    """How to run a node.
+    """The options of a :class:`Node`.
 
     Attributes:
-        raft: The configuration of Raft, with the node's id and address.
-        directory: Holds the node's data.
-        listen: Where to listen, ``host:port``.
-        bootstrap: Begin a new cluster with this node as its only voter, unless the directory has data.
-        peers: The addresses of all nodes, for a node that may be new: it joins their cluster, or begins one with them
-            (R24). A member looks there for members that have moved (R27).
-        join: The same, but never begins a cluster.
-        nonvoter: With ``join``: join without a vote.
-        restore: If all ``peers`` are empty, start their cluster from this backup (R26). Ignored if the node has data.
-        exit_on_shutdown: Return from :meth:`Node.run` when an administrator shuts Raft down, or the node is removed.
-        grpc_engine: The server, one of ``ENGINES``.
-        http_address: Where to serve the page, metrics and probes, ``host:port``; None: nowhere.
-        security: Encryption and authorization.
-        owns_process: End on signals, at the latest after some seconds, and tell systemd when the node serves and stops.
-            Only the main thread can do this.
-        state_checks: What the nodes of a replicated class do about different states, one of ``STATE_CHECKS``.
-        max_command_time: Seconds of CPU time after which a method of a replicated class is interrupted.
-        version: The release of a replicated class, which the status shows.
+        raft: The Raft configuration, including the node's id and address.
+        directory: The node's data directory.
+        listen: The ``host:port`` on which the gRPC server listens.
+        bootstrap: Whether to bootstrap a new cluster with this node as its only voter. Ignored if the node has data.
+        peers: The addresses of all nodes. A new node joins their cluster, or forms one with them if there is none
+            (R24). An existing member uses the list to find members that have moved (R27).
+        join: Like ``peers``, but the node only joins an existing cluster and never forms one.
+        nonvoter: Whether to join as a nonvoter. Use it with ``join``.
+        restore: A backup from which to form a new cluster if all ``peers`` are empty (R26). Ignored if the node has
+            data.
+        exit_on_shutdown: Whether :meth:`Node.run` returns when an administrator shuts Raft down or removes the node.
+        grpc_engine: The gRPC server implementation, ``"asyncio"`` or ``"grpcio"``.
+        http_address: The ``host:port`` for the status page, metrics and probes. None disables the HTTP server.
+        security: The TLS and authorization settings.
+        owns_process: Whether the node manages the process. It then stops on signals, forces an exit if stopping takes
+            more than a few seconds, and notifies systemd when it is ready and when it stops. This requires the main
+            thread.
+        state_checks: How the nodes of a replicated class handle divergence, one of ``"repair"``, ``"report"`` and
+            ``"off"``.
+        max_command_time: The CPU time after which a method of a replicated class is interrupted, in seconds.
+        version: The release of a replicated class, which the cluster status shows.
     """
 
     raft: Config

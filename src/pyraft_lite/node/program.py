@@ -183,9 +183,14 @@ def _if_given(flag: str, value: str) -> str | None:
 def node_program(
     *, apply_on_loop: bool = False
 ) -> Callable[[Callable[..., Coroutine[Any, Any, None]]], Callable[..., None]]:
-    """Adds the flags of a node to a click command. The coroutine function below receives them as :class:`NodeOptions`.
+    """Returns a decorator that turns a coroutine function into the main function of a node.
 
-    :class:`~pyraft_lite.runtime.Config` explains ``apply_on_loop``.
+    Apply it below ``click.command``. It adds the node's flags to the command, configures logging, and runs the
+    coroutine function with :func:`run_process`. The function receives the flags as :class:`NodeOptions`, in its first
+    argument.
+
+    Args:
+        apply_on_loop: Whether to apply commands on the event loop; see :class:`~pyraft_lite.runtime.Config`.
     """
 
     def decorate(run: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:

@@ -29,9 +29,15 @@ T = TypeVar("T")
 
 
 def run_process(main: Coroutine[Any, Any, T]) -> T:
-    """Runs ``main`` on uvloop, like :func:`asyncio.run`, with the settings above.
+    """Runs ``main`` like :func:`asyncio.run`, but on uvloop and with the interpreter tuned for a node or client.
 
-    Call it after all imports: the garbage collector then ignores all objects that exist, even at exit.
+    The tuning affects the whole process. It shortens the thread switch interval, so that a finished disk write is
+    reported sooner, and makes garbage collections rarer, so that they do not delay heartbeats.
+
+    Call it after all imports. The garbage collector then ignores all objects that already exist, even at exit.
+
+    Returns:
+        The result of ``main``.
     """
     _open_standard_streams()
     sys.setswitchinterval(SWITCH_INTERVAL)

@@ -25,17 +25,18 @@ _FILES = ("RAFT_TLS_CERT", "RAFT_TLS_KEY", "RAFT_TLS_CA")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Security:
-    """How a node protects its connections.
+    """The TLS and authorization settings of a node.
 
     Attributes:
-        tls: The certificates; None: no TLS.
-        mode: "allow" accepts TLS, "prefer" also uses it for connections to other nodes, and "require" refuses
-            connections without it.
-        peer_names: The names in the certificates of the nodes. With "require", only they may call RaftTransport.
-        admin_names: With "require", only they and the nodes may call RaftAdmin.
+        tls: The certificates, or None for plaintext.
+        mode: One of four steps from plaintext to TLS. ``"off"`` disables TLS, ``"allow"`` accepts TLS connections,
+            ``"prefer"`` also uses TLS to connect to other nodes, and ``"require"`` rejects plaintext connections.
+        peer_names: The names in the certificates of the nodes. With ``"require"``, only these may call RaftTransport.
+        admin_names: The names in the certificates of administrators. With ``"require"``, only these and the nodes may
+            call RaftAdmin and RaftBackup.
 
     Raises:
-        ValueError: The attributes contradict each other.
+        ValueError: The settings contradict each other.
     """
 
     tls: Tls | None = None
@@ -51,12 +52,12 @@ class Security:
 
     @property
     def is_required(self) -> bool:
-        """Returns True if no connection is in plaintext."""
+        """Whether the node rejects plaintext connections."""
         return self.mode == "require"
 
     @property
     def outgoing(self) -> Tls | None:
-        """TLS for connections to other nodes."""
+        """The TLS settings for connections to other nodes, or None if these use plaintext."""
         return self.tls if self.mode in ("prefer", "require") else None
 
     def callers(self, service: str) -> frozenset[str] | None:
@@ -118,7 +119,11 @@ def flags_for(tls: Tls | None) -> list[str]:
 
 
 def tls_flags(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Adds the flags of a client to a click command. Its parameter ``tls`` receives the result of :func:`read_tls`."""
+    """Adds the TLS flags of a client to a click command.
+
+    The flags are ``--tls_cert``, ``--tls_key``, ``--tls_ca`` and ``--tls_server_name``. The decorated function receives
+    them in its parameter ``tls``, as a :class:`Tls`, or as None if no files are given.
+    """
 
     @wraps(command)
     def main(

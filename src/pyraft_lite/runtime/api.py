@@ -14,7 +14,12 @@ BUCKETS = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0,
 
 @dataclass(slots=True, unsafe_hash=True)  # Not frozen, which would slow down each write.
 class Applied:
-    """The log index of an applied command, and what the state machine returned for it."""
+    """The result of a command that was committed and applied.
+
+    Attributes:
+        index: The log index of the command.
+        response: The value that :meth:`FSM.apply` returned for it.
+    """
 
     index: int
     response: object

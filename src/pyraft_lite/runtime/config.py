@@ -9,25 +9,25 @@ MIN_SNAPSHOT_INTERVAL = 0.005
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Config:
-    """The configuration of one node, with hashicorp/raft's defaults.
+    """The configuration of one node. Durations are in seconds, and the defaults follow hashicorp/raft.
 
     Attributes:
-        local_id: The id of the node in the cluster. It must never change, nor be reused for another node.
-        local_address: The address for peers, ``host:port``.
-        settings: The timeouts and limits of the protocol.
-        snapshot_interval: The time between two checks whether a snapshot is due. Each wait is up to twice as long, at
-            random, so that nodes take snapshots at different times.
-        snapshot_threshold: The number of new log entries that makes a snapshot due. One is also due, at any time, if a
-            start would read much more log than state.
-        apply_on_loop: Call the state machine's ``apply`` on the event loop, which saves the switch to a thread. Use
-            this only if ``apply`` takes microseconds and never blocks: it delays everything else, even heartbeats.
-        max_proposals: How many commands may be in flight, from :meth:`Raft.apply` until they are applied. Further ones
-            fail with OverloadedError. Commands of :meth:`Raft.apply_all` have a limit of their own, of the same size.
-        max_proposal_bytes: The same limit in bytes.
-        max_reads: How many reads may be in flight.
+        local_id: The node's id in the cluster. Never change it, and never reuse it for a different node.
+        local_address: The ``host:port`` at which peers reach the node.
+        settings: The timeouts and limits of the Raft protocol.
+        snapshot_interval: The time between checks whether a snapshot is due. Each wait is randomized to up to twice
+            this value, so that nodes take their snapshots at different times.
+        snapshot_threshold: The number of new log entries that makes a snapshot due. Regardless of this number and of
+            the interval, a snapshot is also due when a restart would replay much more log than it would load state.
+        apply_on_loop: Whether to call :meth:`FSM.apply` on the event loop, which saves a thread switch. Use this only
+            if ``apply`` takes microseconds and never blocks, because it delays everything else, including heartbeats.
+        max_proposals: The maximum number of commands in flight, from :meth:`Raft.apply` until they are applied. Further
+            commands fail with :class:`OverloadedError`. :meth:`Raft.apply_all` has a separate limit of the same size.
+        max_proposal_bytes: The maximum total size of these commands, in bytes.
+        max_reads: The maximum number of linearizable reads in flight.
 
     Raises:
-        ValueError: a value is out of range.
+        ValueError: A value is out of range.
     """
 
     local_id: str
