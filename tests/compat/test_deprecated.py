@@ -8,18 +8,22 @@ from collections.abc import AsyncIterator
 from importlib import import_module
 from pathlib import Path
 from random import Random
+from unittest.mock import AsyncMock
 
 import grpc
 import pytest
 
+from pyraft_lite import Node, NodeOptions
 from pyraft_lite.core.configuration import Configuration, Server
 from pyraft_lite.core.effects import HardState, StoreWrite
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.core.messages import Peer
+from pyraft_lite.deprecated.generators import ReplicatedService
 from pyraft_lite.deprecated.names import MODULES, NAMES
 from pyraft_lite.deprecated.rpc import LeaderClient, channel_options, grpc_target, stream_to_leader
 from pyraft_lite.deprecated.sim import draw_profile, shrink
 from pyraft_lite.deprecated.storage import LmdbStore, MemorySnapshotStore, MemoryStore
+from pyraft_lite.program.security import Security
 from pyraft_lite.runtime import Config, Raft, Settings, State, bootstrap_cluster, has_existing_state, recover_cluster
 from pyraft_lite.sim import PROFILES, Profile, Read, Simulation, Violation, Write
 from pyraft_lite.sim.workload import AppendLists
@@ -148,6 +152,17 @@ def test_a_snapshot_store_has_the_methods_of_earlier_versions(tmp_path: Path) ->
     source.close()
     with store.open(created.id) as file:
         assert [*file] == [b"one\n", b"two"]
+
+
+async def test_a_node_gives_its_security_to_a_service_of_generators_and_closes_it(tmp_path: Path) -> None:
+    config, security = Config(local_id="a", local_address="localhost:1"), Security(peer_names=frozenset({"node"}))
+    options = NodeOptions(raft=config, directory=tmp_path, listen="localhost:0", security=security, owns_process=False)
+    async with Node(options, Journal()) as node:
+        service = ReplicatedService(node.raft)
+        service.close = AsyncMock()
+        node.add_service("Service", service, lambda *_: None)
+        assert service.security is security
+    service.close.assert_awaited_once()
 
 
 # -- clients --------------------------------------------------------------------------------------------------------
