@@ -62,8 +62,9 @@ def call_without_event_loop() -> None:
 def test_applications_import_everything_from_one_module_which_loads_no_grpc() -> None:
     names = """
         Applied CallError CallInterrupted CommandError Entry FSM FSMSnapshot IdempotencyKeyError LeaderChannel
-        LeaderStream Load LoadError LoadResult Node NodeOptions OutcomeUnknownError Raft RaftError Replicated Sink Tls
-        UpgradeNeededError call_timeout command idempotency_key node_program query run_process serve tls_flags
+        LeaderStream Load LoadError LoadResult Node NodeOptions OutcomeUnknownError READ Raft RaftError Replicated
+        ReplicatedService Sink Tls UpgradeNeededError call_timeout command idempotency_key node_program query replicated
+        replicated_stream run_process serve tls_flags
     """
     assert sorted(pyraft_lite.__all__) == names.split()
     assert all(hasattr(pyraft_lite, name) for name in pyraft_lite.__all__)
@@ -74,7 +75,7 @@ def test_applications_import_everything_from_one_module_which_loads_no_grpc() ->
 def test_the_library_does_not_load_deprecated_code() -> None:
     program = """
 import sys
-from pyraft_lite import *
+from pyraft_lite import LeaderChannel, LeaderStream, Load, Node, Replicated, serve
 from pyraft_lite import locks, sim, testing
 from pyraft_lite.admin import raftadmin
 from pyraft_lite.node import http

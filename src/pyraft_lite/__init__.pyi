@@ -6,6 +6,10 @@ from .clients.load import LoadError as LoadError
 from .clients.load import LoadResult as LoadResult
 from .core.entry import Entry as Entry
 from .core.errors import RaftError as RaftError
+from .deprecated.generators import READ as READ
+from .deprecated.generators import ReplicatedService as ReplicatedService
+from .deprecated.generators import replicated as replicated
+from .deprecated.generators import replicated_stream as replicated_stream
 from .node.node import Node as Node
 from .node.options import NodeOptions as NodeOptions
 from .node.program import node_program as node_program

@@ -27,15 +27,13 @@ class MovedModuleFinder:
         return _load("names").find_module(name) if name.startswith(("pyraft_lite.", "raftexample.")) else None
 
 
-def deprecated_names(module: str, *names: str, otherwise: Callable[[str], Any] | None = None) -> Callable[[str], Any]:
-    """Returns a module's ``__getattr__``, which provides these deprecated names and asks ``otherwise`` for the rest."""
+def deprecated_names(module: str, *names: str) -> Callable[[str], Any]:
+    """Returns a module's ``__getattr__``, which provides these deprecated names."""
 
     def find(name: str) -> Any:
         if name in names:
             return _load("names").find_name(f"{module}.{name}")
-        if otherwise is None:
-            raise AttributeError(f"module {module!r} has no attribute {name!r}")
-        return otherwise(name)
+        raise AttributeError(f"module {module!r} has no attribute {name!r}")
 
     return find
 

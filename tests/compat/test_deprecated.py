@@ -271,3 +271,13 @@ def test_a_workload_may_use_the_models_of_the_first_release():
 
     for workload in (Values(), Lists()):
         assert Simulation(1, workload=workload).run().acknowledged
+
+
+@pytest.mark.filterwarnings("error::DeprecationWarning")
+@pytest.mark.parametrize("use", ["class Service(ReplicatedService): pass", "replicated(len)", "replicated_stream(len)"])
+def test_the_generator_api_warns_when_it_is_used_but_not_when_all_names_are_imported(use: str) -> None:
+    program: dict[str, object] = {}
+    exec("from pyraft_lite import *", program)
+    with pytest.warns(DeprecationWarning, match=r"is deprecated since 0\.12\.0: use .*Raft\.apply") as warned:
+        exec(use, program)
+    assert (warned[0].filename, program["READ"]) == ("<string>", None)

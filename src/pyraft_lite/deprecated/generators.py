@@ -2,6 +2,8 @@
 
 A method yields a command and receives its outcome, or yields :data:`READ` before a linearizable read. New programs
 write coroutine methods that await ``Raft.apply`` and ``Raft.read_index``; see ``docs/grpc-services.md``.
+
+The names warn when they are used, not when they are imported, since ``from pyraft_lite import *`` still provides them.
 """
 
 from collections import deque
@@ -12,12 +14,15 @@ from typing import Any, ClassVar
 
 from grpc_lite.server.interface import CallContext
 from pyraft_lite.core.errors import NotLeaderError, RaftError
+from pyraft_lite.deprecated import warn
 from pyraft_lite.node.services.interceptor import Interceptor
 from pyraft_lite.program.security import PLAINTEXT, Security
 from pyraft_lite.runtime import Raft
 from pyraft_lite.transport.error_codes import abort_with
 
 READ = None
+
+_COROUTINES = "coroutine methods that await Raft.apply and Raft.read_index"
 
 
 class ReplicatedService:
@@ -27,6 +32,10 @@ class ReplicatedService:
     security: Security = PLAINTEXT
     client: frozenset[str] = frozenset()
     repeatable: ClassVar[bool] = True
+
+    def __init_subclass__(cls, **keywords: Any) -> None:
+        super().__init_subclass__(**keywords)
+        warn("ReplicatedService", "0.12.0", _COROUTINES, depth=1)
 
     def __init__(self, raft: Raft, *, forward: bool = False) -> None:
         self.raft = raft
@@ -58,6 +67,7 @@ class ReplicatedService:
 
 def replicated(method: Callable[[Any, Any], Generator[Any, Any, Any]]) -> Callable[[Any, Any, CallContext], Any]:
     """Makes a method from a generator that yields its commands."""
+    warn("replicated", "0.12.0", _COROUTINES, depth=1)
 
     async def run(self: ReplicatedService, request: Any, context: CallContext) -> Any:
         self.client = self.client_of(context)
@@ -91,6 +101,7 @@ def replicated_stream(
     method: Callable[[Any, Any], Generator[Sequence[bytes], Any, Any]],
 ) -> Callable[[Any, AsyncIterator[Any], CallContext], AsyncIterator[Any]]:
     """Makes a method for a stream from a generator that yields the commands of one request."""
+    warn("replicated_stream", "0.12.0", "an asynchronous generator that iterates over Raft.apply_stream", depth=1)
 
     async def run(self: ReplicatedService, requests: AsyncIterator[Any], context: CallContext) -> AsyncIterator[Any]:
         client, begun = self.client_of(context), deque[Generator[Sequence[bytes], Any, Any]]()

@@ -85,8 +85,6 @@ MODULES = {
 }
 
 NAMES = {
-    "pyraft_lite.READ": Deprecation("0.12.0", f"{_GENERATORS}.READ", "Raft.read_index in a coroutine method"),
-    "pyraft_lite.ReplicatedService": Deprecation("0.12.0", f"{_GENERATORS}.ReplicatedService", _COROUTINES),
     "pyraft_lite.clients.leader_channel.call_leader": Deprecation(
         "0.2.0", f"{_RPC}.call_leader", "pyraft_lite.LeaderChannel"
     ),
@@ -99,10 +97,6 @@ NAMES = {
     "pyraft_lite.clients.targets.grpc_target": Deprecation("0.2.0", f"{_RPC}.grpc_target", "pyraft_lite.LeaderChannel"),
     "pyraft_lite.core.Core": Deprecation("0.2.0", "pyraft_lite.core.RawNode"),
     "pyraft_lite.program.node_program": Deprecation("0.8.0", "pyraft_lite.node_program"),
-    "pyraft_lite.replicated": Deprecation("0.12.0", f"{_GENERATORS}.replicated", _COROUTINES),
-    "pyraft_lite.replicated_stream": Deprecation(
-        "0.12.0", f"{_GENERATORS}.replicated_stream", "an asynchronous generator that iterates over Raft.apply_stream"
-    ),
     "pyraft_lite.runtime.Leader": Deprecation("0.2.0", "pyraft_lite.core.messages.Peer"),
     "pyraft_lite.runtime.Observation": Deprecation("0.2.0", "pyraft_lite.core.effects.RoleChanged"),
     "pyraft_lite.runtime.RaftOperations": Deprecation("0.2.0", "pyraft_lite.Raft"),
