@@ -43,11 +43,18 @@ _UNPRINTABLE = re.compile(rb"[^ -~]")
 
 
 class CallError(grpc.aio.AioRpcError):
-    """A call ends, or has ended, with a status other than OK.
+    """A gRPC call failed with a status other than OK. It is a subclass of ``grpc.aio.AioRpcError``.
+
+    Clients catch it, and a servicer can raise it to fail a call with that status.
+
+    Args:
+        code: The gRPC status code.
+        details: The error message.
 
     Attributes:
-        status: The code and the details.
-        had_no_effect: The server is known to have changed nothing. Otherwise it may have, or may do so later.
+        status: The code and the details, as a tuple.
+        had_no_effect: True if the call is known to have changed nothing. Otherwise it may have taken effect, or may
+            still do so.
     """
 
     had_no_effect = False

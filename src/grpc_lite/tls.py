@@ -34,23 +34,26 @@ class _Contexts(NamedTuple):
 
 
 class Tls:
-    """Encrypts connections. Both sides prove their identity.
+    """The certificates for mutual TLS, in which client and server both prove their identity.
 
-    New connections use the files as they are at that time. While these are invalid, perhaps only because another
-    machine's clock is ahead, the last valid ones remain in use.
+    You can rotate certificates without a restart: each new connection uses the files as they are at that moment. If the
+    new files are invalid, the last valid ones stay in use and the new ones are retried. A new certificate may be
+    invalid only briefly, because the clock of the machine that issued it is ahead.
 
     Args:
-        certificate: PEM file with this process's certificate and the intermediate ones.
-        key: PEM file with its private key.
-        authority: PEM file with the certificates of the authorities that are trusted.
-        server_name: The name that servers must have; by default the host of their address.
+        certificate: A PEM file with this process's certificate, followed by any intermediate certificates.
+        key: A PEM file with the certificate's unencrypted private key.
+        authority: A PEM file with the certificates of the trusted certificate authorities (CAs).
+        server_name: The name that server certificates must contain. By default, it is the host in each server's
+            address.
 
     Attributes:
-        files: The three files.
-        failures: Counts and logs the clients that did not establish a connection.
+        files: The absolute paths of the certificate, key and CA files.
+        failures: Counts and logs the incoming connections whose TLS handshake failed.
 
     Raises:
-        ValueError: A file cannot be used.
+        ValueError: A file cannot be read, or the certificate does not match the key, is outside its validity period, or
+            was not issued by a trusted CA.
     """
 
     def __init__(self, certificate: Path, key: Path, authority: Path, server_name: str = "") -> None:
@@ -65,12 +68,12 @@ class Tls:
 
     @property
     def server(self) -> ssl.SSLContext:
-        """The context for a connection that a client opens."""
+        """The SSL context for incoming connections."""
         return self._current().server
 
     @property
     def client(self) -> ssl.SSLContext:
-        """The context for a connection to a server."""
+        """The SSL context for outgoing connections."""
         return self._current().client
 
     @property
@@ -85,11 +88,11 @@ class Tls:
 
     @property
     def names(self) -> frozenset[str]:
-        """The names that identify this process as a client; see :func:`names_of`."""
+        """The DNS names, in lower case, and the URIs in the certificate. They identify this process as a client."""
         return self._current().names
 
     def is_own(self, encoded: bytes) -> bool:
-        """Returns whether a certificate in DER is the one that this process presents."""
+        """Returns whether the DER-encoded certificate ``encoded`` is the one that this process presents."""
         return encoded == self._contexts.encoded
 
     def _current(self) -> _Contexts:

@@ -1,6 +1,6 @@
-"""Locks for programs on several machines: a replicated class, as the application would write it.
+"""Distributed locks with leases and fencing tokens, written as an ordinary replicated class.
 
-``python -m pyraft_lite.locks ADDRESS --data DIR --peers HOST:PORT,…`` runs a node.
+Run a node with ``python -m pyraft_lite.locks ADDRESS --data DIR --peers HOST:PORT,…``.
 """
 
 import asyncio
@@ -25,29 +25,47 @@ logger = logging.getLogger(__name__)
 
 
 class LockLostError(Exception):
-    """Another client may hold the lock: it was not renewed in time."""
+    """The lease on a lock was not renewed in time, so a different client may now hold the lock."""
 
 
 @dataclass
 class Holder:
+    """The current holder of a lock.
+
+    Attributes:
+        token: The fencing token, which is the log index at which the lock was granted.
+        until: The Unix time at which the lease expires.
+        client: The id that the client passed to :meth:`Locks.enter`, or 0 after :meth:`Locks.acquire`.
+    """
+
     token: int
     until: float
     client: int = 0
 
 
 class Hold:
-    """Holds a lock within its context, which waits for the lock and returns a fencing token.
+    """A context manager that waits for a lock, holds it during the block, and yields a fencing token.
 
-    The lock is renewed until the context ends. If it is lost, LockLostError ends an ``async with`` block at once, and
-    is raised at the end of a ``with`` block.
+    Get one from ``locks.hold(name)``, and enter it the same way as the connection: with ``with`` or ``async with``.
+    Each ``Hold`` can be entered only once.
 
-    Send the token with each write to the resource that the lock protects. The resource must refuse a write whose token
-    is lower than one that it has seen.
+    The lease is renewed in the background until the block exits. If the lock is lost, :class:`LockLostError` interrupts
+    an ``async with`` block immediately. A ``with`` block cannot be interrupted, so it raises the error when it exits.
+
+    Send the token with every write to the resource that the lock protects. The resource must reject a write whose token
+    is lower than one it has already seen.
 
     Args:
-        seconds: How long others wait after the holder has crashed.
-        timeout: Seconds after which the context gives up waiting, and raises TimeoutError. None: it waits forever.
-            0: it takes the lock if it is free, and does not wait for other clients.
+        locks: The proxy of a connection to :class:`Locks`. ``locks.hold`` supplies it.
+        name: The name of the lock.
+        seconds: The length of the lease, which is how long other clients wait after the holder crashes.
+        timeout: How long to wait for the lock, in seconds. None waits forever, and 0 takes the lock only if it is free.
+
+    Raises:
+        ValueError: ``seconds`` is not positive.
+        TimeoutError: On entering the block, if the lock was not acquired within ``timeout``.
+        OutcomeUnknownError: On entering the block, if the first request for the lock got no response.
+        LockLostError: The lock was lost while the block ran.
     """
 
     def __init__(self, locks: Any, name: str, seconds: float = 30, timeout: float | None = None) -> None:
@@ -228,14 +246,21 @@ class _HoldMethod:
 
 @dataclass
 class Locks(Replicated):
-    """Locks by name. A crashed holder loses its lock after some seconds."""
+    """Named locks, granted in order of arrival. A holder that crashes loses its lock when its lease expires.
+
+    Most programs need only :attr:`hold`, which acquires, renews and releases a lock::
+
+        with Locks.connect(nodes) as locks, locks.hold("report") as token:
+            write_report(token)
+    """
 
     holders: dict[str, Holder] = field(default_factory=dict)
     released: int = 0
     queues: dict[str, dict[int, float]] = field(default_factory=dict)
-    """For each lock, the clients that wait, in order, and until when they keep their places."""
+    """For each lock, the waiting clients in order of arrival, with the times at which their places expire."""
 
     hold = _HoldMethod()
+    """``hold(name, seconds=30, timeout=None)`` returns a :class:`Hold`, which holds the lock during a block."""
 
     def _has_expired_lock(self) -> bool:
         return any(holder.until <= self.log.time for holder in self.holders.values())
@@ -257,9 +282,14 @@ class Locks(Replicated):
 
     @command
     def enter(self, name: str, client: int, seconds: float = 30) -> int | None:
-        """Takes the lock, or a place among the clients that wait for it. Each call renews either.
+        """Takes a lock, or joins its queue if it is taken. Returns the fencing token, or None while the client waits.
 
-        Returns a fencing token; None if the lock is taken.
+        Calling it again renews the client's lease or its place in the queue.
+
+        Args:
+            name: The name of the lock.
+            client: A nonzero number that uniquely identifies the client.
+            seconds: How long the lease or the place in the queue lasts.
         """
         holder, until = self.holders.get(name), self.log.time + seconds
         if holder is None or (holder.until <= self.log.time and name not in self.queues):
@@ -272,7 +302,12 @@ class Locks(Replicated):
 
     @command
     def leave(self, name: str, client: int) -> None:
-        """Frees the lock or the place of a client."""
+        """Releases a lock that a client holds, or removes the client from the lock's queue.
+
+        Args:
+            name: The name of the lock.
+            client: The number that the client passed to :meth:`enter`.
+        """
         if self._token_of(name, client) is not None:
             self._free(name)
         elif self.queues.get(name, {}).pop(client, None) and not self.queues[name]:
@@ -280,7 +315,12 @@ class Locks(Replicated):
 
     @command
     def acquire(self, name: str, seconds: float = 30) -> int | None:
-        """Returns a fencing token; None if the lock is taken, or others wait for it."""
+        """Takes a lock without waiting. Returns the fencing token, or None if the lock is taken or has waiters.
+
+        Args:
+            name: The name of the lock.
+            seconds: The length of the lease.
+        """
         holder = self.holders.get(name)
         if holder is not None and (holder.until > self.log.time or name in self.queues):
             return None
@@ -289,7 +329,13 @@ class Locks(Replicated):
 
     @command
     def renew(self, name: str, token: int, seconds: float = 30) -> bool:
-        """Returns False if the client no longer holds the lock."""
+        """Extends the lease on a lock. Returns False if the token no longer holds the lock.
+
+        Args:
+            name: The name of the lock.
+            token: The holder's fencing token.
+            seconds: The new length of the lease, counted from now.
+        """
         holder = self.holders.get(name)
         if holder is None or holder.token != token:
             return False
@@ -298,7 +344,12 @@ class Locks(Replicated):
 
     @command
     def release(self, name: str, token: int) -> bool:
-        """Returns False if the client no longer held the lock."""
+        """Releases a lock and grants it to the next waiter. Returns False if the token no longer held the lock.
+
+        Args:
+            name: The name of the lock.
+            token: The holder's fencing token.
+        """
         if self.holders.get(name, Holder(0, 0)).token != token:
             return False
         self._free(name)
@@ -306,24 +357,39 @@ class Locks(Replicated):
 
     @command(every=0.5, when=_has_expired_lock)
     def expire(self) -> None:
+        """Releases all locks whose leases have expired. The cluster runs this command automatically."""
         for name in [name for name, holder in self.holders.items() if holder.until <= self.log.time]:
             self._free(name)
 
     @query
     def holder(self, name: str) -> int | None:
-        """Returns the token of the holder."""
+        """Returns the fencing token of a lock's current holder, or None if the lock is free.
+
+        Args:
+            name: The name of the lock.
+        """
         holder = self.holders.get(name)
         return holder.token if holder else None
 
     @query
     def token(self, name: str, client: int) -> int | None:
-        """Returns the token of a client; None if it does not hold the lock."""
+        """Returns a client's fencing token, or None if the client does not hold the lock.
+
+        Args:
+            name: The name of the lock.
+            client: The number that the client passed to :meth:`enter`.
+        """
         return self._token_of(name, client)
 
     @query
     def free_since(self, name: str) -> int | None:
-        """Returns None while the lock is held, and else a number that changes with each release. Clients of version
-        0.10 watch it."""
+        """Returns None while a lock is held, and otherwise a number that changes whenever any lock is released.
+
+        Clients of release 0.10 watch this query to learn when to retry.
+
+        Args:
+            name: The name of the lock.
+        """
         return None if name in self.holders else self.released
 
 

@@ -10,11 +10,14 @@ NO_CALLS, QUERIES, ALL_CALLS = range(3)
 
 
 class Log:
-    """The place of a command in the log; in a query, the latest place. All nodes see the same values.
+    """The position of the running command in the Raft log, which methods read as ``self.log``.
+
+    All nodes see the same values for the same command, so use it in place of the system clock and the ``random`` and
+    ``uuid`` modules. A query sees the latest index and the time of the latest command.
 
     Attributes:
-        index: The number of the command; later commands have higher ones.
-        time: When the leader received the command, in seconds since 1970. It never goes back.
+        index: The log index of the command. Later commands have higher indexes.
+        time: The Unix time, in seconds, at which the leader received the command. It never decreases.
     """
 
     _may_call = NO_CALLS
@@ -26,20 +29,26 @@ class Log:
         self._random: Random | None = None
 
     def random(self) -> float:
-        """Returns a random number from 0 to 1. Do not use it for secrets, since everyone can predict it."""
+        """Returns a pseudorandom number between 0 and 1 that is the same on every node.
+
+        The generator is seeded with :attr:`index`, so anyone can predict the number. Do not use it for secrets.
+        """
         if self._random is None:
             self._random = Random(self.index)
         return self._random.random()
 
     def uuid(self) -> UUID:
-        """Returns a new UUID of version 4. Do not use it for secrets, since everyone can predict it."""
+        """Returns a new version 4 UUID that is the same on every node.
+
+        The UUID is derived from :attr:`index` and :attr:`time`, so anyone can predict it. Do not use it for secrets.
+        """
         self._uuids += 1
         seed = f"{self.index} {self.time:.6f} {self._uuids}"  # Never change it: nodes replay old commands.
         return UUID(bytes=sha256(seed.encode()).digest()[:16], version=4)
 
     @property
     def now(self) -> datetime:
-        """:attr:`time` as an aware ``datetime`` in UTC."""
+        """The command's :attr:`time` as a timezone-aware ``datetime`` in UTC."""
         return datetime.fromtimestamp(self.time, UTC)
 
 
@@ -47,7 +56,7 @@ class Base:
     """The base of :class:`~pyraft_lite.Replicated`.
 
     Attributes:
-        log: The command that runs.
+        log: The index and time of the running command.
     """
 
     log: Log = Log()

@@ -15,16 +15,15 @@ _shared = LoopThread()
 
 
 class Connection(Generic[S]):
-    """A connection to an object, open within its context or after :meth:`open`.
+    """A connection to a replicated object, as returned by :meth:`.Replicated.connect` and :meth:`.Replicated.node`.
 
-    After ``async with``, commands and queries of the object are coroutines. After ``with``, they are ordinary calls,
-    which any thread may make, and a forked process, too.
+    Open it in one of three ways. Each returns a proxy that has the commands and queries of the class:
 
-    Args:
-        kind: The class of the object.
-        client: Returns what makes the calls.
-        thread: Runs the client. By default, it runs on the event loop that enters the context, if there is one.
-        async_client: Replaces ``client`` for ``async with``.
+    - With ``async with``, commands and queries are coroutines.
+    - With ``with``, they are blocking calls, which you can make from any thread and from forked processes.
+    - With :meth:`open`, they are blocking calls too, and the connection lasts until the process exits.
+
+    Entering a connection that is already open raises ``RuntimeError``. Share the proxy instead.
     """
 
     def __init__(
@@ -34,6 +33,14 @@ class Connection(Generic[S]):
         thread: LoopThread | None = None,
         async_client: Callable[[], Client] | None = None,
     ) -> None:
+        """Creates a closed connection. Applications get theirs from the class methods of ``Replicated``.
+
+        Args:
+            kind: The replicated class.
+            client: Creates the client that makes the calls.
+            thread: Runs the client. By default, it runs on the event loop that enters the context, if there is one.
+            async_client: Replaces ``client`` for ``async with``.
+        """
         self._kind = kind
         self._new_client = client
         self._new_async_client = async_client or client
@@ -82,27 +89,42 @@ class Connection(Generic[S]):
             self._stop()
 
     def open(self) -> type[S]:
-        """Returns the object for modules that have no context to enter. Commands and queries are ordinary calls.
+        """Returns a proxy without a ``with`` block, for use as a module-level variable.
 
-        Each process connects with its first call, and stays connected until it ends.
+        Each process connects on its first call and stays connected until it exits.
+
+        Returns:
+            A proxy whose commands and queries are blocking calls.
 
         Raises:
-            TypeError: This is a node, which needs a context to stop.
+            TypeError: The connection comes from :meth:`.Replicated.node`. A node needs a ``with`` block to stop it.
         """
         if self._thread is not None:
             raise TypeError("a node needs a context: use with")
         return self._object(BlockingCalls(self._new_client(), _shared))  # type: ignore[return-value]
 
     async def ready(self, timeout: float) -> None:
-        """Returns when there is a leader.
+        """Waits until the cluster has a leader. Call it inside the ``async with`` block.
+
+        Args:
+            timeout: How long to wait, in seconds.
 
         Raises:
-            TimeoutError: There was none in time.
+            TimeoutError: No leader was found in time.
+            RuntimeError: The connection is closed, or its embedded node has stopped.
         """
         await self._wait(self._client.ready(timeout))
 
     def wait_ready(self, timeout: float) -> None:
-        """The same as :meth:`ready`, for ordinary code."""
+        """Blocks until the cluster has a leader. Call it inside the ``with`` block.
+
+        Args:
+            timeout: How long to wait, in seconds.
+
+        Raises:
+            TimeoutError: No leader was found in time.
+            RuntimeError: The connection is closed, or its embedded node has stopped.
+        """
         (self._thread or _shared).run(self._client.ready(timeout))
 
     async def _wait(self, work: Any) -> Any:
@@ -134,9 +156,12 @@ class Connection(Generic[S]):
 
 
 class InMemory(Connection[S]):
-    """The connection to an object in this process, whose fields a test can read and set."""
+    """The connection that :meth:`.Replicated.in_memory` returns. It also gives tests direct access to the state."""
 
     @property
     def state(self) -> S:
-        """The object that has the fields, once the context was entered."""
+        """The instance that holds the fields, which a test can read and set.
+
+        Each ``with`` block creates a new instance, which remains available after the block.
+        """
         return cast(S, cast(Any, self._client).state)

@@ -8,26 +8,46 @@ from typing import Any
 
 
 class OutcomeUnknownError(Exception):
-    """A command got no result in time. It has taken effect once, or not at all."""
+    """The client does not know whether a command ran.
+
+    The command got no response before the timeout, or a retry was rejected after an attempt that may have run. It runs
+    once or not at all.
+
+    Before you call the command again, check whether it ran, using a query on the same connection without
+    ``local=True``. A command with an :func:`~pyraft_lite.idempotency_key` is always safe to retry while the nodes
+    remember the key.
+    """
 
 
 class CommandError(Exception):
-    """A command or query ran, but its result or its exception cannot be sent.
+    """A command or query ran, but its result or exception cannot be delivered as it is.
 
-    Exceptions from other modules than that of the replicated class are instances of this class, too.
+    For example, the result is too large or does not match its annotation, or the client has not imported the class of
+    the exception. A call that exceeds ``--max_command_time`` also raises this error. Any changes that a command made to
+    the state remain.
+
+    An exception whose class is neither built in nor defined in the module of the replicated class is also an instance
+    of ``CommandError``.
     """
 
 
 class UpgradeNeededError(Exception):
-    """A node lacks the method, or a part of its arguments. The call has not run."""
+    """A node runs a version that lacks the method or cannot decode its arguments, so the call did not run.
+
+    Retry the call when the rolling upgrade has finished.
+    """
 
 
 class IdempotencyKeyError(Exception):
-    """The key was used for a different call, or the nodes have no room for another key. The command has not run."""
+    """A command did not run because of its idempotency key.
+
+    Either the key was already used for a different command or different arguments, or the nodes have reached their
+    limit of stored keys.
+    """
 
 
 class RemoteTraceback(Exception):
-    """The cause of an exception that a command or query raised: its traceback on the node."""
+    """The node's traceback of an exception from a command or query, attached to that exception as ``__cause__``."""
 
 
 def to_exception(kind: type[Any], name: str, details: Sequence[Any]) -> Exception:

@@ -39,7 +39,10 @@ def check_keywords(on_leader: Work[Any] | None, version: str | None) -> None:
 
 
 class NodeKeywords(TypedDict, total=False):
-    """The flags of a node's program; see ``docs/command-line.md``. None selects the default."""
+    """The command-line flags of a node, as keyword arguments of :meth:`.Replicated.node`.
+
+    ``docs/command-line.md`` describes each flag. None selects the default.
+    """
 
     id: str | None
     bootstrap: bool | None

@@ -11,9 +11,21 @@ S = TypeVar("S", bound=Replicated)
 
 
 def serve(kind: type[S], *others: Never, on_leader: Work[S] | None = None, version: str | None = None) -> None:
-    """Runs a node of a replicated object, as the command line says. ``--help`` lists the arguments.
+    """Runs a node of a replicated class as this program's main function, and exits when the node stops.
 
-    ``on_leader`` and ``version`` are those of :meth:`Replicated.node`. The work runs on a thread of its own.
+    The node takes its address, data directory and other settings from the command line. Run the program with ``--help``
+    to list them.
+
+    Args:
+        kind: The replicated class. To serve several classes, combine them by inheritance.
+        *others: Must be empty. It exists only to give a helpful error when several classes are passed.
+        on_leader: A coroutine function ``work(app, token)`` that runs on its own thread while this node is the leader.
+            See :meth:`.Replicated.node`.
+        version: Your application's version, which ``raftadmin status`` shows. At most 100 printable characters.
+
+    Raises:
+        TypeError: More than one class was passed, or ``on_leader`` or ``version`` has the wrong type.
+        ValueError: ``version`` is too long or not printable.
     """
     if others or isinstance(kind, list | tuple):
         kinds = [*kind, *others] if isinstance(kind, list | tuple) else [kind, *others]

@@ -1,4 +1,4 @@
-"""Tests of replicated objects; see docs/testing.md."""
+"""Tools for testing replicated classes. ``docs/testing.md`` is the guide."""
 
 from pyraft_lite.testing.checks import check_determinism, check_linearizability
 from pyraft_lite.testing.cluster import LocalCluster

@@ -58,13 +58,19 @@ class ReplayedStep(NamedTuple):
 
 
 def check_determinism(kind: type[T], client: Client[T], seed: int = 0) -> None:
-    """Runs the same commands in several processes, and fails if a result or a state differs.
+    """Checks that the commands of a class are deterministic.
 
-    Finds commands that use the order of a set, a clock, random numbers or the like.
+    It records the commands of a simulation without faults, replays them in three processes with different hash seeds,
+    and compares the result and the state after each command. This finds commands that depend on a clock, on random
+    numbers or on the iteration order of a set.
 
     Args:
-        kind: The class of the object, at the top level of a module.
-        client, seed: Choose the commands, as in :func:`~pyraft_lite.testing.simulate`.
+        kind: The replicated class. Define it at the top level of a module, so that the processes can import it.
+        client: A coroutine function that calls the commands, as in :func:`~pyraft_lite.testing.simulate`.
+        seed: Seeds the random numbers that ``client`` receives.
+
+    Raises:
+        AssertionError: A command had different outcomes in two processes. The message names the first such command.
     """
     run = run_object(kind, client, seed, only=())
     run.profile = replace(run.profile, voters=1)  # One node gives the commands, too.
@@ -117,11 +123,18 @@ def describe(value: Any, described: set[int], levels: int = 20) -> str:
 
 @contextmanager
 def check_linearizability(kind: type[Replicated]) -> Iterator[None]:
-    """Records the calls of an object in this context, and fails at its end if they are not linearizable.
+    """Records the calls made inside the ``with`` block, and checks on exit that they are linearizable.
 
-    They are linearizable if the object could have run them one after the other, each between its call and its return.
-    The object must be new, and its methods must not use ``self.log``, nor its calls idempotency keys. Queries with
+    Calls are linearizable if a single copy of the object could have produced the same results by running them one at a
+    time, each between its start and its return. The calls can go to a simulated or a real cluster. Queries with
     ``local=True`` are not checked.
+
+    Args:
+        kind: The replicated class. The cluster must still have its initial state when the block starts.
+
+    Raises:
+        AssertionError: The calls are not linearizable.
+        TypeError: A call has an idempotency key, or its method uses ``self.log``. Such calls cannot be checked.
     """
     history: list[Operation] = []
     ticks = count()

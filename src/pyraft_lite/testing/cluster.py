@@ -13,20 +13,27 @@ from pyraft_lite.testing.processes import LocalNode, ProcessCluster, begin_clust
 
 
 class LocalCluster(ProcessCluster):
-    """A cluster of real nodes on this machine, which runs within its context.
+    """A context manager that runs a cluster of real node processes on the loopback interface.
 
-    ``kill``, ``pause``, ``resume``, ``stop`` and ``start`` control a node. ``leader()`` returns the name of the leader.
+    Entering the block starts the nodes and waits until all have joined. Leaving it kills them. In between, inject
+    failures with :meth:`kill`, :meth:`stop`, :meth:`start`, :meth:`pause` and :meth:`resume`, and find the leader with
+    :meth:`leader`.
 
     Args:
-        kind: The class. The nodes import it, so define it at the top level of a module.
-        directory: For data and logs.
-        size: The number of nodes. Their names are a, b, c, ….
-        on_leader: As for :func:`~pyraft_lite.serve`: a function at the top level of a module, or a ``partial`` of one.
-            Its output is in the logs of the nodes.
+        kind: The replicated class. Define it at the top level of a module, so that the nodes can import it.
+        directory: The directory for the nodes' data and log files.
+        size: The number of nodes. They are named ``"a"``, ``"b"``, ``"c"`` and so on.
+        on_leader: As for :func:`~pyraft_lite.serve`. It must be a top-level function, or a ``functools.partial`` of
+            one. Its output goes to the nodes' log files.
 
     Attributes:
-        kind: The class of nodes that start from now on. Change it to install a new version node by node.
-        on_leader: The same for their work.
+        kind: The class that nodes run from their next start. Change it and restart the nodes one by one to test a
+            rolling upgrade.
+        on_leader: The ``on_leader`` function that nodes run from their next start.
+
+    Raises:
+        LocalClusterError: On entering the block, if a node exits or the cluster does not form within 30 seconds.
+        TypeError: ``on_leader`` is not a suitable coroutine function, or the nodes cannot import it.
     """
 
     def __init__(

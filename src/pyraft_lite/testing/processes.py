@@ -40,7 +40,7 @@ RESERVED_PORTS = 200
 
 
 class LocalClusterError(Exception):
-    """A node or the cluster did not do what was expected. The message says where the logs are."""
+    """A node of a local cluster did not start, is not running, or did not reach the expected state in time."""
 
 
 @dataclass(slots=True)
@@ -58,9 +58,12 @@ class LocalNode:
 
 
 class ProcessCluster(ABC):
-    """Starts, stops and queries nodes that serve RaftAdmin. Kills all processes at the end of its context.
+    """Starts, stops and queries node processes that serve RaftAdmin. Leaving the ``with`` block kills them all.
 
-    Data and logs are in ``directory``. Every node gets ``flags``.
+    Args:
+        directory: The directory for the nodes' data and log files.
+        names: The names of the nodes.
+        flags: Command-line flags for every node.
     """
 
     def __init__(self, directory: Path, names: Sequence[str], flags: Sequence[str] = ()) -> None:
@@ -83,20 +86,28 @@ class ProcessCluster(ABC):
 
     @property
     def addresses(self) -> str:
-        """The addresses of all nodes: ``host:port,host:port``."""
+        """The addresses of all nodes, separated by commas, as :meth:`.Replicated.connect` accepts them."""
         return ",".join(node.address for node in self.nodes.values())
 
     @abstractmethod
     def command(self, node: LocalNode) -> list[str]:
-        """Returns the command that runs a node."""
+        """Returns the command line that runs ``node``."""
 
     def start(self, name: str, *flags: str) -> None:
-        """Starts a node and waits until it serves. ``flags`` apply to this start only."""
+        """Starts a node with its existing data, and waits until it answers requests.
+
+        Args:
+            name: The name of the node.
+            *flags: Extra command-line flags, for this start only.
+
+        Raises:
+            LocalClusterError: The node exited, or did not answer within 30 seconds.
+        """
         self.launch(name, *flags)
         self.wait_until_serving(name)
 
     def launch(self, name: str, *flags: str) -> None:
-        """Starts a node and returns at once."""
+        """Starts a node as :meth:`start` does, but returns without waiting for it."""
         node = self.nodes[name]
         command = [*self.command(node), *self.flags, *flags]
         with node.log.open("ab") as log:
@@ -107,23 +118,40 @@ class ProcessCluster(ABC):
         return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
     def wait_until_serving(self, name: str) -> None:
-        """Waits until a launched node responds."""
+        """Waits until the node ``name``, started with :meth:`launch`, answers requests.
+
+        Raises:
+            LocalClusterError: The node exited, or did not answer within 30 seconds.
+        """
         self.wait_for(lambda: self._serves(self.nodes[name]), f"{name} serves")
 
     def kill(self, name: str) -> None:
-        """Kills a node with SIGKILL."""
+        """Kills the node ``name`` with SIGKILL, as in a crash.
+
+        Raises:
+            LocalClusterError: The node is not running.
+        """
         process = self._running(name)
         process.kill()
         process.wait()
 
     def stop(self, name: str) -> int:
-        """Stops a node with SIGTERM; returns its exit code."""
+        """Stops the node ``name`` gracefully with SIGTERM, and returns its exit code.
+
+        Raises:
+            LocalClusterError: The node is not running.
+            subprocess.TimeoutExpired: The node did not exit within 30 seconds.
+        """
         process = self._running(name)
         process.send_signal(signal.SIGTERM)
         return process.wait(PATIENCE)
 
     def pause(self, name: str) -> None:
-        """Stops a node with SIGSTOP, as if its machine hung."""
+        """Freezes the node ``name`` with SIGSTOP, as if its machine hung.
+
+        Raises:
+            LocalClusterError: The node is not running.
+        """
         process = self._running(name)
         os.kill(process.pid, signal.SIGSTOP)
         _, status = os.waitpid(process.pid, os.WUNTRACED)
@@ -132,11 +160,23 @@ class ProcessCluster(ABC):
             raise LocalClusterError(f"{name} does not run")
 
     def resume(self, name: str) -> None:
-        """Continues a paused node."""
+        """Resumes the paused node ``name`` with SIGCONT.
+
+        Raises:
+            LocalClusterError: The node is not running.
+        """
         self._running(name).send_signal(signal.SIGCONT)
 
     def operate(self, node: str, method: str, /, **fields: Any) -> int:
-        """Runs an operation of RaftAdmin on a node; returns its index.
+        """Runs a RaftAdmin operation on a node, and waits for its outcome.
+
+        Args:
+            node: The name of the node.
+            method: The RaftAdmin method, such as ``"AddVoter"``.
+            **fields: The fields of the request.
+
+        Returns:
+            The log index that the operation reports.
 
         Raises:
             LocalClusterError: The operation failed.
@@ -152,9 +192,10 @@ class ProcessCluster(ABC):
         return outcome.index
 
     def channel(self, name: str) -> grpc.Channel:
-        """Returns a new channel, which the caller closes. An old one is slow to reconnect to a restarted node.
+        """Opens a gRPC channel to the node ``name``. The caller must close it.
 
-        It uses TLS if the variables RAFT_TLS_CERT, RAFT_TLS_KEY and RAFT_TLS_CA are set, as the programs do.
+        Each call opens a new channel, because an old one is slow to reconnect to a restarted node. Like the
+        command-line programs, it uses TLS if ``RAFT_TLS_CERT``, ``RAFT_TLS_KEY`` and ``RAFT_TLS_CA`` are set.
         """
         address = self.nodes[name].address
         options = (("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1))
@@ -164,32 +205,54 @@ class ProcessCluster(ABC):
         return grpc.secure_channel(address, grpc.ssl_channel_credentials(*files), options)
 
     def ask(self, name: str, method: str, request: Message, response: type[M], timeout: float = RPC_TIMEOUT) -> M:
-        """Calls ``/Service/Method`` of a node. Raises ``grpc.RpcError`` after ``timeout`` seconds, or if it fails."""
+        """Makes a unary gRPC call to a node.
+
+        Args:
+            name: The name of the node.
+            method: The path of the method, such as ``"/RaftAdmin/State"``.
+            request: The request message.
+            response: The class of the response message.
+            timeout: The timeout for the call, in seconds.
+
+        Returns:
+            The response message.
+
+        Raises:
+            grpc.RpcError: The call failed or timed out.
+        """
         with self.channel(name) as channel:
             call = channel.unary_unary(method, type(request).SerializeToString, response.FromString)
             answer: M = call(request, timeout=timeout)
             return answer
 
     def leader(self) -> str:
-        """Waits for a leader and returns its name."""
+        """Waits until the cluster has a leader, and returns the leader's name.
+
+        Raises:
+            LocalClusterError: No leader was found within 30 seconds.
+        """
         return self.wait_for(self._find_leader, "there is a leader")
 
     def state(self, name: str) -> State | None:
-        """Returns the state of a node; None if it does not respond."""
+        """Returns the Raft role of the node ``name``, or None if the node does not answer."""
         with contextlib.suppress(grpc.RpcError):
             response = self.ask(name, "/RaftAdmin/State", raft_admin_pb2.StateRequest(), raft_admin_pb2.StateResponse)
             return State(response.state)
         return None
 
     def applied_index(self, name: str) -> int | None:
-        """Returns the applied index of a node; None if it does not respond."""
+        """Returns the last log index that the node ``name`` has applied, or None if the node does not answer."""
         request, response = raft_admin_pb2.AppliedIndexRequest(), raft_admin_pb2.AppliedIndexResponse
         with contextlib.suppress(grpc.RpcError):
             return self.ask(name, "/RaftAdmin/AppliedIndex", request, response).index
         return None
 
     def wait_until_equal(self) -> int:
-        """Waits until all nodes have the same applied index; returns it."""
+        """Waits until all nodes have the same applied index, and returns that index.
+
+        Raises:
+            LocalClusterError: The nodes did not catch up within 30 seconds.
+        """
 
         def agreed() -> int | None:
             indexes = {self.applied_index(name) for name in self.nodes}
@@ -198,10 +261,17 @@ class ProcessCluster(ABC):
         return self.wait_for(agreed, "all nodes have applied the same")
 
     def wait_for(self, condition: Callable[[], T | None], what: str) -> T:
-        """Waits until ``condition`` returns something true, and returns that.
+        """Polls a condition until it holds.
+
+        Args:
+            condition: Returns a truthy value when the wait is over.
+            what: Describes the condition for the error message, such as ``"there is a leader"``.
+
+        Returns:
+            The first truthy value that ``condition`` returned.
 
         Raises:
-            LocalClusterError: The wait took longer than PATIENCE.
+            LocalClusterError: The condition did not hold within 30 seconds.
         """
         give_up = system.monotonic() + PATIENCE
         while not (value := condition()):

@@ -49,19 +49,30 @@ SEARCHES = 12
 
 
 def simulate(kind: type[T], client: Client[T], seed: int, earlier: type[Replicated] | None = None) -> T:
-    """Simulates clients, nodes and faults for 30 seconds, and returns the final state of the object.
+    """Runs a class on a simulated cluster for 30 seconds of virtual time, while injecting faults.
+
+    The cluster has three or five nodes, which suffer crashes, lost disks, partitions and membership changes.
+    Afterwards, all nodes must have the same state. If the run fails, notes on the exception list the smallest set of
+    faults found to cause the failure and, under pytest, the command that reproduces it.
 
     Args:
-        kind: The class of the object.
-        client: Calls the object. Five clients run this coroutine function again and again. Their calls do not time
-            out, since the cluster recovers in the end.
-        seed: Determines the faults, and the random numbers that the clients receive.
-        earlier: An earlier version of the class, or of a base. The nodes begin with it, and are upgraded one by one.
+        kind: The replicated class.
+        client: A coroutine function ``client(app, random)`` that calls the proxy ``app``. Five clients run it in a
+            loop, each with its own ``random.Random``. Their calls have no timeout, because the cluster always recovers
+            eventually.
+        seed: Determines the faults and the clients' random numbers, so the same seed reproduces the same run.
+        earlier: A previous version of the class, or one of its bases. The nodes start with that version, and a rolling
+            upgrade to ``kind`` takes place during the run.
+
+    Returns:
+        The final state, as an instance of ``kind``.
 
     Raises:
-        Violation: The nodes have different states, for example because a command uses a clock.
-        TimeoutError: A call does not end.
-        Exception: A client raised it.
+        Violation: The replicas diverged, for example because a command reads a clock, or the cluster did not recover.
+        TimeoutError: A call never finished.
+        ValueError: The name of ``earlier`` is not that of ``kind``, of one of its bases, or of an alias.
+        RuntimeError: The caller is inside a running event loop. The simulation needs its own.
+        Exception: Any exception that ``client`` raised.
     """
     run = run_object(kind, client, seed, earlier=earlier)
     try:

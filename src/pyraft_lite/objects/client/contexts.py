@@ -43,7 +43,16 @@ def key_for(method: Method, arguments: bytes) -> Key | None:
 
 @contextmanager
 def call_timeout(seconds: float) -> Iterator[None]:
-    """Replaces the timeout of the calls of replicated objects that begin in this context."""
+    """Overrides the connection's timeout for calls that start inside the ``with`` block.
+
+    Example::
+
+        with call_timeout(60):
+            theatre.book(12, "Ada")
+
+    Args:
+        seconds: The timeout for each call, including its retries. 0 selects the connection's timeout.
+    """
     previous = CALL_TIMEOUT.set(seconds)
     try:
         yield
@@ -53,13 +62,23 @@ def call_timeout(seconds: float) -> Iterator[None]:
 
 @contextmanager
 def idempotency_key(key: str | int | UUID | None) -> Iterator[None]:
-    """Runs the command in this context at most once, even if a different process calls it again with the same key.
+    """Runs the command in the ``with`` block at most once, even if a different process retries it with the same key.
 
-    For 24 hours, a repeated call gets the first result or exception. A different command, or different arguments, raise
-    :class:`~pyraft_lite.IdempotencyKeyError`. Queries and ``Locks.hold`` ignore the key.
+    The nodes remember a key for 24 hours. During that time, a retry gets the result or exception of the first call.
+    Using the key for a different command or different arguments raises :class:`~pyraft_lite.IdempotencyKeyError`.
+    Queries and ``Locks.hold`` ignore the key.
+
+    Example::
+
+        with idempotency_key(f"charge {order_id}"):
+            accounts.charge(customer, amount)
 
     Args:
-        key: Names one call in the whole cluster, such as ``f"charge {order_id}"``. None: no key.
+        key: Identifies one call across the whole cluster. None means no key, even inside a block that has one.
+
+    Raises:
+        TypeError: The key is not a string, an integer, a UUID or None.
+        ValueError: The key is an empty string.
     """
     if not isinstance(key, str | int | UUID | None):
         raise TypeError(f"invalid idempotency key {key!r:.100}: want a string, an integer, a UUID or None")

@@ -23,7 +23,10 @@ logger = logging.getLogger("node")
 
 
 class CallInterrupted(BaseException):
-    """Raised inside a command or query that exceeds ``--max_command_time``. Do not catch it."""
+    """Raised inside a command or query that has used more CPU time than ``--max_command_time`` allows.
+
+    Do not catch it: the call fails even if you do. The caller gets a :class:`~pyraft_lite.CommandError`.
+    """
 
 
 class Watchdog:
