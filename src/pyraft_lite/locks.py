@@ -18,8 +18,11 @@ from pyraft_lite.objects.inheritance import hidden_methods
 from pyraft_lite.objects.replicated import Replicated, command, idempotency_key, query
 from pyraft_lite.objects.start import serve
 
-PATIENCE = 1.0
-"""Seconds in which a client that has given up frees a lock that it gets too late."""
+CLEANUP_TIMEOUT = 1.0
+"""Timeout for the cleanup after a cancelled acquire, in seconds."""
+
+POLL_INTERVAL = 1.0
+"""Seconds between attempts to acquire a lock while the nodes run a release without queues."""
 
 logger = logging.getLogger(__name__)
 
@@ -178,7 +181,7 @@ class Hold:
                     if token is not None:
                         return
         except UpgradeNeededError:
-            await asyncio.sleep(PATIENCE)
+            await asyncio.sleep(POLL_INTERVAL)
 
     async def _leave(self) -> None:
         """Frees the lock or the place of a client that has given up."""
@@ -186,7 +189,7 @@ class Hold:
             self._renewing.cancel()
         if self._attempt is not None:
             with suppress(Exception):  # Then both end after their seconds.
-                async with asyncio.timeout(PATIENCE):
+                async with asyncio.timeout(CLEANUP_TIMEOUT):
                     if not self._attempt.done():
                         await asyncio.wait([self._attempt])
                     await self._call("leave", self._client)

@@ -39,7 +39,7 @@ from pyraft_lite.runtime.fsm_runner import BATCH_ENTRIES
 from pyraft_lite.storage import FileSnapshotStore
 from pyraft_lite.storage.backups import open_backup
 from pyraft_lite.testing import LocalCluster
-from pyraft_lite.testing.processes import PATIENCE, free_ports
+from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from tests.timing import growing_timeouts
 
 
@@ -47,7 +47,7 @@ def node(address, *, kind=Counter, **options):
     """Returns a node in this process. One that is alone needs no answers in time, and may as well start quickly."""
     quick = {"heartbeat_timeout": "0.2s", "election_timeout": "0.2s", "leader_lease_timeout": "0.1s"}
     timeouts = {} if "peers" in options else quick
-    return kind.node(address, timeout=PATIENCE, **timeouts, **options)
+    return kind.node(address, timeout=WAIT_TIMEOUT, **timeouts, **options)
 
 
 def run(*arguments):
@@ -111,7 +111,7 @@ def test_a_backup_during_a_replay_has_all_acknowledged_writes(addresses, tmp_pat
     writes = 5 * BATCH_ENTRIES
 
     async def write():
-        async with Slow.connect(cluster.addresses, timeout=PATIENCE) as slow:
+        async with Slow.connect(cluster.addresses, timeout=WAIT_TIMEOUT) as slow:
             await asyncio.gather(*(slow.add() for _ in range(writes)))
 
     with LocalCluster(Slow, tmp_path / "cluster", size=1) as cluster:
@@ -169,7 +169,7 @@ def test_a_signal_ends_a_backup_whose_reader_hangs(addresses, tmp_path):
         with subprocess.Popen(command, stdout=writer) as process:
             assert os.read(reader, 1)
             process.terminate()
-            assert process.wait(PATIENCE) == -signal.SIGTERM
+            assert process.wait(WAIT_TIMEOUT) == -signal.SIGTERM
     os.close(reader)
     os.close(writer)
 

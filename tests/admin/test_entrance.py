@@ -21,7 +21,7 @@ from pyraft_lite.pb.raft_status_pb2 import VerifyRequest
 from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.storage.backups import open_backup
 from pyraft_lite.testing import LocalCluster
-from pyraft_lite.testing.processes import PATIENCE, free_ports
+from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from tests.admin.test_backup import node, run
 from tests.e2e.harness import STEADY, Cluster
 from tests.e2e.test_tls import TlsCluster
@@ -75,7 +75,7 @@ def follower_of(cluster):
 
 def test_only_a_call_with_the_metadata_is_forwarded_and_only_once(cluster):
     def state(*metadata):
-        return RaftAdminStub(channel).State(pb.StateRequest(), timeout=PATIENCE, metadata=metadata).state
+        return RaftAdminStub(channel).State(pb.StateRequest(), timeout=WAIT_TIMEOUT, metadata=metadata).state
 
     to_leader = FORWARD_TO, cluster.leader().encode()
     with cluster.channel(follower_of(cluster)) as channel:
@@ -87,7 +87,7 @@ def test_only_a_call_with_the_metadata_is_forwarded_and_only_once(cluster):
 
 @pytest.mark.parametrize("claim", [[], [(FORWARDED, "admin")]])
 def test_a_client_gains_no_rights_through_a_node(cluster, claim):
-    options = {"timeout": PATIENCE, "metadata": [(FORWARD_TO, cluster.leader().encode()), *claim]}
+    options = {"timeout": WAIT_TIMEOUT, "metadata": [(FORWARD_TO, cluster.leader().encode()), *claim]}
     with cluster.channel_of(follower_of(cluster), cluster.authority.issue("client")) as channel:
         for call in (
             lambda: RaftAdminStub(channel).Barrier(pb.BarrierRequest(), **options),
@@ -105,7 +105,7 @@ def test_the_leader_authorizes_the_original_caller(cluster):
         cluster.channel_of(leader, cluster.certificates[follower_of(cluster)]) as channel,
         pytest.raises(grpc.RpcError, match="'client' is not in"),
     ):
-        RaftAdminStub(channel).Barrier(pb.BarrierRequest(), timeout=PATIENCE, metadata=[(FORWARDED, "client")])
+        RaftAdminStub(channel).Barrier(pb.BarrierRequest(), timeout=WAIT_TIMEOUT, metadata=[(FORWARDED, "client")])
 
 
 def test_a_backup_comes_from_a_follower_behind_the_entrance(cluster, administer, tmp_path):
@@ -136,7 +136,7 @@ def test_await_and_forget_reach_the_former_leader(cluster, administer):
 
 def test_the_outcome_of_its_removal_comes_from_the_removed_leader(cluster):
     leader, entrance = cluster.leader(), follower_of(cluster)
-    options = {"timeout": PATIENCE, "metadata": [(FORWARD_TO, leader.encode())]}
+    options = {"timeout": WAIT_TIMEOUT, "metadata": [(FORWARD_TO, leader.encode())]}
     with cluster.channel(entrance) as channel:
         admin = RaftAdminStub(channel)
         token = admin.RemoveServer(pb.RemoveServerRequest(id=leader), **options)
@@ -154,10 +154,10 @@ def test_status_verify_and_a_stale_backup_of_a_class(tmp_path, caplog):
         address = cluster.nodes[survivor].address
         behind, other = cluster.nodes.keys() - {survivor}
         cluster.kill(behind)
-        with Counter.connect(cluster.addresses, timeout=PATIENCE) as counter:
+        with Counter.connect(cluster.addresses, timeout=WAIT_TIMEOUT) as counter:
             value = counter.add()
         cluster.kill(other)
-        refusal = run(f"--timeout={10 * PATIENCE}", cluster.addresses, "backup", file)
+        refusal = run(f"--timeout={10 * WAIT_TIMEOUT}", cluster.addresses, "backup", file)
         (command,) = re.findall(r"no quorum: 1 of 3 voters .* run: raftadmin (.* --stale .*)\n1$", refusal)
         assert run(*command.split()).endswith("\n0")
         with Balancer([cluster.nodes[name] for name in (behind, other, survivor)]) as entrance:

@@ -23,7 +23,7 @@ from pyraft_lite.objects.server import inspect_service, serving
 from pyraft_lite.pb.raft_inspect_pb2 import DumpRequest, LogRequest
 from pyraft_lite.pb.raft_inspect_pb2_grpc import RaftInspectStub
 from pyraft_lite.testing import LocalCluster
-from pyraft_lite.testing.processes import PATIENCE
+from pyraft_lite.testing.processes import WAIT_TIMEOUT
 from pyraft_lite.testing.simulation import play
 from scripts.example_cluster import program
 from tests.admin.test_backup import run
@@ -63,7 +63,7 @@ def cluster(tmp_path_factory):
     with pytest.MonkeyPatch.context() as patch:
         for name, value in authority.variables("admin").items():
             patch.setenv(name, value)
-        with cluster, Site.connect(cluster.addresses, PATIENCE) as site:
+        with cluster, Site.connect(cluster.addresses, WAIT_TIMEOUT) as site:
             for _ in range(2):
                 with idempotency_key("Zoë"):
                     cluster.index = site.register("Zoë\x1b\u202e", SecretStr("hunter2"))
@@ -114,7 +114,7 @@ def test_only_administrators_may_look_even_through_an_entrance(cluster, monkeypa
                 partial(RaftInspectStub(channel).Log, LogRequest()),
             ):
                 with pytest.raises(grpc.RpcError, match="PERMISSION_DENIED"):
-                    next(call(timeout=PATIENCE, metadata=metadata))
+                    next(call(timeout=WAIT_TIMEOUT, metadata=metadata))
 
 
 def test_reflection_describes_the_service(cluster):

@@ -12,7 +12,7 @@ import pytest
 from examples.counter import Counter
 from pyraft_lite.objects.connection import Connection
 from pyraft_lite.testing import LocalCluster
-from pyraft_lite.testing.processes import PATIENCE, free_ports
+from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 
 
 @pytest.fixture(scope="module")
@@ -41,7 +41,7 @@ def follow(results: Iterator[int]) -> Callable[[], object]:
             seen.put(error)
 
     Thread(target=run, daemon=True).start()
-    return lambda: seen.get(timeout=PATIENCE)
+    return lambda: seen.get(timeout=WAIT_TIMEOUT)
 
 
 def test_any_thread_closes_a_watch(connection: Connection[Counter]) -> None:
@@ -76,7 +76,7 @@ def test_a_watch_stops_with_its_connection(connection: Connection[Counter]) -> N
 
 
 def test_a_watch_is_closed_before_its_first_result() -> None:
-    with Counter.connect(f"127.0.0.1:{free_ports(1)[0]}", timeout=10 * PATIENCE) as counter:
+    with Counter.connect(f"127.0.0.1:{free_ports(1)[0]}", timeout=10 * WAIT_TIMEOUT) as counter:
         unused, waiting = counter.watch(Counter.read), counter.watch(Counter.read)
         unused.close()
         assert list(unused) == []
@@ -95,7 +95,7 @@ def test_a_closed_or_dropped_watch_releases_its_stream(is_closed: bool, address:
             results.close()
         else:
             del results
-        assert counter._client._thread.run(asyncio.wait([stream._reading], timeout=PATIENCE))[0]
+        assert counter._client._thread.run(asyncio.wait([stream._reading], timeout=WAIT_TIMEOUT))[0]
 
 
 def test_a_new_watch_of_a_closed_connection_raises() -> None:
@@ -112,4 +112,4 @@ async def test_an_awaited_watch_raises_when_its_connection_is_closed(connection:
         waiting = asyncio.ensure_future(anext(results))
         await asyncio.sleep(0)
     with pytest.raises(RuntimeError, match="the connection to Counter is closed"):
-        await asyncio.wait_for(waiting, PATIENCE)
+        await asyncio.wait_for(waiting, WAIT_TIMEOUT)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from pyraft_lite.testing.processes import PATIENCE, free_ports
+from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 
 IMPORTS = """
 from pyraft_lite.locks import Locks
@@ -65,7 +65,7 @@ asyncio.run(hold(node()))
 def run(program: str, directory: Path) -> None:
     addresses = (f"127.0.0.1:{port}" for port in free_ports(2))
     command = [sys.executable, "-c", PRELUDE + program, *addresses, directory]
-    subprocess.run(command, check=True, timeout=PATIENCE)
+    subprocess.run(command, check=True, timeout=WAIT_TIMEOUT)
 
 
 @pytest.mark.parametrize("program", [BLOCKING, AWAITED], ids=["blocking", "awaited"])

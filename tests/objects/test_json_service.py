@@ -17,7 +17,7 @@ from pyraft_lite.objects.server import idempotency
 from pyraft_lite.pb import raft_calls_pb2 as pb
 from pyraft_lite.pb.raft_calls_pb2_grpc import CallsStub
 from pyraft_lite.testing import LocalCluster
-from pyraft_lite.testing.processes import PATIENCE, free_ports
+from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from tests.admin.test_entrance import from_outside
 from tests.certificates import Authority
 from tests.e2e.harness import Cluster
@@ -53,7 +53,7 @@ def call(channel, method, arguments="", key=""):
     """Returns the outcome, or the code and the details of the status."""
     text = arguments if isinstance(arguments, str) else json.dumps(arguments)
     try:
-        return CallsStub(channel).Call(pb.CallRequest(method=method, arguments=text, idempotency_key=key), PATIENCE)
+        return CallsStub(channel).Call(pb.CallRequest(method=method, arguments=text, idempotency_key=key), WAIT_TIMEOUT)
     except grpc.RpcError as error:
         return error.code(), error.details()
 
@@ -125,14 +125,14 @@ def test_a_dropped_response_and_full_keys_are_told_apart(tmp_path, monkeypatch):
 
 
 def test_a_watch_sends_changes_and_rejects_a_command(follower):
-    stream = CallsStub(follower).Watch(pb.WatchRequest(method="guest", arguments='{"seat": 4}'), PATIENCE)
+    stream = CallsStub(follower).Watch(pb.WatchRequest(method="guest", arguments='{"seat": 4}'), WAIT_TIMEOUT)
     first = next(stream)
     call(follower, "book", {"seat": 4, "name": "Bo"})
     second = next(stream)
     assert (first.outcome.result, second.outcome.result) == ("null", '"Bo"')
     assert second.index > first.index
     with pytest.raises(grpc.RpcError, match="only a query can be watched"):
-        next(CallsStub(follower).Watch(pb.WatchRequest(method="add"), PATIENCE))
+        next(CallsStub(follower).Watch(pb.WatchRequest(method="add"), WAIT_TIMEOUT))
 
 
 def test_methods_lists_signatures_and_schemas(cluster):
@@ -184,7 +184,7 @@ def test_call_retries_through_a_failover(cluster):
 def test_only_a_call_with_a_key_may_be_retried_if_its_outcome_is_unknown(cluster):
     leader, others, key = cluster.leader(), followers(cluster), str(uuid4())
     with cluster.channel(others[0]) as channel, ThreadPoolExecutor() as threads:
-        watch = CallsStub(channel).Watch(pb.WatchRequest(method="guest", arguments='{"seat": 9}'), PATIENCE)
+        watch = CallsStub(channel).Watch(pb.WatchRequest(method="guest", arguments='{"seat": 9}'), WAIT_TIMEOUT)
         next(watch)
         cluster.pause(leader)
         try:

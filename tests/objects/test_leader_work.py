@@ -20,7 +20,7 @@ from pyraft_lite.objects.client.threads import LoopThread
 from pyraft_lite.objects.leader_work import GRACE_PERIOD, LeaderWork
 from pyraft_lite.objects.server.command_line import read_arguments
 from pyraft_lite.testing import LocalCluster
-from pyraft_lite.testing.processes import PATIENCE, begin_cluster, free_ports
+from pyraft_lite.testing.processes import WAIT_TIMEOUT, begin_cluster, free_ports
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.loop import PROCESS
 from tests.programs import run_program
@@ -157,7 +157,7 @@ async def test_work_shares_the_event_loop_of_its_block_but_not_its_key_or_timeou
 
     with idempotency_key("of the block"), call_timeout(1e-9):
         async with node(on_leader=work):
-            await asyncio.wait_for(started.wait(), PATIENCE)
+            await asyncio.wait_for(started.wait(), WAIT_TIMEOUT)
     assert results == [asyncio.get_running_loop(), 1, 2, 3]
 
 
@@ -181,7 +181,7 @@ def test_work_on_its_own_thread_restarts_after_sys_exit(node, caplog):
         await asyncio.Event().wait()
 
     with node(on_leader=work) as counter:
-        thread = threads.get(timeout=PATIENCE)
+        thread = threads.get(timeout=WAIT_TIMEOUT)
         assert counter.read() == 3
     assert not thread.is_alive()
     assert caplog.text.count("on_leader failed") == 2
@@ -194,10 +194,10 @@ def test_work_that_blocks_holds_up_neither_the_node_nor_its_exit(node, caplog, m
 
     async def work(counter, token):
         threads.put(threading.current_thread())
-        release.wait(PATIENCE)
+        release.wait(WAIT_TIMEOUT)
 
     with node(on_leader=work) as counter:
-        thread = threads.get(timeout=PATIENCE)
+        thread = threads.get(timeout=WAIT_TIMEOUT)
         assert counter.add() == 1
     assert thread.is_alive()
     release.set()
@@ -218,7 +218,7 @@ def test_a_forked_process_runs_no_work(node):
 
     connection = node(on_leader=work)
     with connection as counter:
-        assert processes.get(timeout=PATIENCE) == (os.getpid(), 0)
+        assert processes.get(timeout=WAIT_TIMEOUT) == (os.getpid(), 0)
         if not (child := os.fork()):
             try:
                 counter.add()
@@ -227,7 +227,7 @@ def test_a_forked_process_runs_no_work(node):
             finally:
                 os._exit(1)
         assert os.waitpid(child, 0)[1] == 0
-        assert processes.get(timeout=PATIENCE) == (os.getpid(), 1)
+        assert processes.get(timeout=WAIT_TIMEOUT) == (os.getpid(), 1)
 
 
 def test_the_version_of_a_node_is_in_its_status(node):
@@ -247,7 +247,7 @@ async def count_until_cancelled(counter, token, *, step):
 def test_the_cleanup_after_sigterm_can_make_calls(tmp_path):
     with LocalCluster(Counter, tmp_path, size=1, on_leader=partial(count_until_cancelled, step=5)) as cluster:
         with Counter.connect(cluster.addresses) as counter:
-            counter.wait(Counter.read, timeout=PATIENCE)
+            counter.wait(Counter.read, timeout=WAIT_TIMEOUT)
         assert cluster.stop("a") == 0
     assert "cleanup counted to 10\n" in cluster.nodes["a"].log.read_text()
 
@@ -266,8 +266,8 @@ async def test_a_program_with_work_waits_until_its_names_resolve(node, monkeypat
 
     monkeypatch.setattr(ObjectClient, "__aenter__", resolve_late)
     options = replace(read_arguments(Counter, *node.args, **node.keywords), owns_process=True)
-    async with embedded.NodeClient(Counter, options, PATIENCE, LeaderWork(work)):
-        assert await asyncio.to_thread(started.get, timeout=PATIENCE) == 1
+    async with embedded.NodeClient(Counter, options, WAIT_TIMEOUT, LeaderWork(work)):
+        assert await asyncio.to_thread(started.get, timeout=WAIT_TIMEOUT) == 1
 
 
 def test_a_local_cluster_rejects_work_that_its_nodes_cannot_import(tmp_path):

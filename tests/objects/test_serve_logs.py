@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pyraft_lite.testing.processes import PATIENCE, free_ports
+from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 
 PROGRAM = """
 import logging
@@ -23,7 +23,7 @@ def logs(directory: Path, *flags: str) -> tuple[list[str], list[str]]:
     """Returns the lines of stderr and of the program's file. The node logs its start, and exits for lack of peers."""
     file, address = directory / "log", f"127.0.0.1:{free_ports(1)[0]}"
     command = [sys.executable, "-c", PROGRAM.format(file=str(file)), address, "--data", directory / "data", *flags]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE, check=False)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_TIMEOUT, check=False)
     *lines, error = done.stderr.splitlines()
     assert "has no data" in error
     return lines, file.read_text().splitlines()

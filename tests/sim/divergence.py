@@ -13,7 +13,7 @@ from pyraft_lite.objects.server import serving
 from pyraft_lite.runtime.guard import Outcome
 from pyraft_lite.sim import Violation
 from pyraft_lite.testing.simulation import FORMATION, draw_faults, draw_profile, play
-from pyraft_lite.testing.world.cluster import PATIENCE, World
+from pyraft_lite.testing.world.cluster import RECOVERY_TIMEOUT, World
 from pyraft_lite.testing.world.machines import Machine
 from tests.sim.depot import Corrected, Depot, Extended
 from tests.sim.ledger import check_no_alarm, no_traceback
@@ -86,7 +86,7 @@ class DepotSimulation:
         loop.call_at(self._end, world.repair, context=loop.outside)
         for number, machine in enumerate(world.machines, 1):
             loop.call_at(self._end * number / (self.size + 1), machine.upgrade, context=loop.outside)
-        async with asyncio.timeout(self._end + PATIENCE):
+        async with asyncio.timeout(self._end + RECOVERY_TIMEOUT):
             await asyncio.gather(self._damage(), self._watch(), *(self._call() for _ in range(3)))
         await world.wait_for(lambda: world.is_settled and not world.operator.is_busy)
         for machine in world.machines:  # A node that was removed may have missed its upgrade.
@@ -102,7 +102,7 @@ class DepotSimulation:
 
     async def _call(self) -> None:
         random, hosts = self._random, [each.host for each in self._world.machines]
-        async with Depot.connect(self._world.target, timeout=2 * PATIENCE) as depot:
+        async with Depot.connect(self._world.target, timeout=2 * RECOVERY_TIMEOUT) as depot:
             mistakes = {
                 "random": depot.draw,
                 "set order": lambda _: depot.take_locker(),

@@ -19,7 +19,7 @@ from pyraft_lite.objects.server.legacy import to_announcement
 from pyraft_lite.sim import Violation
 from pyraft_lite.sim.faults import Fault
 from pyraft_lite.testing.simulation import draw_faults, draw_profile, play
-from pyraft_lite.testing.world.cluster import PATIENCE, World
+from pyraft_lite.testing.world.cluster import RECOVERY_TIMEOUT, World
 from pyraft_lite.testing.world.loop import PROCESS
 from tests.sim.ledger import check_no_alarm, no_traceback
 from tests.sim.shop import FOREVER, LEASE, Customers, Shop
@@ -73,7 +73,7 @@ class ShopSimulation:
             plan = [replace(each, at=each.at - begin) for each in self._plan if begin <= each.at < begin + seconds]
             world.start(plan, world.loop.now)  # Faults also befall the formation of the cluster.
             try:
-                async with asyncio.timeout(seconds + 2 * PATIENCE) as limit:
+                async with asyncio.timeout(seconds + 2 * RECOVERY_TIMEOUT) as limit:
                     await self._serve(seconds)
             except TimeoutError:
                 if limit.expired():
@@ -171,7 +171,7 @@ class ShopSimulation:
         """Checks that the timed command frees a lock whose holder has crashed."""
         assert await shop.acquire("abandoned", LEASE)
         try:
-            async with asyncio.timeout(PATIENCE / 2):
+            async with asyncio.timeout(RECOVERY_TIMEOUT / 2):
                 while await shop.holder("abandoned"):  # noqa: ASYNC110  # A watch would hide which guarantee fails.
                     await asyncio.sleep(LEASE)
         except TimeoutError:

@@ -24,7 +24,7 @@ from pyraft_lite.sim import Violation
 from pyraft_lite.sim.faults import Fault
 from pyraft_lite.testing import check_linearizability
 from pyraft_lite.testing.simulation import FORMATION, Run, draw_faults, run_object
-from pyraft_lite.testing.world.cluster import PATIENCE, World
+from pyraft_lite.testing.world.cluster import RECOVERY_TIMEOUT, World
 from pyraft_lite.testing.world.loop import START
 from tests.sim.payments import Ledger
 
@@ -71,7 +71,7 @@ def run_ledger(seed: int, only: Collection[int] | None = None) -> Run[Ledger]:
             if choice < 0.5:
                 await pay(ledger, name)
             elif choice < 0.53:  # This client knows two nodes, and its session ends at once.
-                async with Ledger.connect(random.sample(nodes, 2), timeout=PATIENCE) as visitor:
+                async with Ledger.connect(random.sample(nodes, 2), timeout=RECOVERY_TIMEOUT) as visitor:
                     await pay(visitor, name)
             elif choice < 0.99:
                 await ledger.total(name)

@@ -30,7 +30,7 @@ from pyraft_lite.objects.leader_work import GRACE_PERIOD, LeaderWork
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.sim import Violation
 from pyraft_lite.storage.backups import open_backup
-from pyraft_lite.testing.world.cluster import PATIENCE
+from pyraft_lite.testing.world.cluster import RECOVERY_TIMEOUT
 from pyraft_lite.testing.world.loop import PROCESS, Process
 
 PERIOD = 2.0
@@ -39,7 +39,7 @@ PERIOD = 2.0
 LEASE = 1.5
 """Seconds for which a lock is held without a renewal."""
 
-FOREVER = 10 * PATIENCE
+FOREVER = 10 * RECOVERY_TIMEOUT
 """The timeout of calls that must not fail."""
 
 

@@ -18,7 +18,7 @@ from pyraft_lite.sim.invariants import Linearizability, Step
 from pyraft_lite.sim.node import SimulatedNode
 from pyraft_lite.sim.oracle import Oracle
 
-PATIENCE = 60.0
+CONDITION_TIMEOUT = 60.0
 """Seconds until a situation must have occurred."""
 
 WRITES = 0.1
@@ -74,14 +74,14 @@ class Cluster:
 
     def wait(self, condition: Callable[[], object]) -> None:
         """Runs the simulation until the situation occurs."""
-        assert self._occurs(condition, PATIENCE), "the situation of the trace does not occur"
+        assert self._occurs(condition, CONDITION_TIMEOUT), "the situation of the trace does not occur"
 
     def sleep(self, seconds: float) -> None:
         self._clock.run_until(self._clock.now + seconds)
 
     def must(self, what: str, condition: Callable[[], object]) -> None:
         """Runs the simulation until ``condition`` holds. Otherwise the nodes are stuck."""
-        if not self._occurs(condition, PATIENCE):
+        if not self._occurs(condition, CONDITION_TIMEOUT):
             raise Violation("Trace", f"it does not happen that {what}")
 
     def must_not(self, what: str, condition: Callable[[], object], seconds: float = 10.0) -> None:

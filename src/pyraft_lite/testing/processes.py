@@ -28,8 +28,10 @@ from pyraft_lite.storage import FileSnapshotStore, JournaledStore
 T = TypeVar("T")
 M = TypeVar("M", bound=Message)
 
-PATIENCE = 30.0
-"""Seconds until a wait fails."""
+WAIT_TIMEOUT = 30.0
+"""Seconds to wait for a node or the cluster before giving up."""
+
+PATIENCE = WAIT_TIMEOUT
 
 POLL = 0.02
 RPC_TIMEOUT = 2.0
@@ -144,7 +146,7 @@ class ProcessCluster(ABC):
         """
         process = self._running(name)
         process.send_signal(signal.SIGTERM)
-        return process.wait(PATIENCE)
+        return process.wait(WAIT_TIMEOUT)
 
     def pause(self, name: str) -> None:
         """Freezes the node ``name`` with SIGSTOP, as if its machine hung.
@@ -273,10 +275,10 @@ class ProcessCluster(ABC):
         Raises:
             LocalClusterError: The condition did not hold within 30 seconds.
         """
-        give_up = system.monotonic() + PATIENCE
+        give_up = system.monotonic() + WAIT_TIMEOUT
         while not (value := condition()):
             if system.monotonic() > give_up:
-                raise LocalClusterError(f"waited {PATIENCE:g} s in vain until {what}; see {self.directory}/*.log")
+                raise LocalClusterError(f"waited {WAIT_TIMEOUT:g} s in vain until {what}; see {self.directory}/*.log")
             time.sleep(POLL)
         return value
 

@@ -22,7 +22,7 @@ from pyraft_lite.objects.server.inspection import Inspector
 from pyraft_lite.sim import Profile, Violation
 from pyraft_lite.sim.explain import find_causes
 from pyraft_lite.sim.faults import Fault, draw_plan
-from pyraft_lite.testing.world.cluster import KINDS, PATIENCE, World
+from pyraft_lite.testing.world.cluster import KINDS, RECOVERY_TIMEOUT, World
 from pyraft_lite.testing.world.loop import Process
 from pyraft_lite.testing.world.machines import Program, simulated
 
@@ -156,7 +156,7 @@ class Run(Generic[C]):
                 at = FORMATION + self.profile.duration * number / (len(world.machines) + 1)
                 loop.call_at(at, machine.upgrade, context=loop.outside)
         try:
-            async with asyncio.timeout(end + PATIENCE) as limit:
+            async with asyncio.timeout(end + RECOVERY_TIMEOUT) as limit:
                 await asyncio.gather(*map(call, range(CLIENTS)))
         except TimeoutError:
             if limit.expired():

@@ -27,7 +27,7 @@ from tests.grpc_lite.h2_peer import DONE, OK, Http, answer, connected, establish
 from tests.transport.peers import listening
 
 CANCEL = 8
-PATIENCE = 30.0
+WAIT_TIMEOUT = 30.0
 
 
 @pytest.mark.parametrize(
@@ -237,7 +237,7 @@ async def test_a_generated_stub_calls_a_generated_servicer():
 async def test_a_unary_call_returns_the_response():
     async with running(respond(b"pong")) as peer:
         connection = GrpcConnection(peer.address)
-        assert await connection.unary_unary("/Echo/Unary")(b"ping", timeout=PATIENCE) == b"pong"
+        assert await connection.unary_unary("/Echo/Unary")(b"ping", timeout=WAIT_TIMEOUT) == b"pong"
         assert peer.received == {1: frame(b"ping")}
         connection.disconnect()
         await connection.closed
@@ -263,7 +263,7 @@ async def test_a_unary_call_without_a_response_says_why(script, code, details):
     async with running(script) as peer:
         connection = GrpcConnection(peer.address)
         with pytest.raises(CallError) as failure:
-            await connection.unary_unary("/Echo/Unary")(b"", timeout=PATIENCE)
+            await connection.unary_unary("/Echo/Unary")(b"", timeout=WAIT_TIMEOUT)
         connection.disconnect()
     assert failure.value.status == (code, details)
 
@@ -290,7 +290,7 @@ async def test_each_unary_call_ends_at_its_own_time():
                 await connection.unary_unary("/Echo/Unary")(b"", timeout=timeout)
             assert monotonic() >= deadline - 0.001  # uvloop's timers may be a millisecond early.
 
-        never = asyncio.ensure_future(connection.unary_unary("/Echo/Unary")(b"", timeout=PATIENCE))
+        never = asyncio.ensure_future(connection.unary_unary("/Echo/Unary")(b"", timeout=WAIT_TIMEOUT))
         await asyncio.gather(*map(expire, (0.2, 0.1, 0.15)))
         assert not never.done()
         connection.disconnect()
@@ -301,7 +301,7 @@ async def test_each_unary_call_ends_at_its_own_time():
 async def test_a_cancelled_unary_call_ends_on_both_sides():
     begun = asyncio.Event()
     async with running(lambda *_: begun.set()) as peer, connected(peer.address) as connection:
-        call = asyncio.ensure_future(connection.unary_unary("/Echo/Unary")(b"", timeout=PATIENCE))
+        call = asyncio.ensure_future(connection.unary_unary("/Echo/Unary")(b"", timeout=WAIT_TIMEOUT))
         await begun.wait()
         call.cancel()
         with pytest.raises(asyncio.CancelledError):
@@ -314,7 +314,7 @@ async def test_a_cancelled_unary_call_keeps_the_connection():
     async with running(ignore) as peer:
         connection, other = GrpcConnection(peer.address), GrpcConnection(peer.address)
         await established(connection)
-        never = asyncio.ensure_future(connection.unary_unary("/Echo/Unary")(b"", timeout=PATIENCE))
+        never = asyncio.ensure_future(connection.unary_unary("/Echo/Unary")(b"", timeout=WAIT_TIMEOUT))
         await peer.until(lambda: bool(peer.received))
         call = asyncio.ensure_future(connection.unary_unary("/Echo/Unary")(b"", timeout=0.05))
         await peer.until(lambda: len(peer.received) == 2)
@@ -330,7 +330,7 @@ async def test_a_cancelled_unary_call_keeps_the_connection():
 
 async def test_a_cancelled_and_lost_unary_call_is_cancelled():
     async with running(ignore) as peer, connected(peer.address) as connection:
-        call = asyncio.ensure_future(connection.unary_unary("/Echo/Unary")(b"", timeout=PATIENCE))
+        call = asyncio.ensure_future(connection.unary_unary("/Echo/Unary")(b"", timeout=WAIT_TIMEOUT))
         await peer.until(lambda: bool(peer.received))
         call.cancel()
         connection.lose("gone")

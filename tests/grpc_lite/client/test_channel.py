@@ -12,11 +12,11 @@ from pyraft_lite.testing.processes import free_ports
 from tests.grpc_lite.h2_peer import Http, answer, ignore, respond, running
 from tests.transport.peers import Handler, serving
 
-PATIENCE = 30.0
+WAIT_TIMEOUT = 30.0
 
 
 async def ask(channel: Channel) -> bytes:
-    response: bytes = await channel.unary_unary("/Echo/Unary")(b"", timeout=PATIENCE)
+    response: bytes = await channel.unary_unary("/Echo/Unary")(b"", timeout=WAIT_TIMEOUT)
     return response
 
 

@@ -33,7 +33,7 @@ from tests.grpc_lite.h2_peer import (
     running,
 )
 
-PATIENCE = 30.0
+WAIT_TIMEOUT = 30.0
 
 
 class Outcome:
@@ -169,13 +169,13 @@ async def test_a_closed_connection_reports_nothing():
 async def test_a_closed_connection_waits_for_no_deadline():
     async with running(respond(b"yes")) as peer:
         connection = GrpcConnection(peer.address)
-        for timeout in PATIENCE, PATIENCE / 2:
+        for timeout in WAIT_TIMEOUT, WAIT_TIMEOUT / 2:
             assert await connection.unary_unary("/Echo/Unary")(b"", timeout=timeout) == b"yes"
         connection.disconnect()
         await connection.closed
         kept = weakref.ref(connection)
         del connection
-        async with asyncio.timeout(PATIENCE / 4):
+        async with asyncio.timeout(WAIT_TIMEOUT / 4):
             while kept() is not None:  # Its last probe is due soon.
                 await asyncio.sleep(0.05)
                 gc.collect()
@@ -188,7 +188,7 @@ async def test_a_closed_connection_refuses_calls():
         connection.disconnect()
         await connection.closed
         with pytest.raises(CallError, match="UNAVAILABLE: the connection is closed"):
-            await connection.unary_unary("/Echo/Unary")(b"", timeout=PATIENCE)
+            await connection.unary_unary("/Echo/Unary")(b"", timeout=WAIT_TIMEOUT)
 
 
 # -- the connection ----------------------------------------------------------------------------------------------------
@@ -204,7 +204,7 @@ async def test_a_busy_client_takes_no_server_for_dead(monkeypatch):
             servers.put((peer.address, asyncio.get_running_loop()))
             await asyncio.to_thread(ended.wait)
 
-    turn = threading.Barrier(2, timeout=PATIENCE)
+    turn = threading.Barrier(2, timeout=WAIT_TIMEOUT)
 
     async def take_turns() -> None:
         """Lets the server answer only while the client is busy, and makes the client wait until it has."""
@@ -219,7 +219,7 @@ async def test_a_busy_client_takes_no_server_for_dead(monkeypatch):
         address, server_loop = servers.get()
         connection = GrpcConnection(address)
         await established(connection)
-        call = asyncio.ensure_future(connection.unary_unary("/Echo/Unary")(b"", timeout=PATIENCE))
+        call = asyncio.ensure_future(connection.unary_unary("/Echo/Unary")(b"", timeout=WAIT_TIMEOUT))
         asyncio.run_coroutine_threadsafe(take_turns(), server_loop)
         turn.wait()
         for _ in range(20):
@@ -245,7 +245,7 @@ async def test_an_attempt_to_connect_times_out(monkeypatch):
         with socket.create_connection(place):
             connection = GrpcConnection(f"127.0.0.1:{place[1]}")
             with pytest.raises(CallError, match=r"^UNAVAILABLE: failed to connect: no answer for 0\.1 s$"):
-                await connection.unary_unary("/Echo/Unary")(b"", timeout=PATIENCE)
+                await connection.unary_unary("/Echo/Unary")(b"", timeout=WAIT_TIMEOUT)
             await connection.closed
             assert not connection.is_connected
 
@@ -254,7 +254,7 @@ async def test_an_attempt_to_connect_times_out(monkeypatch):
 async def test_a_busy_client_has_time_to_connect(monkeypatch):
     monkeypatch.setattr("grpc_lite.client.connection.CONNECT_TIMEOUT", 0.1)
     async with running(respond(b"pong")) as peer, connected(peer.address) as connection:
-        call = asyncio.ensure_future(connection.unary_unary("/Echo/Unary")(b"", timeout=PATIENCE))
+        call = asyncio.ensure_future(connection.unary_unary("/Echo/Unary")(b"", timeout=WAIT_TIMEOUT))
         await asyncio.sleep(0)
         asyncio.get_running_loop().clock.now += 0.2  # As long as thousands of further calls take.
         assert await call == b"pong"
@@ -272,7 +272,7 @@ async def test_a_silent_connection_is_given_up():
     async with running(ignore) as peer:
         connection = GrpcConnection(peer.address)
         await established(connection)
-        other = asyncio.ensure_future(connection.unary_unary("/Echo/Unary")(b"", timeout=PATIENCE))
+        other = asyncio.ensure_future(connection.unary_unary("/Echo/Unary")(b"", timeout=WAIT_TIMEOUT))
         await peer.until(lambda: bool(peer.received))
         with pytest.raises(CallError):
             await connection.unary_unary("/Echo/Unary")(b"", timeout=0.05)
@@ -299,7 +299,7 @@ async def test_a_connection_that_brings_anything_is_kept():
 async def test_after_goaway_only_open_calls_are_answered():
     async with running(ignore) as peer:
         connection = GrpcConnection(peer.address)
-        call = asyncio.ensure_future(connection.unary_unary("/Echo/Unary")(b"", timeout=PATIENCE))
+        call = asyncio.ensure_future(connection.unary_unary("/Echo/Unary")(b"", timeout=WAIT_TIMEOUT))
         await peer.until(lambda: bool(peer.received))
         peer.say_goodbye(last=1)
         await peer.until(lambda: peer.pongs == 1)
@@ -341,7 +341,7 @@ async def test_a_connection_closed_during_the_attempt_leaves_nothing(monkeypatch
             monkeypatch.setattr(connection, "connection_made", close_when_made)
         else:
             monkeypatch.setattr("grpc_lite.client.connection.connect", close_before)
-        async with asyncio.timeout(PATIENCE):
+        async with asyncio.timeout(WAIT_TIMEOUT):
             await connection.closed
             await peer.until(lambda: peer.connections == peer.closed == 1)
 
@@ -352,7 +352,7 @@ async def test_a_server_that_answers_probes_keeps_its_connection(monkeypatch):
     async with running(ignore) as peer:
         outcome = Outcome(peer.address)
         for _ in range(5):
-            await asyncio.wait_for(probes.get(), PATIENCE)
+            await asyncio.wait_for(probes.get(), WAIT_TIMEOUT)
         outcome.connection.disconnect()
 
 
@@ -376,5 +376,5 @@ async def test_the_next_address_of_a_name_is_tried(monkeypatch, hangs):
                 waiting.connect_ex(listener.getsockname())
         async with running(respond(b"pong"), f"127.0.0.1:{port}"):
             connection = GrpcConnection(f"peer.test:{port}")
-            assert await connection.unary_unary("/Echo/Unary")(b"", timeout=PATIENCE) == b"pong"
+            assert await connection.unary_unary("/Echo/Unary")(b"", timeout=WAIT_TIMEOUT) == b"pong"
             connection.disconnect()

@@ -17,7 +17,7 @@ from pyraft_lite.clients.leader_channel import LeaderChannel
 from tests.grpc_lite.echo_service import EchoService, add_echo_service, echoing
 from tests.grpc_lite.h2_peer import DONE, OK, Http, Peer, answer, connected, ignore, respond, running
 
-PATIENCE = 30.0
+WAIT_TIMEOUT = 30.0
 
 
 @contextlib.asynccontextmanager
@@ -33,7 +33,7 @@ async def grpcio_server(streams: int) -> AsyncIterator[str]:
         await server.stop(0)
 
 
-def call(connection: GrpcConnection, request: bytes = b"", timeout: float = PATIENCE) -> "asyncio.Task[bytes]":
+def call(connection: GrpcConnection, request: bytes = b"", timeout: float = WAIT_TIMEOUT) -> "asyncio.Task[bytes]":
     """Begins a call."""
     return asyncio.ensure_future(connection.unary_unary("/test.Echo/Echo")(request, timeout=timeout))
 
@@ -66,7 +66,7 @@ async def test_a_server_may_accept_few_calls(streams):
     async with grpcio_server(streams) as address, LeaderChannel(address, health_service=None) as channel:
         # grpcio counts a stream for some time after its end. The channel repeats the calls that it therefore refuses.
         echo = channel.unary_unary("/test.Echo/Echo")
-        assert await asyncio.gather(*(echo(request, timeout=PATIENCE) for request in requests)) == requests
+        assert await asyncio.gather(*(echo(request, timeout=WAIT_TIMEOUT) for request in requests)) == requests
 
 
 async def test_calls_of_all_kinds_wait_in_order():

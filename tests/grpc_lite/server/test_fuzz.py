@@ -25,7 +25,7 @@ from tests.grpc_lite.echo_service import echoing
 from tests.grpc_lite.h2_client import H2Client, compressed_frame, h2_client
 
 OK = b"0"
-PATIENCE = 10.0
+WAIT_TIMEOUT = 10.0
 
 WINDOW = 1 << 16
 """Smaller than some responses, which then wait until the client reads."""
@@ -276,7 +276,7 @@ def calls() -> set["asyncio.Task[object]"]:
 async def check_nothing_left(before: set["asyncio.Task[object]"]) -> None:
     """Waits until all tasks except those in ``before`` have ended."""
     while left := calls() - before:
-        _, pending = await asyncio.wait(left, timeout=PATIENCE)
+        _, pending = await asyncio.wait(left, timeout=WAIT_TIMEOUT)
         assert not pending
 
 
@@ -315,7 +315,7 @@ def test_valid_calls_are_answered_among_random_ones(engine):
         before = runner.run(idle())
 
         async def check_all(session: Session) -> None:
-            async with asyncio.timeout(PATIENCE):
+            async with asyncio.timeout(WAIT_TIMEOUT):
                 await run(address, session, engine)
             await check_nothing_left(before)
 

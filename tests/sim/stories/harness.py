@@ -18,7 +18,7 @@ from pyraft_lite.pb import raft_admin_pb2
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
 from pyraft_lite.runtime import Config
 from pyraft_lite.testing.simulation import play
-from pyraft_lite.testing.world.cluster import PATIENCE, World
+from pyraft_lite.testing.world.cluster import RECOVERY_TIMEOUT, World
 from pyraft_lite.testing.world.loop import PROCESS
 from pyraft_lite.testing.world.machines import Machine, Program
 from raftexample import raft_example
@@ -96,7 +96,7 @@ async def writers(world: World, count: int = 8) -> AsyncIterator[dict[int, str]]
     async def write(stub: ExampleStub) -> None:
         while True:
             word = f"word {next(numbers)}"
-            response = await stub.AddWord(AddWordRequest(word=word), timeout=PATIENCE)
+            response = await stub.AddWord(AddWordRequest(word=word), timeout=RECOVERY_TIMEOUT)
             assert acknowledged.setdefault(response.commit_index, word) == word
             await asyncio.sleep(0.05)
 

@@ -10,7 +10,7 @@ from examples.counter import Counter
 from grpc_lite.addresses import connect
 from pyraft_lite.objects.server import serving
 from pyraft_lite.testing.simulation import play
-from pyraft_lite.testing.world.cluster import PATIENCE, World
+from pyraft_lite.testing.world.cluster import RECOVERY_TIMEOUT, World
 from pyraft_lite.testing.world.machines import Machine
 from tests.sim.stories.harness import add_word, changed, elected, operate, play_tracker, tracker
 
@@ -34,7 +34,7 @@ async def probe(machine: Machine) -> str:
 
 async def until(machine: Machine, answer: str = "ok") -> None:
     """Waits until a node gives an answer."""
-    async with asyncio.timeout(PATIENCE):
+    async with asyncio.timeout(RECOVERY_TIMEOUT):
         while await probe(machine) != answer:  # noqa: ASYNC110  # No event tells.
             await asyncio.sleep(0.5)
 

@@ -38,8 +38,8 @@ KINDS = {
 }
 
 
-PATIENCE = 60.0
-"""Seconds in which a cluster without faults recovers."""
+RECOVERY_TIMEOUT = 60.0
+"""Seconds within which a cluster must recover once all faults are repaired."""
 
 POLL = 0.1
 
@@ -91,9 +91,9 @@ class World:
         )
 
     async def wait_for(self, condition: Callable[[], object]) -> None:
-        """Waits until a condition holds. Fails after PATIENCE, with the states of the nodes."""
+        """Waits until a condition holds. Fails after RECOVERY_TIMEOUT, with the states of the nodes."""
         try:
-            async with asyncio.timeout(PATIENCE):
+            async with asyncio.timeout(RECOVERY_TIMEOUT):
                 while not condition():  # noqa: ASYNC110  # No event tells.
                     await asyncio.sleep(POLL)
         except TimeoutError:
