@@ -16,7 +16,8 @@ import click
 
 from pyraft_lite.core import Settings
 from pyraft_lite.sim import Profile, Violation
-from pyraft_lite.sim.faults import Fault, Kind, draw_plan
+from pyraft_lite.sim.faults import Fault, Kind
+from pyraft_lite.sim.plan import draw_plan
 from pyraft_lite.testing import check_linearizability
 from scripts.chaos_bank import Bank
 from scripts.chaos_clients import Load, Payments, Words

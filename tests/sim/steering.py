@@ -13,7 +13,7 @@ from pyraft_lite.core.entry import EntryType, Position
 from pyraft_lite.core.events import ChangeMembership, Form, TransferLeadership
 from pyraft_lite.sim import Profile, Simulation, Violation
 from pyraft_lite.sim.clients import Clients
-from pyraft_lite.sim.faults import Faults
+from pyraft_lite.sim.injector import Injector
 from pyraft_lite.sim.invariants import Linearizability, Step
 from pyraft_lite.sim.node import SimulatedNode
 from pyraft_lite.sim.oracle import Oracle
@@ -232,7 +232,7 @@ class Cluster:
         other.nodes = simulation.nodes = list(nodes)
         self.nodes = self.simulation.nodes = [node for node in self.nodes if node not in nodes]
         simulation.committed, simulation.oracle = {}, Oracle(self._clock)
-        simulation.clients, simulation._faults = Clients(simulation), Faults(simulation)
+        simulation.clients, simulation._injector = Clients(simulation), Injector(simulation)
         # Its clients do not know the earlier writes, so the results of their reads cannot be checked.
         kinds = [type(invariant) for invariant in simulation._invariants]
         simulation._invariants = [kind(simulation) for kind in kinds if kind is not Linearizability]

@@ -7,7 +7,8 @@ import pytest
 from pyraft_lite.core import RawNode, Settings
 from pyraft_lite.core.events import Written
 from pyraft_lite.sim import Profile, Simulation, Violation
-from pyraft_lite.sim.faults import UNMOUNTED, Fault, Kind
+from pyraft_lite.sim.faults import Fault, Kind
+from pyraft_lite.sim.injector import UNMOUNTED
 from pyraft_lite.sim.invariants import Step
 
 QUIET = Profile(voters=3, spares=0, settings=Settings(), duration=5, settle=5, faults=1e-9)

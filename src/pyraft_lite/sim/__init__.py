@@ -8,9 +8,9 @@ guarantees at every step. If one is violated, it raises ``Violation``; the same 
 """
 
 from pyraft_lite.deprecated import keep_earlier_names
-from pyraft_lite.sim.invariants import Violation
 from pyraft_lite.sim.profile import PROFILES, Profile
 from pyraft_lite.sim.simulation import Report, Simulation
+from pyraft_lite.sim.violation import Violation
 from pyraft_lite.sim.workload import Read, Workload, Write
 
 __all__ = ["PROFILES", "Profile", "Read", "Report", "Simulation", "Violation", "Workload", "Write"]

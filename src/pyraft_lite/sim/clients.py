@@ -1,19 +1,13 @@
 """The requests of clients and operators."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from pyraft_lite.core import State, events
 from pyraft_lite.core.configuration import Change, ChangeCommand
 from pyraft_lite.core.entry import EntryType
+from pyraft_lite.sim.node import Cluster, SimulatedNode
 from pyraft_lite.sim.workload import Read, Write
-
-if TYPE_CHECKING:
-    from pyraft_lite.sim.node import SimulatedNode
-    from pyraft_lite.sim.simulation import Simulation
 
 LEADER_ASKED = 0.9
 """Probability that a request goes to a leader; the others go to a random node."""
@@ -22,7 +16,7 @@ LEADER_ASKED = 0.9
 class Clients:
     """Sends random requests: reads and writes, leadership transfers, membership changes, snapshots."""
 
-    def __init__(self, simulation: Simulation) -> None:
+    def __init__(self, simulation: Cluster) -> None:
         self._simulation = simulation
         self._random = simulation.random("clients")
         profile = simulation.profile

@@ -13,7 +13,7 @@ from pyraft_lite.core.entry import Entry, EntryType, Position, fitting
 from pyraft_lite.core.log import LogReader
 from pyraft_lite.core.messages import SnapshotMeta
 from pyraft_lite.sim.clock import VirtualClock
-from pyraft_lite.sim.invariants import Violation
+from pyraft_lite.sim.violation import Violation
 
 COMMIT_TIME = 0.002
 """Mean time of a commit in seconds."""

@@ -4,8 +4,8 @@ from collections.abc import Callable, Sequence
 from math import inf
 
 from pyraft_lite.sim.faults import Fault
-from pyraft_lite.sim.invariants import Violation
 from pyraft_lite.sim.simulation import Simulation
+from pyraft_lite.sim.violation import Violation
 
 
 def find_causes(

@@ -4,9 +4,7 @@ A simulation checks every subclass of ``Invariant``: to add a check, add a class
 refused writes that are committed, and writes that are applied twice. ``Simulation`` checks liveness.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import NamedTuple, TypeVar
 
 from pyraft_lite.core import State
 from pyraft_lite.core.configuration import Configuration, majority_reached
@@ -36,26 +34,10 @@ from pyraft_lite.core.replication import Progress
 from pyraft_lite.sim.linearizability import check
 from pyraft_lite.sim.machine import frozen
 from pyraft_lite.sim.network import SentRequest
-
-if TYPE_CHECKING:
-    from pyraft_lite.sim.node import SimulatedNode
-    from pyraft_lite.sim.simulation import Simulation
+from pyraft_lite.sim.node import Cluster, SimulatedNode
+from pyraft_lite.sim.violation import Violation
 
 T = TypeVar("T")
-
-
-class Violation(Exception):
-    """A guarantee of Raft was violated.
-
-    Attributes:
-        invariant: The name of the guarantee.
-        at: Virtual time in seconds; set by the simulation.
-    """
-
-    def __init__(self, invariant: str, description: str) -> None:
-        super().__init__(f"{invariant}: {description}")
-        self.invariant = invariant
-        self.at = 0.0
 
 
 class NodeState(NamedTuple):
@@ -102,7 +84,7 @@ class Step:
 class Invariant:
     """A guarantee. Subclasses override the callbacks they need, and raise ``self.violation(...)``."""
 
-    def __init__(self, simulation: Simulation) -> None:
+    def __init__(self, simulation: Cluster) -> None:
         self.simulation = simulation
 
     def violation(self, description: str) -> Violation:
@@ -128,7 +110,7 @@ class ElectionSafety(Invariant):
     """A term has at most one leader (dissertation 3.4). A node that lost its disk before others had joined its cluster
     may have led another one."""
 
-    def __init__(self, simulation: Simulation) -> None:
+    def __init__(self, simulation: Cluster) -> None:
         super().__init__(simulation)
         self._leaders: dict[int, Peer] = {}
 
@@ -162,7 +144,7 @@ class Leases(Invariant):
 class TransferEnds(Invariant):
     """After a transfer that succeeded, the node no longer leads, so it may stop (R14, R20)."""
 
-    def __init__(self, simulation: Simulation) -> None:
+    def __init__(self, simulation: Cluster) -> None:
         super().__init__(simulation)
         self._transfers: set[Token] = set()
 
@@ -246,7 +228,7 @@ class MatchIndex(Invariant):
     See dissertation 3.5.
     """
 
-    def __init__(self, simulation: Simulation) -> None:
+    def __init__(self, simulation: Cluster) -> None:
         super().__init__(simulation)
         self._last: dict[tuple[str, str], tuple[Progress, int]] = {}  # (leader, follower) -> progress, match index
 
@@ -315,7 +297,7 @@ class Durability(Invariant):
 class FullDisk(Invariant):
     """A node that knows that its disk is full writes no commands (R18)."""
 
-    def __init__(self, simulation: Simulation) -> None:
+    def __init__(self, simulation: Cluster) -> None:
         super().__init__(simulation)
         self._full: set[tuple[str, int]] = set()  # name and epoch of the nodes that know that their disk is full
 
@@ -333,7 +315,7 @@ class FullDisk(Invariant):
 class OneChangeAtATime(Invariant):
     """A leader has at most one configuration that is not committed (R10)."""
 
-    def __init__(self, simulation: Simulation) -> None:
+    def __init__(self, simulation: Cluster) -> None:
         super().__init__(simulation)
         self._committed = 0  # the highest commit index of any node so far
 

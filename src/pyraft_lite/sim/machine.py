@@ -1,19 +1,17 @@
 """The state machine of a simulated node. It applies entries in batches, as the runtime's state machine thread does."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable, Iterable
 from heapq import heappop, heappush
-from typing import TYPE_CHECKING
+from typing import Protocol
 
+from pyraft_lite.core import RawNode
 from pyraft_lite.core.entry import Entry, EntryType
 from pyraft_lite.core.errors import LeadershipLostError
 from pyraft_lite.core.events import Token
 from pyraft_lite.runtime.fsm import FSM
-
-if TYPE_CHECKING:
-    from pyraft_lite.sim.node import SimulatedNode
+from pyraft_lite.sim.clock import VirtualClock
+from pyraft_lite.sim.oracle import Oracle
 
 BATCH_BYTES = 4096
 BATCH_TIME = 0.0005
@@ -27,6 +25,17 @@ def frozen(fsm: FSM) -> bytes:
     return sink.getvalue()
 
 
+class Owner(Protocol):
+    """A node, as its state machine sees it. ``SimulatedNode`` documents the members."""
+
+    epoch: int
+    core: RawNode
+
+    @property
+    def oracle(self) -> Oracle: ...
+    def before_apply(self, entry: Entry) -> bool: ...
+
+
 class Machine:
     """Applies committed entries and restores snapshots.
 
@@ -35,13 +44,15 @@ class Machine:
         slowness: Factor on the time of a batch.
     """
 
-    def __init__(self, node: SimulatedNode) -> None:
+    def __init__(self, node: Owner, clock: VirtualClock, new_fsm: Callable[[], FSM]) -> None:
         self._node = node
+        self._clock = clock
+        self._new_fsm = new_fsm
         self.slowness = 1.0
         self.start()
 
     def start(self) -> None:
-        self.fsm = self._node.simulation.workload.fsm()
+        self.fsm = self._new_fsm()
         self.applied = self._committed = 0
         self._to_restore: tuple[int, bytes] | None = None
         self._tokens: dict[int, Token] = {}
@@ -65,12 +76,12 @@ class Machine:
         if self.applied >= index:
             reader(self.fsm)
         else:
-            heappush(self._readers, (index, self._node.simulation.clock.timestamp(), reader))
+            heappush(self._readers, (index, self._clock.timestamp(), reader))
 
     def _start_batch(self) -> None:
         if not self._is_busy and (self._to_restore or self.applied < self._committed):
             self._is_busy = True
-            self._node.simulation.clock.call_soon(BATCH_TIME * self.slowness, self._end_batch, self._node.epoch)
+            self._clock.call_soon(BATCH_TIME * self.slowness, self._end_batch, self._node.epoch)
 
     def _end_batch(self, epoch: int) -> None:
         if epoch != self._node.epoch:
@@ -88,19 +99,17 @@ class Machine:
         self._start_batch()
 
     def _apply(self, entry: Entry) -> None:
-        simulation = self._node.simulation
-        is_first = entry.index not in simulation.committed
-        simulation.on_apply(self._node, entry)
+        is_first = self._node.before_apply(entry)
         output = self.fsm.apply(entry) if entry.type is EntryType.COMMAND else None
         self.applied = entry.index
         if is_first:
-            simulation.oracle.first_applied(entry, output)
+            self._node.oracle.first_applied(entry, output)
         if entry.index in self._tokens:
-            simulation.oracle.applied(self._tokens.pop(entry.index), entry.index, output)
+            self._node.oracle.applied(self._tokens.pop(entry.index), entry.index, output)
 
     def load(self, index: int, state: bytes) -> None:
         self.fsm.restore(io.BytesIO(state))
         for replaced in [each for each in self._tokens if each <= index]:
-            self._node.simulation.oracle.failed(self._tokens.pop(replaced), LeadershipLostError())
+            self._node.oracle.failed(self._tokens.pop(replaced), LeadershipLostError())
         self.applied = max(self.applied, index)
         self._committed = max(self._committed, self.applied)

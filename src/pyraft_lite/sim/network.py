@@ -1,23 +1,18 @@
 """The simulated network. It delays, loses, duplicates and reorders messages."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass
 from itertools import count
 from random import Random
-from typing import TYPE_CHECKING
+from typing import Generic, Protocol, TypeVar
 
 from pyraft_lite.core.configuration import Server
 from pyraft_lite.core.errors import RaftError
-from pyraft_lite.core.events import Receive, RpcFailed, RpcResponse
+from pyraft_lite.core.events import Event, Receive, RpcFailed, RpcResponse
 from pyraft_lite.core.messages import Request, Response
+from pyraft_lite.sim.clock import VirtualClock
 from pyraft_lite.sim.earlier_version import UNSUPPORTED
-
-if TYPE_CHECKING:
-    from pyraft_lite.sim.clock import VirtualClock
-    from pyraft_lite.sim.node import SimulatedNode
-    from pyraft_lite.sim.profile import Profile
+from pyraft_lite.sim.profile import Profile
 
 RPC_TIMEOUT = 1.0
 REFUSED_AFTER = 0.001
@@ -31,11 +26,27 @@ Link = tuple[str, str]
 """The addresses of a sender and a receiver."""
 
 
+class Endpoint(Protocol):
+    """A node, as its peers and clients see it. ``SimulatedNode`` documents the members."""
+
+    name: str
+    address: str
+    epoch: int
+    is_running: bool
+    host_up: bool
+
+    def step(self, event: Event) -> None: ...
+    def deliver(self, epoch: int, event: Event) -> None: ...
+
+
+E = TypeVar("E", bound=Endpoint)
+
+
 @dataclass(frozen=True, eq=False, slots=True)
 class SentRequest:
     """A request, and the receiver's token for it. ``epoch`` is the sender's, ``state`` the content of a snapshot."""
 
-    sender: SimulatedNode
+    sender: Endpoint
     epoch: int
     rpc_id: int
     link: Link
@@ -43,7 +54,7 @@ class SentRequest:
     state: bytes | None
 
 
-class Network:
+class Network(Generic[E]):
     """Delivers messages between nodes, also those of append streams in any order. Each request ends with one response
     or failure.
 
@@ -57,7 +68,7 @@ class Network:
     def __init__(self, clock: VirtualClock, profile: Profile, random: Random) -> None:
         self._clock = clock
         self._random = random
-        self.nodes: dict[str, SimulatedNode] = {}
+        self.nodes: dict[str, E] = {}
         self.cut: Counter[Link] = Counter()
         self.slow: Counter[Link] = Counter()
         self.loss = profile.loss
@@ -76,9 +87,7 @@ class Network:
         self.loss = self.duplication = 0.0
         self.delay = 0.002
 
-    def send(
-        self, sender: SimulatedNode, rpc_id: int, to: Server, request: Request, state: bytes | None = None
-    ) -> None:
+    def send(self, sender: Endpoint, rpc_id: int, to: Server, request: Request, state: bytes | None = None) -> None:
         """Sends a request. An InstallSnapshot request carries the ``state`` of the snapshot."""
         address = to.address
         receiver = self.nodes.get(address)
@@ -99,7 +108,7 @@ class Network:
             outcome = str(response) if isinstance(response, RaftError) else response
             self._clock.call_later(self._draw_delay(*link), self._end, call, outcome)
 
-    def break_connections(self, node: SimulatedNode) -> None:
+    def break_connections(self, node: Endpoint) -> None:
         """Breaks all connections from and to a node. Messages may still arrive."""
         for call in self._open:
             if node.address in call.link:

@@ -4,20 +4,24 @@ from __future__ import annotations
 
 from dataclasses import replace
 from itertools import count
-from typing import TYPE_CHECKING
+from random import Random
+from typing import Protocol
 
 from pyraft_lite.core import RawNode, State, effects, events
-from pyraft_lite.core.configuration import Change, ChangeCommand
+from pyraft_lite.core.configuration import Change, ChangeCommand, Server
+from pyraft_lite.core.entry import Entry
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.core.leader import Leader
 from pyraft_lite.core.messages import Peer, SnapshotMeta
+from pyraft_lite.sim.clock import VirtualClock
 from pyraft_lite.sim.disk import Disk
 from pyraft_lite.sim.earlier_version import EarlierVersion
-from pyraft_lite.sim.invariants import Violation
 from pyraft_lite.sim.machine import Machine, frozen
-
-if TYPE_CHECKING:
-    from pyraft_lite.sim.simulation import Simulation
+from pyraft_lite.sim.network import Network
+from pyraft_lite.sim.oracle import Oracle
+from pyraft_lite.sim.profile import Profile
+from pyraft_lite.sim.violation import Violation
+from pyraft_lite.sim.workload import Workload
 
 SNAPSHOT_FAILURES = 0.2
 """Probability that the transfer of a snapshot fails."""
@@ -34,6 +38,24 @@ FAILED_WRITE = "simulated write error"
 CLIENT_REQUESTS = (events.Propose, events.ReadIndex, events.ChangeMembership, events.TransferLeadership)
 
 
+class Cluster(Protocol):
+    """A simulation, as its nodes, clients, faults and invariants see it. ``Simulation`` documents the methods."""
+
+    profile: Profile
+    workload: Workload
+    clock: VirtualClock
+    network: Network[SimulatedNode]
+    oracle: Oracle
+    nodes: list[SimulatedNode]
+    committed: dict[int, Entry]
+
+    def random(self, name: str) -> Random: ...
+    def node_of(self, member: Server) -> SimulatedNode: ...
+    def on_step(self, node: SimulatedNode, event: events.Event, effects: list[effects.Effect]) -> None: ...
+    def on_apply(self, node: SimulatedNode, entry: Entry) -> None: ...
+    def on_elected(self, node: SimulatedNode, term: int) -> None: ...
+
+
 class SimulatedNode:
     """A node that can crash, and restart with the contents of its disk.
 
@@ -47,7 +69,7 @@ class SimulatedNode:
 
     core: RawNode
 
-    def __init__(self, simulation: Simulation, name: str, address: str, clock_rate: float) -> None:
+    def __init__(self, simulation: Cluster, name: str, address: str, clock_rate: float) -> None:
         self.simulation = simulation
         self.name = name
         self.address = address
@@ -59,7 +81,7 @@ class SimulatedNode:
         self.disk = Disk(simulation.clock, simulation.random(f"disk of {name}"))
         self.disk.on_written = lambda seq: self.step(events.Written(seq))
         self.disk.on_failed = lambda: self.step(events.Stop(FAILED_WRITE))
-        self.machine = Machine(self)
+        self.machine = Machine(self, simulation.clock, simulation.workload.fsm)
         self._random = simulation.random(f"node {name}")
         self._clock_rate = clock_rate
         self._copies = count(1)
@@ -67,6 +89,16 @@ class SimulatedNode:
         self._tick_at: float | None = None
         self._planned_crash: tuple[bool, float] | None = None
         self._delayed: list[events.Event] | None = None  # events that arrive during a pause
+
+    @property
+    def oracle(self) -> Oracle:
+        return self.simulation.oracle
+
+    def before_apply(self, entry: Entry) -> bool:
+        """Checks the invariants for an entry. Returns whether this node is the first to apply it."""
+        is_first = entry.index not in self.simulation.committed
+        self.simulation.on_apply(self, entry)
+        return is_first
 
     def local_time(self) -> float:
         """Returns the time of the node's own clock, which is too fast or too slow."""
@@ -236,7 +268,7 @@ class SimulatedNode:
     # -- effects -------------------------------------------------------------------------------------------------------
 
     def _carry_out(self, effect: effects.Effect) -> None:
-        simulation, network, oracle = self.simulation, self.simulation.network, self.simulation.oracle
+        simulation, network, oracle = self.simulation, self.simulation.network, self.oracle
         match effect:
             case effects.StoreWrite():
                 self.disk.write(effect)
@@ -257,7 +289,7 @@ class SimulatedNode:
             case effects.Complete():
                 oracle.end(effect.token)
             case effects.ReadReady():
-                oracle.read(effect.token, effect.index)
+                self.machine.when_applied(effect.index, oracle.read(effect.token, effect.index))
             case effects.Fail():
                 oracle.failed(effect.token, effect.error)
             case effects.Join():
@@ -284,7 +316,7 @@ class SimulatedNode:
         change = Change(ChangeCommand.ADD_VOTER, self.name, self.address, effect.previous_index)
         change = replace(change, has_data=self.disk.last_index() > 0, disk_id=self.disk.disk_id)
         if leader is not None and leader.is_running and not _is_queued(leader, self.name):
-            leader.step(events.ChangeMembership(self.simulation.oracle.begin(leader), change))
+            leader.step(events.ChangeMembership(self.oracle.begin(leader), change))
         self.simulation.clock.call_soon(JOIN_TIME, self.deliver, epoch, events.JoinEnded())
 
     # -- snapshots -----------------------------------------------------------------------------------------------------

@@ -1,10 +1,9 @@
 """Follows the requests of clients, and checks their results."""
 
-from __future__ import annotations
-
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
+from pyraft_lite.core.entry import Entry
 from pyraft_lite.core.errors import (
     CommandTooLargeError,
     DiskFullError,
@@ -13,14 +12,11 @@ from pyraft_lite.core.errors import (
     TransferInProgressError,
 )
 from pyraft_lite.core.events import Token
-from pyraft_lite.sim.invariants import Violation
+from pyraft_lite.sim.clock import VirtualClock
 from pyraft_lite.sim.linearizability import Operation
+from pyraft_lite.sim.network import Endpoint
+from pyraft_lite.sim.violation import Violation
 from pyraft_lite.sim.workload import Read, Write
-
-if TYPE_CHECKING:
-    from pyraft_lite.core.entry import Entry
-    from pyraft_lite.sim.clock import VirtualClock
-    from pyraft_lite.sim.node import SimulatedNode
 
 REFUSALS = (NotLeaderError, TransferInProgressError, CommandTooLargeError, DiskFullError)
 """Errors that mean that a request had no effect. After any other error, its outcome is unknown."""
@@ -37,7 +33,7 @@ class Request:
         min_index: For a read: the highest index that was acknowledged before it.
     """
 
-    node: SimulatedNode
+    node: Endpoint
     epoch: int
     called: int
     operation: Read | Write | None
@@ -68,7 +64,7 @@ class Oracle:
         self._refused: set[bytes] = set()
         self._applied: dict[bytes, tuple[int, int, object]] = {}  # extensions -> index, timestamp, output
 
-    def begin(self, node: SimulatedNode, operation: Read | Write | None = None) -> Request:
+    def begin(self, node: Endpoint, operation: Read | Write | None = None) -> Request:
         """Registers a request, which the caller then sends to the node."""
         request = Request(node, node.epoch, self._clock.timestamp(), operation, self.acknowledged_index)
         self._open[request] = None
@@ -95,8 +91,8 @@ class Oracle:
             self._refused.add(request.extensions)
             self._unsure.pop(request.extensions, None)
 
-    def read(self, token: Token, index: int) -> None:
-        """A read may be answered as soon as ``index`` is applied (R16)."""
+    def read(self, token: Token, index: int) -> Callable[[object], None]:
+        """Checks the index of a read (R16). Returns the function that answers the read once ``index`` is applied."""
         request = self.end(token)
         name, operation = request.node.name, request.operation
         if index < request.min_index:
@@ -107,7 +103,7 @@ class Oracle:
             output = operation.query(fsm)
             self.history.append(Operation(operation.input, request.called, self._clock.timestamp(), output, True))
 
-        request.node.machine.when_applied(index, answer)
+        return answer
 
     def first_applied(self, entry: Entry, output: object) -> None:
         """The first node has applied an entry."""

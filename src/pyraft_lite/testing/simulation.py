@@ -21,7 +21,8 @@ from pyraft_lite.objects.server import serving
 from pyraft_lite.objects.server.inspection import Inspector
 from pyraft_lite.sim import Profile, Violation
 from pyraft_lite.sim.explain import find_causes
-from pyraft_lite.sim.faults import Fault, draw_plan
+from pyraft_lite.sim.faults import Fault
+from pyraft_lite.sim.plan import draw_plan
 from pyraft_lite.testing.world.cluster import KINDS, RECOVERY_TIMEOUT, World
 from pyraft_lite.testing.world.loop import Process
 from pyraft_lite.testing.world.machines import Program, simulated
