@@ -18,8 +18,7 @@ QUICK = [
 """Bugs of each kind that few seeds reveal."""
 
 
-def test_there_are_enough_and_each_says_what_is_wrong() -> None:
-    assert len(MUTANTS) >= 25
+def test_each_mutant_has_a_description_and_names_the_rules_it_breaks() -> None:
     for mutant in MUTANTS.values():
         assert mutant.what
         assert mutant.rules

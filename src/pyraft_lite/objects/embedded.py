@@ -25,10 +25,9 @@ from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.server.checks.guard import StateGuard
 from pyraft_lite.objects.server.local_queries import LocalQueries
 from pyraft_lite.objects.server.machine import ObjectMachine
-from pyraft_lite.objects.server.service import ObjectService
+from pyraft_lite.objects.server.service import ObjectService, status_of
 from pyraft_lite.objects.server.serving import serving
 from pyraft_lite.runtime import Raft, State
-from pyraft_lite.transport.error_codes import status_code
 
 WORK_TIMEOUT = 10.0
 """Seconds until a call of ``on_leader`` fails under ``serve``."""
@@ -50,10 +49,8 @@ class _InsideClient(ObjectClient):
         try:
             async with asyncio.timeout(timeout):
                 return await methods[name](request, None)
-        except RaftError as error:
-            raise CallError(status_code(error, retriable=True), str(error)) from None
-        except ValueError as error:
-            raise CallError(grpc.StatusCode.INVALID_ARGUMENT, str(error)) from None
+        except (RaftError, ValueError) as error:
+            raise CallError(*status_of(error)) from None
         except TimeoutError:
             raise CallError(grpc.StatusCode.DEADLINE_EXCEEDED, "no response in time") from None
 

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Hashable
+from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
 from typing import Any, BinaryIO, Protocol
 
 from pyraft_lite.core.entry import Entry
 from pyraft_lite.runtime.fsm import FSM, Sink
-from pyraft_lite.sim.linearizability import ILLEGAL, UNKNOWN, Model
+from pyraft_lite.sim.linearizability import Model
+from pyraft_lite.sim.models import Append, Elements
+from pyraft_lite.sim.models import AppendLists as ListModel
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,21 +61,6 @@ class Workload(Protocol):
         ...
 
 
-class ListModel:
-    """The correct results of requests to lists. A request names a list, and the element to append, or None to read."""
-
-    def key(self, input: tuple[str, int | None], /) -> str:
-        return input[0]
-
-    def initial(self) -> tuple[int, ...]:
-        return ()
-
-    def step(self, state: tuple[int, ...], input: tuple[str, int | None], output: object, /) -> Hashable:
-        following = state if input[1] is None else (*state, input[1])
-        expected = state if input[1] is None else len(following)
-        return following if output in (UNKNOWN, expected) else ILLEGAL
-
-
 class AppendLists:
     """Clients append to lists and read them. Each read shows all earlier writes to its list, so a wrong history is
     rarely linearizable."""
@@ -86,8 +73,8 @@ class AppendLists:
     def request(self, random: Random, number: int, /) -> Write | Read:
         key = f"list{random.randrange(5)}"
         if random.random() < 0.75:
-            return Write((key, number), json.dumps([key, number]).encode())
-        return Read((key, None), lambda fsm: tuple(fsm.lists.get(key, ())))
+            return Write(Append(key, number), json.dumps([key, number]).encode())
+        return Read(Elements(key), lambda fsm: tuple(fsm.lists.get(key, ())))
 
 
 class _Lists:

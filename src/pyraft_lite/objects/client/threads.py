@@ -191,14 +191,21 @@ class BlockingWatch(Iterator[T_co]):
         self._results.clear()  # The event loop closes a generator that is dropped.
 
 
-class BlockingCalls:
-    """Makes the calls of a client on a thread, and waits for their ends."""
+class _CallsOnThread:
+    """Wraps a client whose event loop runs on a different thread."""
 
     def __init__(self, client: Client, thread: LoopThread) -> None:
         self.nodes = client.nodes
         self._client = client
         self._thread = thread
         self._local = thread.local_queries = getattr(client, "local_queries", None)  # Only a node has them.
+
+
+class BlockingCalls(_CallsOnThread):
+    """Blocks the calling thread until each call has finished."""
+
+    def __init__(self, client: Client, thread: LoopThread) -> None:
+        super().__init__(client, thread)
         self.disconnected: Future[None] = Future()
 
     def for_coroutines(self, connected: T) -> tuple[T, LoopThread]:
@@ -224,14 +231,8 @@ class BlockingCalls:
         raise RuntimeError("the connection is closed")
 
 
-class AwaitedCalls:
-    """Makes the calls of a client on a thread, for another event loop."""
-
-    def __init__(self, client: Client, thread: LoopThread) -> None:
-        self.nodes = client.nodes
-        self._client = client
-        self._thread = thread
-        self._local = thread.local_queries = getattr(client, "local_queries", None)  # Only a node has them.
+class AwaitedCalls(_CallsOnThread):
+    """Lets a different event loop await each call."""
 
     async def call(self, method: Method, arguments: bytes, key: Key | None = None) -> Any:
         if method.is_local and self._local and (found := self._local.run(method, arguments)):

@@ -39,14 +39,15 @@ from pyraft_lite.objects.codec.records import (
     is_model,
     stored_fields,
 )
+from pyraft_lite.objects.codec.standard import SCALARS
 
 # The tags. Higher numbers are definitions. All numbers are part of the format.
 REFERENCE, LIST, TUPLE, SET, FROZENSET, PAIRS, INTEGER, TEXT = range(8)
 NAME, MEMBER, ZONE, FACTORY, SHAPE, NEW, CALL, CHUNKS, DICT, EMPTY, WITH_CONTENTS = range(8, 19)
 FIRST_DEFINITION = 32
 
-_PLAIN = frozenset((str, int, float, bool, type(None), bytes))
-_are_plain = _PLAIN.issuperset
+_PLAIN = frozenset(SCALARS)
+are_scalars = _PLAIN.issuperset
 
 _CHUNK = 1000
 """Items of a container that are encoded together. Other threads run in between, and little memory is needed."""
@@ -203,7 +204,7 @@ class Encoder:
 
     def _items(self, tag: int, values: Sequence[Any]) -> Any:
         if len(values) <= _CHUNK:
-            return [tag, *values] if _are_plain(map(type, values)) else [tag, *map(self._encode, values)]
+            return [tag, *values] if are_scalars(map(type, values)) else [tag, *map(self._encode, values)]
         return self._chunked(tag, self._encode_items(values) if tag == LIST else map(self._encode, values), list)
 
     def _encode_items(self, values: Iterable[Any]) -> Iterator[Any]:
@@ -221,7 +222,7 @@ class Encoder:
             return reference
         if not _can_be_keys(value):
             return self._pairs(value)
-        if len(value) <= _CHUNK and _are_plain(map(type, value.values())):
+        if len(value) <= _CHUNK and are_scalars(map(type, value.values())):
             return value
         items = zip(value, self._encode_items(value.values()), strict=True)
         return dict(items) if len(value) <= _CHUNK else self._chunked(DICT, items, dict)
@@ -256,7 +257,7 @@ class Encoder:
             is_equal = type(value) is type(default) in _PLAIN and value == default
             if not is_equal or (value == 0 and copysign(1, value) != copysign(1, default)):
                 self._compare(kind, name, value, default)
-        return [number, *values] if _are_plain(map(type, values)) else [number, *map(self._encode, values)]
+        return [number, *values] if are_scalars(map(type, values)) else [number, *map(self._encode, values)]
 
     def _struct(self, value: msgspec.Struct) -> list[Any]:
         if reference := self._reference(value):
@@ -409,7 +410,7 @@ def _pack_any(value: Any) -> bytes:
 
 def _can_be_keys(values: Iterable[Any]) -> bool:
     """Returns whether a dictionary with these keys stands for itself."""
-    return all(_are_plain(map(type, chunk)) and _can_pack(chunk) for chunk in _chunks_of(values))
+    return all(are_scalars(map(type, chunk)) and can_pack(chunk) for chunk in _chunks_of(values))
 
 
 def _chunks_of(values: Iterable[Any]) -> Iterator[list[Any]]:
@@ -419,7 +420,8 @@ def _chunks_of(values: Iterable[Any]) -> Iterator[list[Any]]:
         yield chunk
 
 
-def _can_pack(value: Any) -> bool:
+def can_pack(value: Any) -> bool:
+    """Returns False for integers and strings that MessagePack cannot represent."""
     try:
         _pack(value)
     except _CANNOT_PACK:
@@ -432,9 +434,9 @@ def _escape(value: Any) -> Any:
         return [*map(_escape, value)]
     if isinstance(value, dict):
         return {key: _escape(each) for key, each in value.items()}
-    if type(value) is int and not _can_pack(value):
+    if type(value) is int and not can_pack(value):
         return [INTEGER, value.to_bytes(value.bit_length() // 8 + 1, "big", signed=True)]
-    if type(value) is str and not _can_pack(value):
+    if type(value) is str and not can_pack(value):
         return [TEXT, value.encode(errors="surrogatepass")]
     return value
 
@@ -442,7 +444,7 @@ def _escape(value: Any) -> Any:
 def in_order(values: set[Any] | frozenset[Any]) -> list[Any]:
     """Returns the elements of a set in an order that is the same on all nodes."""
     kinds = {kind for chunk in _chunks_of(values) for kind in {*map(type, chunk)}}
-    key = None if len(kinds) == 1 and _are_plain(kinds) else _text_of
+    key = None if len(kinds) == 1 and are_scalars(kinds) else _text_of
     return [*merge(*(sorted(chunk, key=key) for chunk in _chunks_of(values)), key=key)]
 
 

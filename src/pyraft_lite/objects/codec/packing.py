@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from datetime import UTC
 from enum import Enum, Flag
-from functools import cached_property
 from itertools import chain, repeat
 from operator import contains
 from typing import Any, cast
@@ -21,13 +20,20 @@ from msgspec.msgpack import Ext
 
 from pyraft_lite.objects.codec.annotations import Schema
 from pyraft_lite.objects.codec.conversions import convert, to_base
-from pyraft_lite.objects.codec.encoder import in_order
+from pyraft_lite.objects.codec.encoder import are_scalars, can_pack, in_order
 from pyraft_lite.objects.codec.forms import ANY, MAX_DEPTH, OPEN, Form, Layout, MismatchError, Option
-from pyraft_lite.objects.codec.records import MODEL_SLOTS, attributes_of, fields_of, generic_of, is_model, post_init_of
+from pyraft_lite.objects.codec.records import (
+    MODEL_SLOTS,
+    attributes_of,
+    fields_of,
+    generic_of,
+    is_cache,
+    is_model,
+    post_init_of,
+)
 from pyraft_lite.objects.codec.standard import CLASSES, FACTORIES, LEAVES, MAPPINGS, NAMES, SCALARS, SEQUENCES
 
 _encode = msgspec.msgpack.Encoder().encode
-_are_scalars = frozenset(SCALARS).issuperset
 
 
 class PostInitNeededError(MismatchError):
@@ -143,11 +149,9 @@ class Packer:
         return [Ext(0, name.encode()), *parts]
 
     def _scalar(self, value: Any) -> Any:
-        try:
-            _encode(value)
-        except (OverflowError, UnicodeEncodeError):
-            return self._tagged(NAMES[type(value)], LEAVES[type(value)][0](value))
-        return value
+        if can_pack(value):
+            return value
+        return self._tagged(NAMES[type(value)], LEAVES[type(value)][0](value))
 
     # -- containers ---------------------------------------------------------------------------------------------------
 
@@ -191,7 +195,7 @@ class Packer:
             )
         keys = self._column(option.items[0], value.keys(), value, depth, are_keys=True)
         pairs = zip(keys, self._column(option.items[1], value.values(), value, depth, are_keys=False), strict=True)
-        if kind is dict and _are_scalars(map(type, keys)):
+        if kind is dict and are_scalars(map(type, keys)):
             if len(packed := dict(pairs)) < len(value):
                 raise MismatchError(f"two keys are the same as {option.items[0]}: convert them yourself")
             return packed
@@ -217,7 +221,7 @@ class Packer:
                     (defaults if is_default else given)[name] = packed
                     if self._attributes and self._conversions > conversions and post_init_of(kind):
                         raise PostInitNeededError("its class is not the annotated one: correct the annotation")
-                elif self._attributes and not (each is None and name in MODEL_SLOTS) and not _is_cache(kind, name):
+                elif self._attributes and not (each is None and name in MODEL_SLOTS) and not is_cache(kind, name):
                     others[name] = self._attribute(each, depth)
             except MismatchError as error:
                 raise error.within(f".{name}") from None
@@ -343,10 +347,6 @@ def _check_constraints(form: Form, value: Any) -> None:
         convert(value, form.hint)
     except msgspec.ValidationError as error:
         raise MismatchError(f"{error}: correct the value") from None
-
-
-def _is_cache(kind: type, name: str) -> bool:
-    return isinstance(getattr(kind, name, None), cached_property)
 
 
 def _annotation_for(value: Any, levels: int = 5) -> str:

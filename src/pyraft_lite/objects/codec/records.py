@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import MISSING, is_dataclass
 from enum import Enum
-from functools import partial, wraps
+from functools import cached_property, partial, wraps
 from types import FunctionType, ModuleType
 from typing import Any, NamedTuple, TypeVar
 from weakref import WeakKeyDictionary
@@ -71,6 +71,11 @@ def post_init_of(kind: type) -> Callable[[Any], object] | None:
 def generic_of(kind: Any) -> Any:
     """Returns ``Page`` for pydantic's classes ``Page`` and ``Page[Item]``, whose instances are equal."""
     return getattr(kind, "__pydantic_generic_metadata__", {}).get("origin") or kind
+
+
+def is_cache(kind: type, name: str) -> bool:
+    """Returns whether an attribute is added by Python, so that only some nodes may have it."""
+    return name == "__orig_class__" or isinstance(getattr(kind, name, None), cached_property)
 
 
 def stored_fields(kind: type) -> dict[str, Field]:

@@ -7,7 +7,7 @@ from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Sequence
 from datetime import timezone
 from enum import Enum, EnumType, Flag
-from functools import cached_property, lru_cache, partial
+from functools import lru_cache, partial
 from ipaddress import IPv6Address, IPv6Interface, IPv6Network
 from operator import attrgetter
 from types import FunctionType
@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from fastcrc import crc64
 from msgspec import UNSET
 
-from pyraft_lite.objects.codec.records import fields_of, generic_of, is_model
+from pyraft_lite.objects.codec.records import fields_of, generic_of, is_cache, is_model
 from pyraft_lite.objects.codec.standard import LEAVES, MAPPINGS, SEQUENCES, unfrozen
 
 Met = dict[Any, set[str]]
@@ -96,11 +96,6 @@ def compared_fields(kind: Any) -> list[str]:
     if dataclasses.is_dataclass(kind):
         skipped |= {each.name for each in dataclasses.fields(kind) if not each.compare}
     return sorted(fields_of(kind).keys() - skipped)
-
-
-def is_cache(kind: type, name: str) -> bool:
-    """Returns whether an attribute is added by Python, so that only some nodes may have it."""
-    return name == "__orig_class__" or isinstance(getattr(kind, name, None), cached_property)
 
 
 @lru_cache(1024)

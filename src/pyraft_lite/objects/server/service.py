@@ -13,7 +13,7 @@ import msgspec
 from grpc_lite import system
 from grpc_lite.messages import MAX_MESSAGE_BYTES
 from grpc_lite.server.interface import CallContext, HandlerRegistry
-from grpc_lite.status import CallError
+from grpc_lite.status import CallError, Status
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.objects.codec.arguments import NO_ARGUMENTS
 from pyraft_lite.objects.codec.forms import MismatchError
@@ -238,14 +238,17 @@ def _knows_effects(context: CallContext | None) -> bool:
     return context is None or any(name == REPORT_EFFECTS for name, _ in context.invocation_metadata() or ())
 
 
-def _failure(error: Exception, *, had_no_effect: bool) -> Failure:
-    """Returns the status with which a command alone would have failed."""
+def status_of(error: Exception) -> Status:
+    """Returns the status with which the server would fail a single call that raised ``error``."""
     if isinstance(error, CallError):
-        code, details = error.status
-    elif isinstance(error, RaftError):
-        code, details = status_code(error, retriable=True), str(error)
-    else:
-        code, details = grpc.StatusCode.INVALID_ARGUMENT, str(error)
+        return error.status
+    if isinstance(error, RaftError):
+        return status_code(error, retriable=True), str(error)
+    return grpc.StatusCode.INVALID_ARGUMENT, str(error)
+
+
+def _failure(error: Exception, *, had_no_effect: bool) -> Failure:
+    code, details = status_of(error)
     return Failure(code.value[0], details, had_no_effect)
 
 

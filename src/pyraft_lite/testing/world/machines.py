@@ -5,7 +5,6 @@ import os
 import random
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext
-from io import BytesIO
 from pathlib import Path
 from typing import Any, TypeAlias, TypeVar
 from unittest.mock import patch
@@ -20,6 +19,7 @@ from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.objects.server.watchdog import Watchdog
 from pyraft_lite.runtime import FSM, Config, Raft
 from pyraft_lite.runtime.guard import Difference
+from pyraft_lite.sim.machine import frozen
 from pyraft_lite.storage import JournaledStore
 from pyraft_lite.testing.world.disks import Disks, InterruptedJournal, Writing
 from pyraft_lite.testing.world.loop import PROCESS, Process
@@ -159,9 +159,7 @@ class Machine:
     @property
     def snapshot(self) -> bytes:
         """What a snapshot of the state machine would contain."""
-        state = BytesIO()
-        self.fsm.snapshot().persist(state)
-        return state.getvalue()
+        return frozen(self.fsm)
 
     @property
     def runs_by_itself(self) -> bool:
