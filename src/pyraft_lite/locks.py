@@ -251,7 +251,7 @@ class _HoldMethod:
 class Locks(Replicated):
     """Named locks, granted in order of arrival. A holder that crashes loses its lock when its lease expires.
 
-    Most programs need only :attr:`hold`, which acquires, renews and releases a lock::
+    Most programs need only ``hold``, which returns a :class:`Hold` that acquires, renews and releases a lock::
 
         with Locks.connect(nodes) as locks, locks.hold("report") as token:
             write_report(token)

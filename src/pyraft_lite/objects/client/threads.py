@@ -160,7 +160,10 @@ def _run(calls: CallQueue, exited: "Future[None]") -> None:
 
 
 class BlockingWatch(Iterator[T_co]):
-    """The latest results of a query. The iteration stops when the watch or its connection is closed."""
+    """The iterator that :meth:`.Replicated.watch` returns on a connection with blocking calls.
+
+    Each step blocks until the query has a new result. Iteration stops when the watch or its connection is closed.
+    """
 
     def __init__(
         self, start: Callable[[], AsyncGenerator[T_co, None]], thread: LoopThread, disconnected: "Future[None]"
@@ -185,7 +188,7 @@ class BlockingWatch(Iterator[T_co]):
             raise
 
     def close(self) -> None:
-        """Stops the iteration, also while another thread waits for a result. Idempotent."""
+        """Stops the iteration, even while a different thread is waiting for a result. Idempotent."""
         with suppress(InvalidStateError):
             self._closed.set_result(None)
         self._results.clear()  # The event loop closes a generator that is dropped.
