@@ -160,7 +160,10 @@ def _run(calls: CallQueue, exited: "Future[None]") -> None:
 
 
 class BlockingWatch(Iterator[T_co]):
-    """The latest results of a query. The iteration stops when the watch or its connection is closed."""
+    """The iterator that :meth:`.Replicated.watch` returns on a connection with blocking calls.
+
+    Each step blocks until the query has a new result. Iteration stops when the watch or its connection is closed.
+    """
 
     def __init__(
         self, start: Callable[[], AsyncGenerator[T_co, None]], thread: LoopThread, disconnected: "Future[None]"
@@ -185,20 +188,27 @@ class BlockingWatch(Iterator[T_co]):
             raise
 
     def close(self) -> None:
-        """Stops the iteration, also while another thread waits for a result. Idempotent."""
+        """Stops the iteration, even while a different thread is waiting for a result. Idempotent."""
         with suppress(InvalidStateError):
             self._closed.set_result(None)
         self._results.clear()  # The event loop closes a generator that is dropped.
 
 
-class BlockingCalls:
-    """Makes the calls of a client on a thread, and waits for their ends."""
+class _CallsOnThread:
+    """Wraps a client whose event loop runs on a different thread."""
 
     def __init__(self, client: Client, thread: LoopThread) -> None:
         self.nodes = client.nodes
         self._client = client
         self._thread = thread
         self._local = thread.local_queries = getattr(client, "local_queries", None)  # Only a node has them.
+
+
+class BlockingCalls(_CallsOnThread):
+    """Blocks the calling thread until each call has finished."""
+
+    def __init__(self, client: Client, thread: LoopThread) -> None:
+        super().__init__(client, thread)
         self.disconnected: Future[None] = Future()
 
     def for_coroutines(self, connected: T) -> tuple[T, LoopThread]:
@@ -224,14 +234,8 @@ class BlockingCalls:
         raise RuntimeError("the connection is closed")
 
 
-class AwaitedCalls:
-    """Makes the calls of a client on a thread, for another event loop."""
-
-    def __init__(self, client: Client, thread: LoopThread) -> None:
-        self.nodes = client.nodes
-        self._client = client
-        self._thread = thread
-        self._local = thread.local_queries = getattr(client, "local_queries", None)  # Only a node has them.
+class AwaitedCalls(_CallsOnThread):
+    """Lets a different event loop await each call."""
 
     async def call(self, method: Method, arguments: bytes, key: Key | None = None) -> Any:
         if method.is_local and self._local and (found := self._local.run(method, arguments)):
