@@ -6,6 +6,7 @@ import shutil
 import click
 import pytest
 
+from bench import chart
 from bench.reference import PAGES, REFERENCE, adopt, rewritten
 from bench.results import table
 from tests.docs.walk_through import ROOT
@@ -22,6 +23,21 @@ def test_a_page_shows_the_reference_run(name):
 def test_every_workload_of_the_reference_run_has_a_table():
     pages = "".join((ROOT / name).read_text() for name in PAGES)
     assert [name for name in KEPT if name != "run" and table(KEPT[name]) not in pages] == []
+
+
+def test_the_chart_names_the_versions_and_the_shared_cores(tmp_path):
+    shutil.copy(ROOT / REFERENCE / "results.json", tmp_path)
+    chart.draw(KEPT["unary"], tmp_path / "unary.svg")
+    run = KEPT["run"]
+    expected = [
+        f"raft-example (Python {run['Python']})",
+        f"hashicorp/raft {run['hashicorp/raft'].partition('-')[0]}",
+        f"etcd {run['etcd'].split()[-1]}",
+        f"shared {run['cores']} cores",
+    ]
+    for directory in (tmp_path, ROOT / REFERENCE):
+        svg = (directory / "unary.svg").read_text()
+        assert [text for text in expected if text not in svg] == []
 
 
 @pytest.fixture
