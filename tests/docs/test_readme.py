@@ -45,7 +45,7 @@ def test_the_replicated_class_of_the_readme_works(tmp_path: Path, monkeypatch: p
     monkeypatch.setenv("PATH", f"{ROOT}/.venv/bin", prepend=":")
     with kept_ports((50061, 50062, 50063)):
         output, _ = run([*shown[2:], "kill $(jobs -p)", "wait"], tmp_path, patience=60)
-    assert output == "1 job waits\n"
+    assert output == "jobs waiting: 1\n"
 
 
 def test_the_script_that_runs_the_tests_is_there() -> None:
