@@ -49,7 +49,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} is full, so it refuses writes"
-          next_step: Free space, or enlarge the disk. Delete nothing in the directory of the node, which continues by itself.
+          next_step: Free space, or enlarge the disk. In the node's directory, delete only damaged-* and old backups in diverged/. The node resumes by itself.
           runbook: runbooks.md#full-disk
 
       - alert: RaftIdempotencyKeysNearLimit

@@ -21,4 +21,4 @@ def test_the_tests_of_the_guide_pass(tmp_path: Path) -> None:
     (tmp_path / "test_theatre.py").write_text(tests.replace('"seed", range(20)', '"seed", [2]'))
     command = [sys.executable, "-m", "pytest", "-q", "--rootdir", str(tmp_path)]
     result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
-    assert "\n4 passed" in result.stdout, result.stdout
+    assert "\n5 passed" in result.stdout, result.stdout
