@@ -39,3 +39,9 @@ def test_the_architecture_names_each_folder() -> None:
     (tree, *_) = CODE.findall((ROOT / "docs/architecture.md").read_text())
     folders = {path.parent.name for path in ROOT.glob("src/**/__init__.py")}
     assert [folder for folder in folders if f"{folder}/" not in tree] == []
+
+
+def test_the_index_lists_each_page_once() -> None:
+    index = ROOT / "docs/index.md"
+    listed = re.findall(r"^- \[.+?\]\((.+?\.md)\)", index.read_text(), re.MULTILINE)
+    assert sorted((index.parent / page).resolve() for page in listed) == sorted(set(DOCUMENTS) - {index})

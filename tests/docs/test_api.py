@@ -1,0 +1,72 @@
+"""The API reference lists every public name. ``scripts/docs`` expands its entries; see docs/extensions/api_list.py."""
+
+import inspect
+import re
+from collections.abc import Iterator
+from importlib import import_module
+from pkgutil import resolve_name
+
+import pytest
+
+from tests.docs.walk_through import ROOT
+
+REFERENCE = (ROOT / "docs/api.md").read_text()
+ENTRIES = {
+    name: set(re.findall(r"`(\w+)`", hidden))
+    for name, hidden in re.findall(r"^- `([\w.]+)`(?:, except (.+(?:\n  .+)*))?$", REFERENCE, re.MULTILINE)
+}
+"""Each documented name, and its members that are not public."""
+DEPRECATED = set(re.findall(r"^\| `([\w.]+)` \|", REFERENCE, re.MULTILINE))
+
+
+def public_names(module_name: str) -> list[str]:
+    """Returns a module's ``__all__``, or otherwise the classes and functions that it defines."""
+    module = import_module(module_name)
+    defined = [name for name, value in vars(module).items() if getattr(value, "__module__", "") == module_name]
+    return [f"{module_name}.{name}" for name in getattr(module, "__all__", defined) if not name.startswith("_")]
+
+
+def result_types(value: object, hidden: set[str]) -> Iterator[object]:
+    """Yields the annotations of a function's result, or of the fields and results of a class."""
+    if inspect.isclass(value):
+        for base in value.__mro__:
+            for name, annotation in inspect.get_annotations(base).items():
+                if not name.startswith("_") and name not in hidden:
+                    yield annotation
+            for name, member in vars(base).items():
+                if not name.startswith("_") and name not in hidden:
+                    yield from result_types(getattr(member, "fget", getattr(member, "__func__", member)), set())
+    elif inspect.isfunction(value):
+        yield inspect.get_annotations(value).get("return")
+
+
+@pytest.mark.parametrize("module", ["pyraft_lite", "pyraft_lite.locks", "pyraft_lite.testing"])
+def test_the_reference_lists_every_public_name(module: str) -> None:
+    assert set(public_names(module)) - ENTRIES.keys() - DEPRECATED == set()
+
+
+def test_the_reference_lists_the_types_that_public_names_return() -> None:
+    # Compares names, since some annotations are strings that only a type checker can resolve.
+    sources = "".join(file.read_text() for file in ROOT.glob("src/*_lite/**/*.py"))
+    unlisted = set(re.findall(r"^class ([A-Z]\w+)", sources, re.MULTILINE)) - {name.split(".")[-1] for name in ENTRIES}
+    missing = {
+        (name, word)
+        for name, hidden in ENTRIES.items()
+        for annotation in result_types(resolve_name(name), hidden)
+        for word in re.findall(r"(?<![\w.])(?:\w+_lite\.[\w.]+\.)?(\w+)", str(annotation))
+        if word in unlisted
+    }
+    assert missing == set()
+
+
+@pytest.mark.filterwarnings("error::DeprecationWarning")
+def test_listed_names_exist_and_are_not_deprecated() -> None:
+    for name in ENTRIES:
+        resolve_name(name)
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+def test_deprecated_names_still_exist() -> None:
+    assert DEPRECATED
+    for name in DEPRECATED:
+        resolve_name(name)
