@@ -17,7 +17,7 @@ REFERENCE = Path("bench/results/reference")
 PAGES = ("README.md", "docs/pysyncobj.md", "docs/performance.md")
 
 TABLE = re.compile(r"^(<!-- bench: (.+) -->\n)(?:\n(?:\|.*\n)+)?", re.MULTILINE)
-HEADLINE = re.compile(r"(?<=For one caller and for 64, that is ).*? in streams")
+HEADLINE = re.compile(r"(?<=A replicated class handles ).*? over a streaming call")
 
 
 def rewritten(page: str, results: dict[str, Cases]) -> str:
@@ -45,9 +45,10 @@ def _headline(results: dict[str, Cases]) -> str:
         return shown(float(f"{results[workload][case][system][metric][0]:.2g}"))
 
     return (
-        f"{rate('classes', 'client, 1 task, command')} and {rate('classes', 'client, 64 tasks, command')} a second "
-        f"with a replicated class, {rate('unary', '1 caller')} and {rate('unary', '64 callers')} with a gRPC service, "
-        f"and {rate('streamed', '1 stream')} in streams"
+        f"{rate('classes', 'client, 1 task, command')} writes per second from one caller, "
+        f"and {rate('classes', 'client, 64 tasks, command')} from 64. "
+        f"A gRPC service handles {rate('unary', '1 caller')} and {rate('unary', '64 callers')}, "
+        f"or {rate('streamed', '1 stream')} over a streaming call"
     )
 
 

@@ -69,7 +69,7 @@ def test_adopting_a_run_replaces_the_figures_and_keeps_the_text(tmp_path, reposi
     adopt(tmp_path, repository)
 
     pages = {name: (repository / name).read_text() for name in PAGES}
-    assert "that is 120 and 46,000 a second with a replicated class" in pages["README.md"]
+    assert "handles 120 writes per second from one caller, and 46,000 from 64" in pages["README.md"]
     assert "| --- | --- | --- |\n| in both | 11 | 22 |\n\n" in pages["docs/pysyncobj.md"]
     assert "| kill -9 | Replicated | -1,234 |\n\n" in pages["docs/pysyncobj.md"]
     assert f"-->\n\n{table(classes)}\n\n" in pages["docs/performance.md"]
