@@ -24,7 +24,7 @@ smartquotes = False  # They turn the two hyphens of a flag into a dash.
 
 autodoc_member_order = "bysource"
 autodoc_preserve_defaults = True
-add_module_names = True
+napoleon_use_ivar = True
 maximum_signature_line_length = 100
 python_use_unqualified_type_names = True
 toc_object_entries_show_parents = "hide"

@@ -18,12 +18,12 @@ from sphinx.environment import BuildEnvironment
 ENTRY = re.compile(r"^- `([\w.]+)`(?:, except (.+(?:\n  .+)*))?$", re.MULTILINE)
 LIBRARIES = ("pyraft_lite.", "grpc_lite.")
 
-without_constructor: set[str] = set()
+hidden_members: dict[str, set[str]] = {}
 
 
 def section(title: str, docstring: str) -> str:
     """Returns a section of a Google-style docstring with its title, or an empty string."""
-    found = re.search(rf"^{title}:\n(?:(?: .*)?\n)*", docstring + "\n", re.MULTILINE)
+    found = re.search(rf"^{title}:\n(?:(?: .*)?\n)*", docstring, re.MULTILINE)
     return found[0] if found else ""
 
 
@@ -34,18 +34,17 @@ def expand(entry: re.Match[str]) -> str:
     value = resolve_name(name)
     lines = [f".. currentmodule:: {module}", ""]
     if inspect.isclass(value):
-        if "__init__" in hidden:
-            without_constructor.add(name)
-        # The docstring already describes these attributes, and Sphinx rejects a second description.
-        hidden.update(re.findall(r"^    (\w+)", section("Attributes", inspect.getdoc(value) or ""), re.MULTILINE))
-        foreign = [base.__name__ for base in value.__mro__ if not base.__module__.startswith(LIBRARIES)]
+        hidden_members[name] = hidden
+        described = re.findall(r"^    (\w+)", section("Attributes", f"{inspect.getdoc(value)}\n"), re.MULTILINE)
         is_error = issubclass(value, BaseException)
+        has_listed_base = any(f".{base.__name__}`" in entry.string for base in value.__bases__)
+        foreign = ", ".join(base.__name__ for base in value.__mro__ if not base.__module__.startswith(LIBRARIES))
         lines += [
-            f".. {'autoexception' if is_error else 'autoclass'}:: {short_name}{'()' * (name in without_constructor)}",
+            f".. {'autoexception' if is_error else 'autoclass'}:: {short_name}{'()' * ('__init__' in hidden)}",
             "   :members:",
             "   :undoc-members:",
-            "   :show-inheritance:" if is_error else f"   :inherited-members: {', '.join(foreign)}",
-            f"   :exclude-members: {', '.join(sorted(hidden))}",
+            "   :show-inheritance:" if is_error or has_listed_base else f"   :inherited-members: {foreign}",
+            f"   :exclude-members: {', '.join([*hidden, *described])}",
         ]
     else:
         lines.append(f".. autofunction:: {short_name}")
@@ -58,11 +57,16 @@ def expand_entries(_app: Sphinx, docname: str, source: list[str]) -> None:
         source[0] = ENTRY.sub(expand, source[0])
 
 
-def hide_constructor(_app: Sphinx, _what: str, name: str, _value: object, _options: object, lines: list[str]) -> None:
-    """Removes the arguments of a constructor that is not public from the docstring of its class."""
-    if name in without_constructor:
-        text = "\n".join(lines)
-        lines[:] = (text + "\n").replace(section("Args", text), "").split("\n")
+def hide_members(_app: Sphinx, _what: str, name: str, _value: object, _options: object, lines: list[str]) -> None:
+    """Removes the constructor arguments and the attributes that are not public from the docstring of a class."""
+    text = "\n".join([*lines, ""])
+    for member in hidden_members.get(name, ()):
+        if member == "__init__":
+            text = text.replace(section("Args", text), "")
+        elif attributes := section("Attributes", text):
+            rest = re.sub(rf"^    {member}:.*\n(?:     .*\n)*", "", attributes, flags=re.MULTILINE)
+            text = text.replace(attributes, "" if rest.strip() == "Attributes:" else rest)
+    lines[:] = text.split("\n")
 
 
 def resolve_short_name(
@@ -84,5 +88,5 @@ def resolve_short_name(
 def setup(app: Sphinx) -> None:
     """Registers the extension."""
     app.connect("source-read", expand_entries)
-    app.connect("autodoc-process-docstring", hide_constructor, priority=400)  # Before Napoleon converts the sections.
+    app.connect("autodoc-process-docstring", hide_members, priority=400)  # Before Napoleon converts the sections.
     app.connect("missing-reference", resolve_short_name)

@@ -17,6 +17,10 @@ ENTRIES = {
 }
 """Each documented name, and its members that are not public."""
 DEPRECATED = set(re.findall(r"^\| `([\w.]+)` \|", REFERENCE, re.MULTILINE))
+IGNORED = {
+    "GrpcConnection",  # Only the library uses the result of LeaderChannel.wait_ready.
+    "Response",  # A type variable of LeaderStream, which shares its name with a class.
+}
 
 
 def public_names(module_name: str) -> list[str]:
@@ -54,7 +58,7 @@ def test_the_reference_lists_the_types_that_public_names_return() -> None:
         for name, hidden in ENTRIES.items()
         for annotation in result_types(resolve_name(name), hidden)
         for word in re.findall(r"(?<![\w.])(?:\w+_lite\.[\w.]+\.)?(\w+)", str(annotation))
-        if word in unlisted
+        if word in unlisted - IGNORED
     }
     assert missing == set()
 
