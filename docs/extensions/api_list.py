@@ -1,0 +1,92 @@
+"""Expands the names that ``docs/api.md`` lists into their signatures and docstrings.
+
+An entry is a list item that starts with a qualified name. It may go on to name members that are not public, among
+them the constructor::
+
+    - `pyraft_lite.Raft`, except `__init__`, `handle`
+"""
+
+import inspect
+import re
+from pkgutil import resolve_name
+
+from docutils import nodes
+from sphinx import addnodes
+from sphinx.application import Sphinx
+from sphinx.environment import BuildEnvironment
+
+ENTRY = re.compile(r"^- `([\w.]+)`(?:, except (.+(?:\n  .+)*))?$", re.MULTILINE)
+LIBRARIES = ("pyraft_lite.", "grpc_lite.")
+
+hidden_members: dict[str, set[str]] = {}
+
+
+def section(title: str, docstring: str) -> str:
+    """Returns a section of a Google-style docstring with its title, or an empty string."""
+    found = re.search(rf"^{title}:\n(?:(?: .*)?\n)*", docstring, re.MULTILINE)
+    return found[0] if found else ""
+
+
+def expand(entry: re.Match[str]) -> str:
+    """Returns the autodoc directive for an entry."""
+    name, hidden = entry[1], set(re.findall(r"`(\w+)`", entry[2] or ""))
+    module, _, short_name = name.rpartition(".")
+    value = resolve_name(name)
+    lines = [f".. currentmodule:: {module}", ""]
+    if inspect.isclass(value):
+        hidden_members[name] = hidden
+        described = re.findall(r"^    (\w+)", section("Attributes", f"{inspect.getdoc(value)}\n"), re.MULTILINE)
+        is_error = issubclass(value, BaseException)
+        has_listed_base = any(f".{base.__name__}`" in entry.string for base in value.__bases__)
+        foreign = ", ".join(base.__name__ for base in value.__mro__ if not base.__module__.startswith(LIBRARIES))
+        lines += [
+            f".. {'autoexception' if is_error else 'autoclass'}:: {short_name}{'()' * ('__init__' in hidden)}",
+            "   :members:",
+            "   :undoc-members:",
+            "   :show-inheritance:" if is_error or has_listed_base else f"   :inherited-members: {foreign}",
+            f"   :exclude-members: {', '.join([*hidden, *described])}",
+        ]
+    else:
+        lines.append(f".. autofunction:: {short_name}")
+    return "\n".join(["```{eval-rst}", *lines, "```"])
+
+
+def expand_entries(_app: Sphinx, docname: str, source: list[str]) -> None:
+    """Replaces the entries of the API reference."""
+    if docname == "docs/api":
+        source[0] = ENTRY.sub(expand, source[0])
+
+
+def hide_members(_app: Sphinx, _what: str, name: str, _value: object, _options: object, lines: list[str]) -> None:
+    """Removes the constructor arguments and the attributes that are not public from the docstring of a class."""
+    text = "\n".join([*lines, ""])
+    for member in hidden_members.get(name, ()):
+        if member == "__init__":
+            text = text.replace(section("Args", text), "")
+        elif attributes := section("Attributes", text):
+            rest = re.sub(rf"^    {member}:.*\n(?:     .*\n)*", "", attributes, flags=re.MULTILINE)
+            text = text.replace(attributes, "" if rest.strip() == "Attributes:" else rest)
+    lines[:] = text.split("\n")
+
+
+def resolve_short_name(
+    app: Sphinx, env: BuildEnvironment, link: addnodes.pending_xref, text: nodes.Element
+) -> nodes.reference | None:
+    """Resolves a name that is relative to the module of its docstring, which differs from the public module."""
+    if link.get("refdomain") != "py":
+        return None
+    domain = env.domains.python_domain
+    suffix = "." + link["reftarget"]
+    found = [name for name, entry in domain.objects.items() if name.endswith(suffix) and not entry.aliased]
+    if len(found) != 1 or (
+        link["reftype"] == "class" and domain.objects[found[0]].objtype not in ("class", "exception")
+    ):
+        return None
+    return domain.resolve_xref(env, link.get("refdoc", "docs/api"), app.builder, "obj", found[0], link, text)
+
+
+def setup(app: Sphinx) -> None:
+    """Registers the extension."""
+    app.connect("source-read", expand_entries)
+    app.connect("autodoc-process-docstring", hide_members, priority=400)  # Before Napoleon converts the sections.
+    app.connect("missing-reference", resolve_short_name)
