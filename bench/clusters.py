@@ -11,7 +11,7 @@ from pathlib import Path
 from pyraft_lite.core import State
 from pyraft_lite.pb.raft_admin_pb2 import AppliedIndexRequest
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
-from pyraft_lite.testing.processes import PATIENCE, LocalNode, free_ports
+from pyraft_lite.testing.processes import WAIT_TIMEOUT, LocalNode, free_ports
 from scripts.example_cluster import ExampleCluster
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -46,7 +46,7 @@ class BenchCluster(ExampleCluster):
         """Waits until a node has applied an index. All questions use one channel, to leave the CPU to the nodes."""
         with self.channel(name) as channel:
             ask = partial(RaftAdminStub(channel).AppliedIndex, AppliedIndexRequest(), wait_for_ready=True)
-            self.wait_for(lambda: ask(timeout=PATIENCE).index >= index, f"{name} has applied {index}")
+            self.wait_for(lambda: ask(timeout=WAIT_TIMEOUT).index >= index, f"{name} has applied {index}")
 
 
 class GoCluster(BenchCluster):

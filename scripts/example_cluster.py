@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
-from pyraft_lite.testing.processes import PATIENCE, LocalClusterError, LocalNode, ProcessCluster
+from pyraft_lite.testing.processes import WAIT_TIMEOUT, LocalClusterError, LocalNode, ProcessCluster
 from raftexample.pb import example_pb2
 
 
@@ -44,7 +44,7 @@ class ExampleCluster(ProcessCluster):
 
     def raftadmin(self, *arguments: str) -> "subprocess.CompletedProcess[str]":
         return subprocess.run(
-            [*program("raftadmin"), *arguments], capture_output=True, text=True, timeout=PATIENCE, check=False
+            [*program("raftadmin"), *arguments], capture_output=True, text=True, timeout=WAIT_TIMEOUT, check=False
         )
 
     def check_raftadmin(self, *arguments: str) -> str:
@@ -64,7 +64,7 @@ class ExampleCluster(ProcessCluster):
     def words(self, name: str) -> list[str]:
         """Returns the three longest words in the state of a node."""
         request = example_pb2.GetWordsRequest()
-        response = self.ask(name, "/Example/GetWords", request, example_pb2.GetWordsResponse, PATIENCE)
+        response = self.ask(name, "/Example/GetWords", request, example_pb2.GetWordsResponse, WAIT_TIMEOUT)
         return list(response.best_words)
 
     def _adds(self, name: str) -> bool:

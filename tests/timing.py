@@ -9,7 +9,7 @@ import pytest
 
 from grpc_lite import system
 from pyraft_lite.clients import load
-from pyraft_lite.testing.processes import PATIENCE
+from pyraft_lite.testing.processes import WAIT_TIMEOUT
 
 TURN = 0.0001
 """Virtual seconds per turn of the event loop, however long its callbacks run."""
@@ -65,9 +65,9 @@ def growing_timeouts(timeout: float) -> Iterator[float]:
     """Yields doubling timeouts, for a test that lets a real timeout expire after something else has happened.
 
     The test leaves the loop as soon as that has happened in time. Otherwise it fails once the timeouts have added up to
-    about PATIENCE.
+    about WAIT_TIMEOUT.
     """
-    while timeout < PATIENCE / 2:
+    while timeout < WAIT_TIMEOUT / 2:
         yield timeout
         timeout *= 2
     pytest.fail(f"the expected outcome did not occur, even with a timeout of {timeout / 2:g} s")

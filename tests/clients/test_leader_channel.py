@@ -27,7 +27,7 @@ from tests.grpc_lite.h2_peer import OK, Http, Peer, Script, answer, respond, run
 from tests.node.scripted_raft import ScriptedRaft, serving
 from tests.transport.peers import listening
 
-PATIENCE = 20.0
+WAIT_TIMEOUT = 20.0
 
 SERVING = frame(HealthCheckResponse(status=HealthCheckResponse.SERVING).SerializeToString())
 
@@ -36,7 +36,7 @@ def following(*addresses: str) -> LeaderChannel:
     return LeaderChannel("multi:///" + ",".join(addresses), "Example")
 
 
-async def add(client: LeaderChannel, word: str, timeout: float = PATIENCE) -> int:
+async def add(client: LeaderChannel, word: str, timeout: float = WAIT_TIMEOUT) -> int:
     response: AddWordResponse = await ExampleStub(client).AddWord(AddWordRequest(word=word), timeout=timeout)
     return response.commit_index
 
@@ -226,7 +226,7 @@ async def test_errors_that_a_retry_cannot_avoid_fail_at_once(code: grpc.StatusCo
 async def test_the_last_failure_is_told_at_once_if_the_pause_would_outlast_the_timeout(
     pauses: list[float], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("pyraft_lite.clients.leader_channel.FIRST_PAUSE", PATIENCE)
+    monkeypatch.setattr("pyraft_lite.clients.leader_channel.FIRST_PAUSE", WAIT_TIMEOUT)
     words = Words(LeadershipLostError())
     async with serving(ScriptedRaft(), words) as address, following(address) as client:
         with pytest.raises(CallError) as failed:

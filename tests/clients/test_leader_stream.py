@@ -15,7 +15,7 @@ from pyraft_lite.clients.leader_stream import LeaderStream
 from pyraft_lite.runtime.api import State
 from raftexample.pb.example_pb2 import AddWordsRequest, AddWordsResponse
 from raftexample.pb.example_pb2_grpc import ExampleStub
-from tests.clients.test_leader_channel import PATIENCE, following
+from tests.clients.test_leader_channel import WAIT_TIMEOUT, following
 from tests.clients.words import Words
 from tests.node.scripted_raft import serving
 
@@ -148,7 +148,7 @@ async def test_requests_in_flight_are_cancelled_at_the_end() -> None:
     async with serving(service.raft, service) as address, following(address) as channel:
         async with streaming(channel) as stream:
             response = stream.send(AddWordsRequest(words=["word"]))
-            async with asyncio.timeout(PATIENCE):
+            async with asyncio.timeout(WAIT_TIMEOUT):
                 await service.held.wait()
         assert response.cancelled()
         await service.ended.wait()

@@ -28,7 +28,7 @@ from tests.node.scripted_raft import ScriptedRaft, serving
 
 pytestmark = pytest.mark.usefixtures("short_pauses")
 
-PATIENCE = 20.0
+WAIT_TIMEOUT = 20.0
 
 
 class Node:
@@ -77,12 +77,12 @@ def client_of(*nodes: Node) -> LeaderChannel:
     return LeaderChannel([node.address for node in nodes], "Example")
 
 
-async def add(client: LeaderChannel, word: str, timeout: float = PATIENCE) -> None:
+async def add(client: LeaderChannel, word: str, timeout: float = WAIT_TIMEOUT) -> None:
     await ExampleStub(client).AddWord(AddWordRequest(word=word), timeout=timeout)
 
 
 async def until(condition: Callable[[], bool]) -> None:
-    async with asyncio.timeout(PATIENCE):
+    async with asyncio.timeout(WAIT_TIMEOUT):
         while not condition():  # noqa: ASYNC110 - the client tells nobody of its connections.
             await asyncio.sleep(0.01)
 
@@ -133,10 +133,10 @@ async def test_a_former_leader_can_be_asked_for_the_outcome_of_an_operation():
         a, b, c = nodes
         form("ours", nodes, c)
         async with client_of(*nodes) as client:
-            leader = await client.wait_ready(PATIENCE, keep=True)
+            leader = await client.wait_ready(WAIT_TIMEOUT, keep=True)
             form("ours", [a, b], a, index=2, term=2)
             await until(lambda: client._nodes._nodes[c.address].connection is None)
-            assert await HealthStub(leader).Check(HealthCheckRequest(), timeout=PATIENCE)
+            assert await HealthStub(leader).Check(HealthCheckRequest(), timeout=WAIT_TIMEOUT)
             assert leader.address == c.address
 
 
@@ -280,7 +280,7 @@ async def test_calls_for_any_node_go_to_the_given_ones_only():
     async with running("a", "b") as (a, b):
         form("ours", [a, b], b)
         async with LeaderChannel(a.address, None) as client:
-            await client.wait_ready(PATIENCE, keep=True)
+            await client.wait_ready(WAIT_TIMEOUT, keep=True)
             await asyncio.sleep(0.1)
             assert connected(client) == [a.address]
 

@@ -14,7 +14,7 @@ from tests.docs.walk_through import ROOT, run
 
 NAMES = ("node1", "node2", "node3", "node4")
 
-PATIENCE = 30.0
+WAIT_TIMEOUT = 30.0
 """Seconds that a script may take."""
 
 LIFETIME = 300
@@ -96,7 +96,7 @@ class Machines:
         file = self.directory / "script"
         file.write_text("\n".join([f"cd {self.directory}", SHELL, *script]))
         child = Path(f"/proc/{self._first.pid}/task/{self._first.pid}/children").read_text().strip()
-        output, _ = run([f"{' '.join(ENTER)} {child} bash {file}"], self.directory, PATIENCE)
+        output, _ = run([f"{' '.join(ENTER)} {child} bash {file}"], self.directory, WAIT_TIMEOUT)
         return output
 
     def log(self, name: str) -> str:

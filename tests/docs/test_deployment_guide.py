@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from pyraft_lite.testing.processes import PATIENCE, free_ports
+from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from tests.docs.walk_through import ROOT, run
 from tests.program.test_deployment import start
 
@@ -59,7 +59,7 @@ class Host:
     def install(self, command: str) -> str:
         """Runs a command; returns the content of the installed wheel."""
         offline = f"export PIP_NO_INDEX=1 PIP_FIND_LINKS={self.directory} PATH={self.venv}/bin:$PATH"
-        run([offline, "umask 077", command], self.directory, PATIENCE)
+        run([offline, "umask 077", command], self.directory, WAIT_TIMEOUT)
         return (self.site / "pyraft_lite.txt").read_text()
 
 
@@ -120,7 +120,7 @@ def test_the_backup_job_runs_as_the_user_of_the_service_and_saves_a_backup(tmp_p
     job = job.replace("/etc/pyraft-lite", str(tmp_path)).replace(directory, str(tmp_path))
     with start("node1", settings, tmp_path) as node:
         try:
-            subprocess.run(["sh", "-c", job], check=True, timeout=PATIENCE)
+            subprocess.run(["sh", "-c", job], check=True, timeout=WAIT_TIMEOUT)
         finally:
             node.kill()
     (backup,) = tmp_path.glob("[1-7].backup")

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from pyraft_lite.testing.processes import PATIENCE
+from pyraft_lite.testing.processes import WAIT_TIMEOUT
 from tests.docs.walk_through import ROOT, blocks, run
 
 PAGE = "docs/kubernetes.md"
@@ -47,7 +47,7 @@ def test_the_manifest_spreads_the_nodes_and_leaves_restarts_to_evictions():
 
 
 def test_the_script_checks_the_status_before_each_eviction_and_waits_for_the_new_pod(tmp_path: Path):
-    run([KUBECTL, *blocks(PAGE, "bash")], tmp_path, PATIENCE)
+    run([KUBECTL, *blocks(PAGE, "bash")], tmp_path, WAIT_TIMEOUT)
     expected = []
     for pod in ("theatre-0", "theatre-2"):
         expected += ["degraded", "healthy", "denied", "healthy", f"evicted-{pod}", "absent", "degraded", "healthy"]

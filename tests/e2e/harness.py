@@ -19,7 +19,7 @@ from pyraft_lite.core.entry import EntryType
 from pyraft_lite.pb import raft_admin_pb2
 from pyraft_lite.pb import raft_transport_pb2 as pb
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore
-from pyraft_lite.testing.processes import PATIENCE, LocalNode, begin_cluster
+from pyraft_lite.testing.processes import WAIT_TIMEOUT, LocalNode, begin_cluster
 from raftexample.pb import example_pb2, example_pb2_grpc
 from scripts.example_cluster import ExampleCluster, program
 from tests import engines, forks
@@ -203,14 +203,14 @@ class Writers:
         while not self._done.is_set():
             word = f"word {next(numbers)}"
             with contextlib.suppress(grpc.aio.AioRpcError):
-                await stub.AddWord(example_pb2.AddWordRequest(word=word), timeout=PATIENCE)
+                await stub.AddWord(example_pb2.AddWordRequest(word=word), timeout=WAIT_TIMEOUT)
                 self.acknowledged.append(word)
 
 
 def run_node(*flags: str, cwd: Path) -> "subprocess.CompletedProcess[str]":
     """Runs a node that must end at once."""
     with TemporaryFile() as log:
-        code = forks.start([*program("raft_example"), *flags], log, cwd).wait(PATIENCE)
+        code = forks.start([*program("raft_example"), *flags], log, cwd).wait(WAIT_TIMEOUT)
         log.seek(0)
         return subprocess.CompletedProcess(flags, code, stderr=log.read().decode())
 

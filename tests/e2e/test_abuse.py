@@ -21,7 +21,7 @@ from grpc_lite.http2.headers import Headers, encode_literally
 from grpc_lite.messages import MAX_MESSAGE_BYTES
 from grpc_lite.messages import frame as message
 from pyraft_lite.pb import raft_admin_pb2
-from pyraft_lite.testing.processes import PATIENCE, LocalNode
+from pyraft_lite.testing.processes import WAIT_TIMEOUT, LocalNode
 from raftexample.pb.example_pb2 import AddWordRequest
 from raftexample.pb.example_pb2_grpc import ExampleStub
 from scripts.example_cluster import ExampleCluster
@@ -209,7 +209,7 @@ def leadership(cluster: ExampleCluster) -> tuple[str, str]:
     """The leader and its term."""
     leader = cluster.leader()
     request = raft_admin_pb2.StatsRequest()
-    stats = cluster.ask(leader, "/RaftAdmin/Stats", request, raft_admin_pb2.StatsResponse, PATIENCE)
+    stats = cluster.ask(leader, "/RaftAdmin/Stats", request, raft_admin_pb2.StatsResponse, WAIT_TIMEOUT)
     return leader, dict(stats.stats)["term"]
 
 
@@ -224,7 +224,7 @@ def add_words_during(attack: "Future[tuple[int, int]]", cluster: ExampleCluster,
     with cluster.channel(leader) as channel:
         add_word = ExampleStub(channel).AddWord
         while not attack.done():
-            add_word(AddWordRequest(word="word"), timeout=PATIENCE)
+            add_word(AddWordRequest(word="word"), timeout=WAIT_TIMEOUT)
             sleep(0.002)
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from examples.back_office import App, lead
 from pyraft_lite.testing import LocalCluster
-from pyraft_lite.testing.processes import PATIENCE
+from pyraft_lite.testing.processes import WAIT_TIMEOUT
 from tests import forks
 from tests.docs.walk_through import ROOT
 
@@ -30,7 +30,7 @@ def test_faults_lose_no_job_and_schedule_none_twice(tmp_path: Path, monkeypatch:
         for task in (f"letter {next(numbers)}" for _ in range(10)):
             submitted.add((app.submit(task), task))
 
-    with LocalCluster(App, tmp_path, on_leader=lead) as cluster, App.connect(cluster.addresses, PATIENCE) as app:
+    with LocalCluster(App, tmp_path, on_leader=lead) as cluster, App.connect(cluster.addresses, WAIT_TIMEOUT) as app:
         monkeypatch.setenv("NODES", cluster.addresses)
         abandoned = app.submit("abandoned")
         while app.claim(seconds=1) != (abandoned, "abandoned"):  # As a worker that crashes.

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from pyraft_lite.testing.processes import PATIENCE
+from pyraft_lite.testing.processes import WAIT_TIMEOUT
 from tests.docs.walk_through import ROOT, kill_session, processes_of_session
 from tests.e2e.harness import HAMMER_LINE
 
@@ -51,5 +51,5 @@ def test_a_demo_that_is_told_to_stop_leaves_no_process(tmp_path: Path) -> None:
                 break
         assert len(processes_of_session(process.pid)) > 3, "the nodes run"
         process.terminate()
-        assert process.wait(PATIENCE) == 1
+        assert process.wait(WAIT_TIMEOUT) == 1
         assert not processes_of_session(process.pid)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pyraft_lite.testing.processes import PATIENCE
+from pyraft_lite.testing.processes import WAIT_TIMEOUT
 from tests.e2e.harness import FLAGS, Cluster, assert_nothing_lost, finish, progress
 
 pytestmark = pytest.mark.timeout(180)
@@ -44,5 +44,5 @@ def test_hammer_loses_no_word_and_reports_the_changes_of_the_leader(tmp_path: Pa
         cluster.check_raftadmin("--leader", cluster.target, "remove_server", follower, "0")
         process = cluster.nodes.pop(follower).process
         assert process is not None
-        assert process.wait(PATIENCE) == 0
+        assert process.wait(WAIT_TIMEOUT) == 0
         assert_nothing_lost(cluster, [f"{number}".rjust(16, "x") for number in range(summary["acknowledged"])])

@@ -10,7 +10,7 @@ import grpc
 
 from pyraft_lite.clients.leader_channel import LeaderChannel
 from pyraft_lite.clients.leader_stream import LeaderStream
-from pyraft_lite.testing.processes import PATIENCE, LocalClusterError
+from pyraft_lite.testing.processes import WAIT_TIMEOUT, LocalClusterError
 from raftexample.pb.example_pb2 import AddWordRequest, AddWordsRequest, AddWordsResponse
 from raftexample.pb.example_pb2_grpc import ExampleStub
 from scripts.example_cluster import ExampleCluster
@@ -58,6 +58,6 @@ async def test_no_call_waits_for_a_leader_that_hangs(tmp_path: Path) -> None:
             assert process is not None
             process.send_signal(signal.SIGSTOP)
             tasks = [asyncio.create_task(call_until_success(call), name=name) for name, call in calls.items()]
-            _, waiting = await asyncio.wait(tasks, timeout=PATIENCE)
+            _, waiting = await asyncio.wait(tasks, timeout=WAIT_TIMEOUT)
             assert not [task.get_name() for task in waiting]
             await asyncio.gather(*tasks)

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from pyraft_lite.program import output
-from pyraft_lite.testing.processes import PATIENCE
+from pyraft_lite.testing.processes import WAIT_TIMEOUT
 from tests.e2e.harness import Cluster, add_word
 
 pytestmark = pytest.mark.timeout(120)
@@ -79,7 +79,7 @@ def test_the_last_lines_are_written_before_the_process_ends(end: str) -> None:
         start(f"for i in range(9999): print(i, file=sys.stderr)\n{end}", writer) as process,
     ):
         received = lines.read().decode()
-        assert process.wait(PATIENCE) == bool(end)
+        assert process.wait(WAIT_TIMEOUT) == bool(end)
     assert received.startswith("".join(f"{i}\n" for i in range(9999)))
     assert received.endswith("an error\n") == bool(end)
 
@@ -96,4 +96,4 @@ def test_a_pipe_that_another_process_made_non_blocking_loses_nothing() -> None:
     os.set_blocking(writer, False)
     with open(reader, "rb") as lines, start("for i in range(99999): print(i)", writer) as process:
         assert len(lines.read().splitlines()) == 99999
-        assert process.wait(PATIENCE) == 0
+        assert process.wait(WAIT_TIMEOUT) == 0

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from pyraft_lite.testing.processes import PATIENCE, free_ports
+from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from tests.timing import growing_timeouts
 
 pytestmark = pytest.mark.timeout(180)
 
 
-def faulty_node(fault: str, directory: Path, stop_timeout: float = PATIENCE / 2) -> "subprocess.Popen[str]":
+def faulty_node(fault: str, directory: Path, stop_timeout: float = WAIT_TIMEOUT / 2) -> "subprocess.Popen[str]":
     program = Path(__file__).with_name("faulty_node.py")
     command = [sys.executable, str(program), fault, f"localhost:{free_ports(1)[0]}", str(directory)]
     return subprocess.Popen([*command, str(stop_timeout)], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
@@ -29,7 +29,7 @@ def test_a_node_that_hangs_ends_in_time_and_says_where(tmp_path, fault, waiting_
             assert process.stdout is not None
             assert process.stdout.readline() == "hanging\n"
             process.send_signal(signal.SIGTERM)
-            _, errors = process.communicate(timeout=PATIENCE)
+            _, errors = process.communicate(timeout=WAIT_TIMEOUT)
         if waiting_for in errors and process.returncode != -signal.SIGALRM:
             break
     assert process.returncode == 1
@@ -42,7 +42,7 @@ def test_a_node_that_stops_gives_up_its_snapshot(tmp_path):
         while process.stdout.readline() != "writing\n":
             assert process.poll() is None
         process.send_signal(signal.SIGTERM)
-        _, errors = process.communicate(timeout=PATIENCE)
+        _, errors = process.communicate(timeout=WAIT_TIMEOUT)
     assert process.returncode == 0, errors
     assert "failed" not in errors.rpartition("nothing new to snapshot")[2]
     assert "Error" not in errors
@@ -51,7 +51,7 @@ def test_a_node_that_stops_gives_up_its_snapshot(tmp_path):
 
 def test_a_failed_state_machine_ends_the_node(tmp_path):
     with faulty_node("error", tmp_path) as process:
-        _, errors = process.communicate(timeout=PATIENCE)
+        _, errors = process.communicate(timeout=WAIT_TIMEOUT)
     assert process.returncode == 1
     assert "state machine failed to apply entry 3: KeyError: 'defect'" in errors
     assert " in fail" in errors
@@ -62,6 +62,6 @@ def test_a_node_ends_in_order_when_no_thread_can_start(tmp_path):
         assert process.stdout is not None
         assert process.stdout.readline() == "short of threads\n"
         process.send_signal(signal.SIGTERM)
-        _, errors = process.communicate(timeout=PATIENCE)
+        _, errors = process.communicate(timeout=WAIT_TIMEOUT)
     assert process.returncode == 0, errors
     assert "Traceback" not in errors

@@ -19,7 +19,7 @@ from pyraft_lite.testing.processes import free_ports
 from tests import forks
 from tests.docs.walk_through import ROOT
 
-PATIENCE = 30.0
+WAIT_TIMEOUT = 30.0
 """Seconds in which a job must be submitted."""
 
 
@@ -39,7 +39,7 @@ class WebServer:
 
     def stop(self) -> None:
         self.process.send_signal(signal.SIGTERM)
-        assert self.process.wait(PATIENCE) == 0
+        assert self.process.wait(WAIT_TIMEOUT) == 0
 
     def kill_worker(self) -> None:
         os.kill(int(re.findall(r"Booting worker with pid: (\d+)", self.log.read_text())[0]), signal.SIGKILL)
@@ -51,9 +51,9 @@ class WebServer:
 
     def _submit(self, job: str) -> None:
         """Submits a job, again if the connection breaks, as clients and load balancers do."""
-        give_up = time.monotonic() + PATIENCE
+        give_up = time.monotonic() + WAIT_TIMEOUT
         while True:
-            client = HTTPConnection("127.0.0.1", self.port, timeout=PATIENCE)
+            client = HTTPConnection("127.0.0.1", self.port, timeout=WAIT_TIMEOUT)
             try:
                 client.request("POST", "/jobs", job)
                 response = client.getresponse()

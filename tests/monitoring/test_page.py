@@ -16,11 +16,11 @@ from axe_playwright_python.sync_playwright import Axe  # type: ignore[import-unt
 from playwright.sync_api import Browser, Page, Route, expect, sync_playwright
 
 from pyraft_lite.locks import Locks
-from pyraft_lite.testing.processes import PATIENCE, LocalClusterError, free_ports
+from pyraft_lite.testing.processes import WAIT_TIMEOUT, LocalClusterError, free_ports
 from tests.e2e.harness import FLAGS, Cluster
 from tests.node.guarded_nodes import AWKWARD, difference, guarded_nodes
 
-expect.set_options(timeout=1000 * PATIENCE)
+expect.set_options(timeout=1000 * WAIT_TIMEOUT)
 
 
 class ClusterWithPages(Cluster):

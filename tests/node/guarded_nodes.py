@@ -13,7 +13,7 @@ from pyraft_lite.core.errors import RaftError
 from pyraft_lite.objects.server.command_line import read_arguments
 from pyraft_lite.runtime import State
 from pyraft_lite.runtime.guard import Difference, Findings, Guard, Outcome
-from pyraft_lite.testing.processes import PATIENCE, free_ports
+from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from raftexample.application import WordTracker
 
 TEXT = "the field stock differs after entries 1 to 2 (commands: add)"
@@ -72,7 +72,7 @@ async def guarded_nodes(directory, size=3, **flags):
             guard.running = asyncio.create_task(node.run())
             stack.push_async_callback(guard.stop)
             guards.append(guard)
-            async with asyncio.timeout(PATIENCE):
+            async with asyncio.timeout(WAIT_TIMEOUT):
                 await node.is_serving.wait()
                 if guard is guards[0]:
                     await elected.wait()

@@ -19,7 +19,7 @@ import pytest
 
 from examples.counter import Counter
 from pyraft_lite.program.systemd import notify
-from pyraft_lite.testing.processes import PATIENCE, free_ports
+from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from raftexample import raft_example
 from tests.docs.walk_through import ROOT
 
@@ -30,7 +30,7 @@ def systemd(request, tmp_path, monkeypatch) -> Iterator[socket.socket]:
     name = str(tmp_path / "notify") if request.param == "path" else f"@{secrets.token_hex()}"
     with closing(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)) as receiver:
         receiver.bind(name.replace("@", "\0"))
-        receiver.settimeout(PATIENCE)
+        receiver.settimeout(WAIT_TIMEOUT)
         monkeypatch.setenv("NOTIFY_SOCKET", name)
         yield receiver
 
@@ -58,7 +58,7 @@ def test_systemd_learns_when_a_node_serves_and_when_it_stops(program, systemd: s
             socket.create_connection(("localhost", port)).close()
             node.send_signal(signal.SIGTERM)
             assert systemd.recv(100) == b"STOPPING=1"
-            assert node.wait(PATIENCE) == 0
+            assert node.wait(WAIT_TIMEOUT) == 0
         finally:
             node.kill()
     assert (tmp_path / "pyraft-lite/node1/data.mdb").exists()
@@ -72,7 +72,7 @@ def test_the_health_check_of_the_containers_needs_a_node_that_is_ready(tmp_path:
     assert subprocess.run(check, capture_output=True, check=False).returncode == 1
     with start("node1", {"RAFT_ADDRESS": grpc, "RAFT_PEERS": grpc, "RAFT_HTTP_ADDRESS": http}, tmp_path) as node:
         try:
-            deadline = time.monotonic() + PATIENCE
+            deadline = time.monotonic() + WAIT_TIMEOUT
             while subprocess.run(check, capture_output=True, check=False).returncode:
                 assert time.monotonic() < deadline
         finally:

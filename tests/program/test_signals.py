@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pyraft_lite.testing.processes import PATIENCE, LocalNode
+from pyraft_lite.testing.processes import WAIT_TIMEOUT, LocalNode
 from scripts.example_cluster import ExampleCluster
 from tests.e2e.harness import FLAGS
 
@@ -31,7 +31,7 @@ def test_a_signal_ends_a_node_in_order_while_it_imports(program: list[str], numb
         assert node.stderr is not None
         assert any("grpc._cython" in line for line in node.stderr)
         node.send_signal(number)
-        _, errors = node.communicate(timeout=PATIENCE)
+        _, errors = node.communicate(timeout=WAIT_TIMEOUT)
     assert node.returncode == 0
     assert "Traceback" not in errors
     assert "pyraft_lite.node.node" not in errors, "it went on"
@@ -68,4 +68,4 @@ def test_a_hangup_stops_a_node_unless_it_was_ignored_at_the_start(tmp_path: Path
         process = cluster.nodes["nodeA"].process
         assert process is not None
         process.send_signal(signal.SIGHUP)
-        assert process.wait(PATIENCE) == 0
+        assert process.wait(WAIT_TIMEOUT) == 0

@@ -31,8 +31,6 @@ M = TypeVar("M", bound=Message)
 WAIT_TIMEOUT = 30.0
 """Seconds to wait for a node or the cluster before giving up."""
 
-PATIENCE = WAIT_TIMEOUT
-
 POLL = 0.02
 RPC_TIMEOUT = 2.0
 OPERATION_TIMEOUT = 60.0
