@@ -6,6 +6,7 @@ them the constructor::
     - `pyraft_lite.Raft`, except `__init__`, `handle`
 """
 
+import builtins
 import inspect
 import re
 from pkgutil import resolve_name
@@ -69,6 +70,13 @@ def hide_members(_app: Sphinx, _what: str, name: str, _value: object, _options: 
     lines[:] = text.split("\n")
 
 
+def unlink_builtins(_app: Sphinx, doctree: nodes.document) -> None:
+    """Keeps Sphinx from linking a built-in type to an attribute of the same name, such as ``Entry.type``."""
+    for link in list(doctree.findall(addnodes.pending_xref)):
+        if link.get("refdomain") == "py" and link["reftype"] == "class" and hasattr(builtins, link["reftarget"]):
+            link["reftarget"] = f"builtins.{link['reftarget']}"
+
+
 def resolve_short_name(
     app: Sphinx, env: BuildEnvironment, link: addnodes.pending_xref, text: nodes.Element
 ) -> nodes.reference | None:
@@ -89,4 +97,5 @@ def setup(app: Sphinx) -> None:
     """Registers the extension."""
     app.connect("source-read", expand_entries)
     app.connect("autodoc-process-docstring", hide_members, priority=400)  # Before Napoleon converts the sections.
+    app.connect("doctree-read", unlink_builtins)
     app.connect("missing-reference", resolve_short_name)
