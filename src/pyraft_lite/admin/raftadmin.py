@@ -183,7 +183,7 @@ async def invoke(
 def main(leader: bool, health_check_service: str, timeout: float, tls: Tls | None, arguments: tuple[str, ...]) -> None:
     """Asks or changes the node at TARGET: host:port, or a list: host:port,host:port,…
 
-    "PATH check" says what a backup or the data of a stopped node holds, and whether it is whole.
+    "PATH check" says what a backup or the data of a stopped node holds, and whether it is intact.
 
     COMMAND is "status", which describes the whole cluster, "verify", which compares the states of its members,
     "backup FILE", which saves its state, or a method of the RaftAdmin service in any spelling: add_voter, AddVoter,

@@ -70,7 +70,7 @@ _FLAGS = (
         "--peers",
         type=Addresses(check_address),
         default=(),
-        help="All nodes: begin a cluster with them, or join theirs.",
+        help="All nodes: form a cluster with them, or join theirs.",
     ),
     click.option("--join", type=Addresses(), default=(), help="Join the cluster of these nodes, and never begin one."),
     click.option("--nonvoter", is_flag=True, help="With --join: join without a vote."),
@@ -211,7 +211,7 @@ def node_program(
             ),
             click.option("--raft_data_dir", type=UserPath(), default=Path("data/"), help="Holds a directory per id."),
             click.option(
-                "--raft_bootstrap", is_flag=True, help="Begin a new cluster with this node as its only voter."
+                "--raft_bootstrap", is_flag=True, help="Bootstrap a cluster with this node as its only voter."
             ),
         )
 
