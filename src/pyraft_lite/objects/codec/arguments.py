@@ -89,6 +89,8 @@ class Arguments:
         Raises:
             MismatchError: One would not arrive as it is.
         """
+        if not values:
+            return self._head, ""
         if (scalars := encode_scalars(self.schema, values)) is not None:
             return self._head + scalars, ""
         packer = Packer(self.schema)
@@ -106,6 +108,8 @@ class Arguments:
             MismatchError: They are exact, and do not fit this version of the method.
             ValueError: They are malformed, or do not fit.
         """
+        if not self.names and data == self._head:
+            return {}
         if is_exact(data) or self._legacy is None or self._has_renames:
             unpacker = self._unpacker if is_exact(data) else LegacyUnpacker(self.schema.shape, self.schema.classes)
             found = dict(zip(self.names, _unpack(unpacker, data), strict=False))
