@@ -21,7 +21,7 @@ def trace(bug):
 
 
 def move(cluster, *nodes, swap=False):
-    cluster.simulation._faults.move(nodes, swap=swap)
+    cluster.simulation._injector.move(nodes, swap=swap)
 
 
 def is_recorded(cluster, *nodes):
