@@ -26,7 +26,7 @@ TESTS = {
 }
 """The tests by file and part of the message."""
 
-USAGE = re.compile(r"Usage: |^raftadmin TARGET \w+$")
+USAGE = re.compile(r"Usage: |^raftadmin TARGET \w+$|^f'raftadmin TARGET \{command\}'$")
 
 # Other commands, such as "state" and "leader", are ordinary words. They count only after "raftadmin".
 COMMANDS = [name for name in map(command_name, SERVICE.methods) if "_" in name and not name.endswith("_index")]

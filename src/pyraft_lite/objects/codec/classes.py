@@ -171,13 +171,14 @@ def lineage_of(kind: type) -> list[type]:
     return [kind, *(each for each in kind.__mro__[1:] if issubclass(each, Base) and Base not in (each, each.__base__))]
 
 
-def home_of(writers: Sequence[type], stored: Sequence[str]) -> str:
-    """Returns the module of the class that wrote a snapshot with these fields; "" if it is none of ``writers``.
+def home_of(root: type, writers: Sequence[type], stored: Sequence[str]) -> str:
+    """Returns the module of the base that wrote a snapshot with these fields; "" if the root did.
 
-    Of several that know all the fields, it is the most basic one.
+    Of several ``writers`` that know all the fields, it is the most basic one.
     """
     known = [x for x in writers if len(writers) == 1 or {*stored} <= {*fields_of(x), *chain(*changes_of(x))}]
-    return min(known, key=lambda each: len(each.__mro__)).__module__ if known else ""
+    writer = min(known, key=lambda each: len(each.__mro__), default=root)
+    return "" if writer is root else writer.__module__
 
 
 def check_declaration(kind: type) -> None:

@@ -233,7 +233,7 @@ class Decoder:
 
     def _new_shape(self, kind: type | None, known: Sequence[str], names: Sequence[str]) -> Shape:
         if kind is None:
-            self._home = home_of(self._writers, known)
+            self._home = home_of(self._root, self._writers, known)
         return _shape(self._marks, kind or self._root, known, names)
 
     def _object(self, shape: Shape, value: list[Any], start: int) -> Any:

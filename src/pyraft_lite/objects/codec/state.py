@@ -85,7 +85,7 @@ class StateCodec:
         for name in new:  # So that the missing ones show.
             object.__delattr__(state, name)
         attributes = new.keys() - fields_of(self._kind).keys()
-        marked = self._decode_marks(parts[-1], attributes, home_of(writers, ())) if marks else {}
+        marked = self._decode_marks(parts[-1], attributes, home_of(self._kind, writers, ())) if marks else {}
         Decoder(self._names, parts, state, marked, writers).decode()
         self._names.check_lost()
         missing = new.keys() - _state_of(state).keys()  # Among them those that are new in this version.
