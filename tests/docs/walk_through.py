@@ -89,7 +89,8 @@ def run(script: Sequence[str], directory: Path, patience: float) -> tuple[str, s
 def kill_session(leader: "subprocess.Popen[Any]") -> None:
     """Kills all processes of a session."""
     for pid in processes_of_session(leader.pid):
-        os.kill(pid, signal.SIGKILL)
+        with contextlib.suppress(ProcessLookupError):  # It has exited meanwhile.
+            os.kill(pid, signal.SIGKILL)
     leader.wait()
 
 

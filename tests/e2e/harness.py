@@ -62,7 +62,10 @@ class Cluster(ExampleCluster):
         if "--raft_bootstrap" not in flags or (self.directory / name / "data.mdb").exists():
             super().launch(name, *flags)
             return
-        begin_cluster(self.directory / name, name, self.nodes[name].address)
+        # With any other address in its configuration, the node would first check whether it is a copy.
+        arguments = [*self.command(self.nodes[name]), *self.flags, *flags]
+        *_, address = (value for flag, value in itertools.pairwise(arguments) if flag == "--address")
+        begin_cluster(self.directory / name, name, address)
         super().launch(name, *(flag for flag in flags if flag != "--raft_bootstrap"))
         self.wait_until_serving(name)
         request = pb.TimeoutNowRequest(rpc_header=pb.RPCHeader(protocol_version=3))

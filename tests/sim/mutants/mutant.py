@@ -24,7 +24,7 @@ class Mutant:
     Attributes:
         name, what: Its name and description.
         rules: The rules or guarantees that it breaks.
-        budget: Number of seeds in each of three searches, one of which must find it; 0: only a test with this bug does.
+        budget: How many seeds usually suffice to find it; 0 if only a test with this bug does.
         profile: The name of the profile for these seeds; None: chosen by the seed.
         patch: Puts the bug into the program.
         seed_takes: About how many seconds each seed takes.
