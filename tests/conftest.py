@@ -1,6 +1,7 @@
 """Settings for all tests."""
 
 import asyncio
+import gc
 from collections.abc import Callable
 
 import pytest
@@ -10,6 +11,7 @@ from hypothesis import HealthCheck, settings
 from grpc_lite.server.engines import ENGINES
 from pyraft_lite.testing.processes import ProcessCluster
 from tests import engines, forks
+from tests.sizes import size
 from tests.timing import VirtualTimeLoop
 
 ProcessCluster._run = staticmethod(forks.start)
@@ -26,12 +28,17 @@ def pytest_asyncio_loop_factories(item: pytest.Item) -> dict[str, Callable[[], a
     return {"uvloop": uvloop.new_event_loop}
 
 
+def pytest_collection_finish() -> None:
+    gc.freeze()  # Otherwise each full collection walks through all modules and tests.
+
+
 def pytest_configure(config: pytest.Config) -> None:
     engines.chosen = config.getoption("--grpc-engine")
     config.addinivalue_line("markers", "virtual_time: time passes only while the event loop is idle")
 
 
 # How long an example takes says more of the machine than of what is tested.
-settings.register_profile("quick", deadline=None, suppress_health_check=[HealthCheck.too_slow], max_examples=30)
-settings.register_profile("thorough", deadline=None, suppress_health_check=[HealthCheck.too_slow], max_examples=300)
-settings.load_profile("quick")
+settings.register_profile(
+    "ours", deadline=None, suppress_health_check=[HealthCheck.too_slow], max_examples=size(30, 300)
+)
+settings.load_profile("ours")
