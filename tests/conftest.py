@@ -2,7 +2,7 @@
 
 import asyncio
 import gc
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 
 import pytest
 import uvloop
@@ -28,8 +28,24 @@ def pytest_asyncio_loop_factories(item: pytest.Item) -> dict[str, Callable[[], a
     return {"uvloop": uvloop.new_event_loop}
 
 
-def pytest_collection_finish() -> None:
-    gc.freeze()  # Otherwise each full collection walks through all modules and tests.
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Keeps the garbage collector from walking through all modules and tests, again and again."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
+    """Sends the tests that share a fixture of their module to one worker. Otherwise each worker starts its cluster."""
+    for item in items:
+        is_sharing = any(each[-1].scope == "module" for each in item._fixtureinfo.name2fixturedefs.values())
+        if is_sharing and not item.get_closest_marker("xdist_group"):
+            item.add_marker(pytest.mark.xdist_group(item.module.__name__))
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -6,7 +6,6 @@ import shutil
 import click
 import pytest
 
-from bench import chart
 from bench.reference import PAGES, REFERENCE, adopt, rewritten
 from bench.results import table
 from tests.docs.walk_through import ROOT
@@ -26,6 +25,8 @@ def test_every_workload_of_the_reference_run_has_a_table():
 
 
 def test_the_chart_names_the_versions_and_the_shared_cores(tmp_path):
+    from bench import chart  # Otherwise each worker would spend two seconds on importing matplotlib.
+
     shutil.copy(ROOT / REFERENCE / "results.json", tmp_path)
     chart.draw(KEPT["unary"], tmp_path / "unary.svg")
     run = KEPT["run"]

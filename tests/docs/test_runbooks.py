@@ -18,10 +18,7 @@ from tests.certificates import Authority
 from tests.docs.machines import NAMES, Machines, can_run
 from tests.docs.walk_through import ROOT
 
-pytestmark = [
-    pytest.mark.skipif(not can_run(), reason="needs Linux with user namespaces"),
-    pytest.mark.xdist_group("runbooks"),
-]
+pytestmark = pytest.mark.skipif(not can_run(), reason="needs Linux with user namespaces")
 
 RUNBOOKS = ROOT / "docs/runbooks.md"
 ALERTS = ROOT / "docs/monitoring/alerts.yml"

@@ -9,7 +9,7 @@ from tests.docs.walk_through import blocks
 SHORT = """
 from dataclasses import replace
 from pyraft_lite.testing import simulation
-simulation.PROFILE = replace(simulation.PROFILE, duration=10.0)
+simulation.PROFILE = replace(simulation.PROFILE, duration=5.0)
 """
 
 

@@ -22,22 +22,10 @@ def interpreters() -> list[str]:
 
 @pytest.fixture(scope="module")
 def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Built from the git URL that the tutorial also offers."""
     directory = tmp_path_factory.mktemp("wheel")
-    source = directory / "source"
-    subprocess.run(["git", "clone", "--quiet", ROOT, source], check=True)  # Building it leaves files behind.
-    command: list[str | Path] = [
-        sys.executable,
-        "-m",
-        "pip",
-        "wheel",
-        "--quiet",
-        "--no-deps",
-        "--no-build-isolation",
-        "--wheel-dir",
-        directory,
-        source,
-    ]
-    subprocess.run(command, check=True)
+    build = [sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "--no-build-isolation"]
+    subprocess.run([*build, "--wheel-dir", directory, f"git+file://{ROOT}"], check=True)
     (wheel,) = directory.glob("*.whl")
     return wheel
 

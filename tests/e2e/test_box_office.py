@@ -4,14 +4,15 @@ import asyncio
 import json
 import os
 import signal
-import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import patch
 
 import aiohttp
 import pytest
 
 from pyraft_lite.testing.processes import free_ports
+from tests import forks
 from tests.docs.walk_through import ROOT
 
 pytestmark = pytest.mark.timeout(180)
@@ -24,15 +25,13 @@ class Servers:
         self.directory = directory
         self.ports = free_ports(3)
         self.nodes = [f"127.0.0.1:{port}" for port in free_ports(3)]
-        self.processes: dict[int, subprocess.Popen[bytes]] = {}
+        self.processes = {}
 
     def start(self, number: int) -> None:
         own = {"NODE": self.nodes[number], "NODES": ",".join(self.nodes), "DATA": str(self.directory / str(number))}
         command = [sys.executable, "-m", "uvicorn", "examples.box_office:app", "--port", str(self.ports[number])]
-        with (self.directory / f"{number}.log").open("ab") as log:
-            self.processes[number] = subprocess.Popen(
-                command, cwd=ROOT, env={**os.environ, **own}, stdout=log, stderr=log
-            )
+        with (self.directory / f"{number}.log").open("ab") as log, patch.dict(os.environ, own):
+            self.processes[number] = forks.start(command, log, ROOT)
 
     async def stop(self, number: int, how: signal.Signals) -> None:
         self.processes[number].send_signal(how)

@@ -22,9 +22,12 @@ from tests.docs.walk_through import ROOT
 WAIT_TIMEOUT = 30.0
 """Seconds in which a job must be submitted."""
 
+PACE = 0.05
+"""Seconds between two jobs of a client, so that the load leaves the processors to the restarts."""
+
 
 class WebServer:
-    """Gunicorn with four worker processes, and as many clients."""
+    """Gunicorn with two worker processes, and its clients."""
 
     def __init__(self, directory: Path) -> None:
         self.log = directory / "gunicorn.log"
@@ -32,7 +35,7 @@ class WebServer:
         self.submitted: list[str] = []
 
     def start(self, *flags: str) -> None:
-        command = [sys.executable, "-m", "gunicorn", "--workers=4", f"--bind=127.0.0.1:{self.port}", *flags]
+        command = [sys.executable, "-m", "gunicorn", "--workers=2", f"--bind=127.0.0.1:{self.port}", *flags]
         command += ["--no-control-socket", "--graceful-timeout=5"]  # A worker that has just begun ignores SIGTERM.
         with self.log.open("wb") as log:
             self.process = forks.start([*command, "workers:app"], log, ROOT / "examples")
@@ -45,7 +48,7 @@ class WebServer:
         os.kill(int(re.findall(r"Booting worker with pid: (\d+)", self.log.read_text())[0]), signal.SIGKILL)
 
     def submit_jobs(self, client: int, end: Event) -> None:
-        for number in itertools.takewhile(lambda _: not end.is_set(), itertools.count()):
+        for number in itertools.takewhile(lambda _: not end.wait(PACE), itertools.count()):
             self._submit(f"{client}-{number}")
             self.submitted.append(f"{client}-{number}")
 

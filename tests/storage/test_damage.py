@@ -1,9 +1,5 @@
-"""One flipped bit anywhere in the files of a stopped node never makes acknowledged data disappear silently.
+"""One flipped bit anywhere in the files of a stopped node never makes acknowledged data disappear silently."""
 
-The environment variable ``FLIPS`` says how many bits are tried.
-"""
-
-import os
 import random
 import re
 import shutil
@@ -16,6 +12,7 @@ from resource import getpagesize
 from pyraft_lite.core.effects import StoreWrite
 from pyraft_lite.core.errors import DamagedError, StorageError
 from pyraft_lite.storage import JournaledStore
+from tests.sizes import size
 from tests.storage.store_model import Model, State, commands, random_write, state
 
 PAGE = getpagesize()
@@ -114,7 +111,7 @@ def main(directory: Path, seed: int, flips: int) -> None:
 
 def test_a_flipped_bit_is_harmless_or_an_error_that_names_the_file(tmp_path: Path) -> None:
     """Runs in a process of its own, since an undetected flip might crash it."""
-    flips = os.environ.get("FLIPS", "15")
+    flips = str(size(15, 200))
     arguments = [sys.executable, "-m", __name__, str(tmp_path), flips, flips]
     result = subprocess.run(arguments, capture_output=True, text=True, check=False)
     assert result.returncode == 0, (result.returncode, result.stdout[-1000:], result.stderr)

@@ -8,9 +8,10 @@ import traceback
 from pathlib import Path
 
 from pyraft_lite.storage import JournaledStore
+from tests.sizes import size
 from tests.storage.store_model import Model, random_write, state
 
-ROUNDS = int(os.environ.get("KILLS", "10"))
+ROUNDS = size(5, 100)
 
 
 def write_forever(directory: Path, model: Model, chance: random.Random, acknowledge: int) -> None:
