@@ -10,18 +10,12 @@ from grpc_lite.http2.headers import MAX_HEADERS, Headers, encode_literally
 
 
 class ClientConnection(Connection):
-    """Sends requests. They wait in order while the server's limit of streams is reached, or the output buffer is full.
-
-    Attributes:
-        max_streams: The server's limit. Until its settings arrive, one request is sent.
-    """
+    """Sends requests. They wait in order while the server's stream limit is reached, or the output buffer is full."""
 
     MAX_CONTROL_FRAMES = 1_000_000  # A server may reset any number of the streams that we open.
 
     def __init__(self) -> None:
         super().__init__()
-        self.max_streams = 1
-        self._next = 1
         self._output = bytearray(PREFACE) + self._output
 
     @property
@@ -72,9 +66,6 @@ class ClientConnection(Connection):
             self.going_away = 0
         return super().abort(reason)
 
-    def _is_idle(self, number: int) -> bool:
-        return number >= self._next or number % 2 == 0
-
     def _headers_received(self, number: int, headers: Headers | None, ended: bool) -> None:
         stream = self._find_receiving(number)
         if stream is None:
@@ -97,14 +88,5 @@ class ClientConnection(Connection):
             is_refused = number > last or stream in self._waiting
             if is_refused or code != frames.NO_ERROR:
                 stream.was_sent = stream not in self._waiting
-                self._forget(stream)
                 # The error code concerns the connection, not a stream that the server may have handled.
-                self._events.append(self._aborted(stream, frames.REFUSED_STREAM if is_refused else None, reason))
-
-    def _settings_received(self, payload: bytes) -> None:
-        if not self.has_begun:
-            self.max_streams = MAX_WINDOW
-        super()._settings_received(payload)
-        for name, value in frames.SETTING.iter_unpack(payload):
-            if name == frames.MAX_CONCURRENT_STREAMS:
-                self.max_streams = value
+                self._abort_stream(stream, frames.REFUSED_STREAM if is_refused else None, reason)

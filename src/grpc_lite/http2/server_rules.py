@@ -38,9 +38,6 @@ class ServerConnection(Connection):
         if payload == _FAREWELL and self._is_leaving:
             self.refuse_requests()
 
-    def _is_idle(self, number: int) -> bool:
-        return number > self._last or number % 2 == 0
-
     def _headers_received(self, number: int, headers: Headers | None, ended: bool) -> None:
         if number % 2 == 0:
             raise ProtocolError(f"a request on stream {number}: clients use odd numbers")
@@ -48,6 +45,7 @@ class ServerConnection(Connection):
             self._trailers_received(number, headers, ended)
             return
         self._last = number
+        self._next = number + 2
         if self.going_away is not None:  # GOAWAY tells the client to retry elsewhere.
             return
         if len(self.streams) >= MAX_STREAMS:
