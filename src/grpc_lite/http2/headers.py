@@ -1,5 +1,6 @@
 """Header blocks: encodes and decodes them (HPACK, RFC 7541)."""
 
+import re
 from functools import lru_cache
 from typing import TypeAlias
 
@@ -30,16 +31,11 @@ _MAX_REMEMBERED = 128
 _LONGEST_REMEMBERED = 512
 """Number of remembered blocks, and their length in bytes."""
 
-_SHORT_CODES = [
-    next(
-        ((HUFFMAN_CODES[key], size) for size in range(5, 9) if (key := (size, first >> 8 - size)) in HUFFMAN_CODES),
-        None,
-    )
-    for first in range(256)
-]
-"""For each value of eight bits: the byte whose code they begin with, and its length; None if the code is longer."""
+_HUFFMAN_CODE = "|".join((*HUFFMAN_CODES, ".+"))
+"""Matches the next code in a string of bits, or the incomplete code at its end. It is compiled on first use."""
 
-_LONG_SIZES = sorted({size for size, _ in HUFFMAN_CODES if size > 8})
+_PADDING = frozenset("1" * size for size in range(1, 8))
+"""The bits that may fill the last byte of a string (RFC 7541, 5.2)."""
 
 
 class HeaderDecoder:
@@ -158,38 +154,14 @@ def _read_string(block: bytes, at: int) -> tuple[bytes, int]:
 
 
 def _decode_huffman(data: bytes) -> bytes:
-    decoded = bytearray()
-    code = length = 0  # The bits that are not decoded yet.
-    for byte in data:
-        code, length = code << 8 | byte, length + 8
-        while length >= 8:
-            found = _SHORT_CODES[code >> length - 8] or _find_long_code(code, length)
-            if found is None:
-                break  # The code continues in the next byte.
-            decoded.append(found[0])
-            length -= found[1]
-            code &= (1 << length) - 1
-    while length < 8:  # The rest is filled up with ones.
-        found = _SHORT_CODES[(code + 1 << 8 - length) - 1]
-        if found is None or found[1] > length:
-            break
-        decoded.append(found[0])
-        length -= found[1]
-        code &= (1 << length) - 1
-    if length >= 8 or code != (1 << length) - 1:
-        raise ValueError("a string ends within a character")
-    return bytes(decoded)
-
-
-def _find_long_code(code: int, length: int) -> tuple[int, int] | None:
-    for size in _LONG_SIZES:
-        if size > length:
-            return None
-        if (symbol := HUFFMAN_CODES.get((size, code >> length - size))) is not None:
-            if symbol > 0xFF:
-                raise ValueError("a string contains its end")
-            return symbol, size
-    return None
+    bits = f"{int.from_bytes(data):0{8 * len(data)}b}" if data else ""
+    codes = re.findall(_HUFFMAN_CODE, bits)
+    if codes and codes[-1] in _PADDING:
+        codes.pop()
+    try:
+        return bytes(HUFFMAN_CODES[code] for code in codes)
+    except (KeyError, ValueError):  # ValueError: EOS is not a byte.
+        raise ValueError("a string has an incomplete Huffman code, or EOS") from None
 
 
 @lru_cache(64)  # Small, since a peer may cause long headers.

@@ -29,13 +29,13 @@ def _read_headers() -> tuple[tuple[bytes, bytes], ...]:
     return tuple((name, value.replace(b",", b", ")) for name, _, value in fields)
 
 
-def _read_codes() -> dict[tuple[int, int], int]:
+def _read_codes() -> dict[str, int]:
     lengths = [*map(int, _LENGTHS.split())]
-    codes: dict[tuple[int, int], int] = {}
+    codes: dict[str, int] = {}
     code = last = 0
     for length, symbol in sorted((length, symbol) for symbol, length in enumerate(lengths)):
         code <<= length - last
-        codes[length, code] = symbol
+        codes[f"{code:0{length}b}"] = symbol
         code, last = code + 1, length
     return codes
 
@@ -44,4 +44,4 @@ STATIC_TABLE = _read_headers()
 """The entries with the indexes 1 to 61."""
 
 HUFFMAN_CODES = _read_codes()
-"""The byte for each code, by the length of the code and its bits. 256 is the end of a string."""
+"""The byte for each code, such as "00011", shortest first. 256 is the end-of-string symbol (EOS)."""
