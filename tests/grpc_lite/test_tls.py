@@ -27,8 +27,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from grpc_lite import system
 from grpc_lite.client.channel import Channel
-from grpc_lite.client.connection import GrpcConnection
-from grpc_lite.client.stubs import StubChannel
+from grpc_lite.client.connection import GrpcConnection, StubChannel
 from grpc_lite.http2 import protocol
 from grpc_lite.server import listener, server
 from grpc_lite.server.admission import ServiceLimits

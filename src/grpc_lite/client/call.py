@@ -5,7 +5,7 @@ from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Generator, Iterable
 from contextlib import suppress
-from typing import Any, Protocol
+from typing import Any, TypeAlias
 
 import grpc
 
@@ -13,22 +13,14 @@ from grpc_lite import system
 from grpc_lite.http2 import frames
 from grpc_lite.http2.client_rules import ClientConnection
 from grpc_lite.http2.headers import Headers
+from grpc_lite.http2.protocol import Http2Protocol
 from grpc_lite.messages import EOF, IDENTITY, MessageReader, frame
 from grpc_lite.status import CallError, Status, status_in, status_of_reset
 
 _CANCELLED: Status = (grpc.StatusCode.CANCELLED, "cancelled by the client")
 _NO_STATUS: Status = (grpc.StatusCode.INTERNAL, "the stream ended without a status")
 
-
-class CallConnection(Protocol):
-    """The connection of a call, as the call sees it."""
-
-    http2: ClientConnection
-
-    @property
-    def accepts_calls(self) -> bool: ...
-    def flush(self) -> None: ...
-    def flush_soon(self) -> None: ...
+CallConnection: TypeAlias = Http2Protocol[ClientConnection]
 
 
 class BaseCall(ABC):
@@ -239,7 +231,7 @@ class ClientCall(BaseCall):
                 self._only_request = None
             with suppress(CallError):  # Else the call ends with the refusal.
                 self._connection = reconnect()
-                if self._connection.accepts_calls:
+                if self._connection.http2.is_open:
                     self._open()
                     self.send(request, last=True)
                     return

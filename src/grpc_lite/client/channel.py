@@ -5,8 +5,7 @@ from typing import Self
 
 import grpc
 
-from grpc_lite.client.connection import GrpcConnection
-from grpc_lite.client.stubs import StubChannel
+from grpc_lite.client.connection import GrpcConnection, StubChannel
 from grpc_lite.status import CallError
 from grpc_lite.tls import Tls
 

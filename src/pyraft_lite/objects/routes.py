@@ -5,7 +5,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Itera
 import grpc
 
 from grpc_lite import system
-from grpc_lite.client.stubs import StubChannel
+from grpc_lite.client.connection import StubChannel
 from grpc_lite.status import CallError
 
 EXACT_CLASS = "raft-exact-class"
