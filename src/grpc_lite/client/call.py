@@ -39,7 +39,6 @@ class BaseCall(ABC):
         self._connection = connection
         self._headers = headers
         self._reader = MessageReader()
-        self._drained: asyncio.Future[None] | None = None
         self._open()
 
     def _open(self) -> None:
@@ -64,11 +63,6 @@ class BaseCall(ABC):
             self._connection.flush_soon()
         else:
             self._connection.flush()
-
-    def finish(self) -> None:
-        """Tells the server that there are no more requests."""
-        self._stream.send_data(b"", ended=True)
-        self._connection.flush_soon()
 
     def consume(self, size: int) -> None:
         """Returns the bytes of a processed response to the flow-control window."""
@@ -95,7 +89,6 @@ class BaseCall(ABC):
         if not (stream.received_all and stream.sent_all):
             stream.reset(frames.CANCEL)
             self._connection.flush_soon()
-        self.drained()
 
     # -- StreamHandler ----------------------------------------------------------------------------------------------
 
@@ -118,9 +111,8 @@ class BaseCall(ABC):
         if ended:
             self.end(*_NO_STATUS)
 
-    def drained(self) -> None:
-        if self._drained is not None and not self._drained.done():
-            self._drained.set_result(None)
+    def drained(self) -> None:  # noqa: B027  # Only ClientCall waits for this.
+        """Called when all queued requests have been written."""
 
     def aborted(self, code: int | None, reason: str) -> None:
         self.end(*status_of_reset(code, reason))
@@ -191,13 +183,14 @@ class ClientCall(BaseCall):
 
     async def write(self, request: Any) -> None:
         self.send(self._serialize(request))
-        if self._stream.unsent and not self.is_over:
-            self._drained = asyncio.get_running_loop().create_future()
-            await self._drained
+        while self._stream.unsent and not self.is_over:
+            await self._change()
         self._check_status()
 
     async def done_writing(self) -> None:
-        self.finish()
+        """Tells the server that there are no more requests."""
+        self._stream.send_data(b"", ended=True)
+        self._connection.flush_soon()
 
     def send_only(self, request: bytes, reconnect: Callable[[], CallConnection]) -> None:
         """Sends the only request. If the server refuses to process it, it is sent once more, on the connection that
@@ -222,6 +215,9 @@ class ClientCall(BaseCall):
 
     def message_received(self, message: bytes, size: int) -> None:
         self._messages.append((message, size))
+        self._changed.set()
+
+    def drained(self) -> None:
         self._changed.set()
 
     def aborted(self, code: int | None, reason: str) -> None:
@@ -277,7 +273,7 @@ class ClientCall(BaseCall):
             else:
                 for request in requests:
                     await self.write(request)
-            self.finish()
+            await self.done_writing()
         except CallError:
             pass  # The reader of the call gets the status.
         except Exception as error:
