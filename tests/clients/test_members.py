@@ -89,7 +89,7 @@ async def until(condition: Callable[[], bool]) -> None:
 
 def connected(client: LeaderChannel) -> list[str]:
     """Returns the addresses of the client's connections."""
-    return sorted(connection.address for connection in client._nodes._connections)
+    return sorted(connection.address for connection in client._nodes._connections.open)
 
 
 # -- members ----------------------------------------------------------------------------------------------------------

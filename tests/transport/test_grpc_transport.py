@@ -249,7 +249,7 @@ async def test_close_fails_requests_in_flight_and_later_ones() -> None:
 async def test_close_leaves_no_connection_of_a_pipeline_open() -> None:
     async with serving(Handler()) as bob, calling() as transport:
         used, _, failing = transport.pipeline(bob), transport.pipeline(bob), transport.pipeline(absent())
-        connections = list(transport._connections)
+        connections = list(transport._connections.open)
         assert len(connections) == 3
         await send(used, append(1))
         send(failing, append(1))

@@ -6,6 +6,7 @@ from typing import Self
 import grpc
 
 from grpc_lite.client.connection import GrpcConnection, StubChannel
+from grpc_lite.client.connection_group import ConnectionGroup
 from grpc_lite.status import CallError
 from grpc_lite.tls import Tls
 
@@ -24,10 +25,8 @@ class Channel(StubChannel):
 
     def __init__(self, address: str, tls: Tls | None = None) -> None:
         self._address = address
-        self._tls = tls
         self._current: GrpcConnection | None = None
-        self._connections: dict[GrpcConnection, None] = {}
-        self._losses = 0
+        self._connections = ConnectionGroup(tls)
         self._closed = False
 
     async def __aenter__(self) -> Self:
@@ -42,15 +41,13 @@ class Channel(StubChannel):
         if self._current is None or not self._current.accepts_calls:
             if self._current is not None:
                 self._current.retire()
-            connection = self._current = GrpcConnection(self._address, self._tls)
-            self._connections[connection] = None
-            connection.closed.add_done_callback(lambda _: self._forget(connection))
+            self._current = self._connections.connect(self._address)
         return self._current
 
     async def until_lost(self) -> None:
         """Tries to connect until it succeeds. Returns when the connection is lost or the channel is closed."""
-        losses = self._losses
-        while losses == self._losses and not self._closed:
+        losses = self._connections.losses
+        while losses == self._connections.losses and not self._closed:
             connection = self.connection()
             await asyncio.wait([connection.closed])
             if not connection.is_connected:
@@ -59,10 +56,4 @@ class Channel(StubChannel):
     async def close(self) -> None:
         """Closes the connections, which ends all calls. Later calls fail."""
         self._closed = True
-        for connection in self._connections:
-            connection.disconnect()
-        await asyncio.gather(*(connection.closed for connection in self._connections))
-
-    def _forget(self, connection: GrpcConnection) -> None:
-        self._connections.pop(connection, None)
-        self._losses += connection.is_connected
+        await self._connections.close()

@@ -11,6 +11,7 @@ from grpc_health.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
 
 from grpc_lite.client.call import CallbackCall
 from grpc_lite.client.connection import GrpcConnection
+from grpc_lite.client.connection_group import ConnectionGroup
 from grpc_lite.tls import Tls
 from pyraft_lite.clients.members import Cluster, KnownNode
 from pyraft_lite.clients.targets import endpoints_of
@@ -66,7 +67,6 @@ class Nodes:
     ) -> None:
         self._addresses = addresses
         self._service = service
-        self._tls = tls
         self._set_serving = set_serving
         self._refused = refused
         self._first_call = first_call
@@ -77,7 +77,7 @@ class Nodes:
         self._followers: dict[KnownNode, asyncio.Task[None]] = {}
         self._is_awaited = True  # Calls wait for a leader, or the client has just started.
         self._tasks: dict[asyncio.Task[None], None] = {}
-        self._connections: dict[GrpcConnection, None] = {}
+        self._connections = ConnectionGroup(tls)
         self.kept: set[GrpcConnection] = set()  # Only closing ends them.
         self._lost = asyncio.Event()
         self._choice_timer: asyncio.TimerHandle | None = None
@@ -140,9 +140,7 @@ class Nodes:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        for connection in self._connections:
-            connection.disconnect()
-        await asyncio.gather(*(connection.closed for connection in self._connections))
+        await self._connections.close()
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Starts a task that ends on closing."""
@@ -260,7 +258,7 @@ class Nodes:
             if pause:
                 await asyncio.sleep(pause)
             node.is_refused = False
-            node.connection = self._connect(node)
+            node.connection = self._connections.connect(node.address, node.endpoint)
             node.watches = self._watch(node, node.connection)
             await asyncio.shield(node.connection.retired)
             node.failure = node.failure or "the connection was closed"
@@ -274,12 +272,6 @@ class Nodes:
             self._leave(node)
             self._lost.set()
             self._update()
-
-    def _connect(self, node: KnownNode) -> GrpcConnection:
-        connection = GrpcConnection(node.address, self._tls, node.endpoint)
-        self._connections[connection] = None
-        connection.closed.add_done_callback(lambda _: self._connections.pop(connection, None))
-        return connection
 
     def _watch(self, node: KnownNode, connection: GrpcConnection) -> list[CallbackCall]:
         """Watches the health of a node, and the members that it knows."""
