@@ -71,7 +71,7 @@ class Nodes:
         self._refused = refused
         self._first_call = first_call
         self._nodes: dict[str, KnownNode] = {}  # By IP address and port.
-        self._cluster = Cluster(addresses, self._nodes.values())
+        self.cluster = Cluster(addresses, self._nodes.values())
         self._learned: set[str] = set()
         self._unresolved: set[str] = set()
         self._followers: dict[KnownNode, asyncio.Task[None]] = {}
@@ -80,7 +80,6 @@ class Nodes:
         self._connections = ConnectionGroup(tls)
         self.kept: set[GrpcConnection] = set()  # Only closing ends them.
         self._lost = asyncio.Event()
-        self._choice_timer: asyncio.TimerHandle | None = None
 
     @property
     def failure(self) -> str:
@@ -88,25 +87,16 @@ class Nodes:
         return next((node.failure for node in self._nodes.values() if node.is_given and node.failure), "")
 
     @property
-    def unreachable_leader(self) -> str:
-        """Why the leader cannot be reached, if other nodes know one; else an empty string."""
-        return self._cluster.unreachable_leader()
-
-    @property
-    def leadership(self) -> Members:
-        return self._cluster.leadership
-
-    @property
     def diagnosis(self) -> str:
-        return self._cluster.diagnose(self._unresolved & {*self._addresses, *self._learned})
+        return self.cluster.diagnose(self._unresolved & {*self._addresses, *self._learned})
 
     @property
     def refusal(self) -> str:
         """Why no calls can be sent, if the leader or all nodes have too many clients; else an empty string."""
         nodes = self._nodes.values()
         refused = [each for each in nodes if each.is_refused]
-        if any(self._cluster.is_leader(each) for each in refused):
-            return self.unreachable_leader
+        if any(self.cluster.is_leader(each) for each in refused):
+            return self.cluster.unreachable_leader()
         return refused[0].failure if refused and all(each.failure for each in nodes) else ""
 
     def hurry(self) -> None:
@@ -127,14 +117,12 @@ class Nodes:
             await resolved
             if self._nodes:
                 self._spawn(self._resolve_again())
-                self._choice_timer = asyncio.get_running_loop().call_later(CLUSTER_CHOICE_TIMEOUT, self._stop_waiting)
+                self._spawn(self._stop_waiting())
                 return
         raise ValueError(f"cannot resolve {' or '.join(self._addresses)}")
 
     async def close(self) -> None:
         """Closes all connections, which ends their calls."""
-        if self._choice_timer is not None:
-            self._choice_timer.cancel()
         for node in self._nodes.values():
             self._rest(node)
         for task in self._tasks:
@@ -181,28 +169,29 @@ class Nodes:
                     self._follow(node, 0)
         self._update()
 
-    def _stop_waiting(self) -> None:
-        self._cluster.waits_for_given = False
+    async def _stop_waiting(self) -> None:
+        await asyncio.sleep(CLUSTER_CHOICE_TIMEOUT)
+        self.cluster.waits_for_given = False
         self._update()
 
     def _update(self) -> None:
         """Considers a change of a node: which ones get calls, and which ones and which members are needed."""
         nodes = self._nodes.values()
-        term = self._cluster.leadership.term
-        self._cluster.update()
-        leaders = self._cluster.leaders()
+        term = self.cluster.leadership.term
+        self.cluster.update()
+        leaders = self.cluster.leaders()
         for node in nodes:
             if node.connection is not None:
                 self._set_serving(node.connection, node in leaders)
         self._is_awaited = self._is_awaited and not leaders
-        learned = self._cluster.learned()
+        learned = self.cluster.learned()
         for endpoint, node in list(self._nodes.items()):
             if not node.is_given and node.address not in learned:
                 self._rest(self._nodes.pop(endpoint))
         new, self._learned = learned - self._learned, learned
         for address in sorted(new):
             self._spawn(self._resolve(address))
-        self._choose(is_new=self._cluster.leadership.term > term)
+        self._choose(is_new=self.cluster.leadership.term > term)
         if self.refusal:
             self._refused()
 
@@ -211,14 +200,14 @@ class Nodes:
     def _choose(self, is_new: bool) -> None:
         """Lets all nodes rest that are not needed, or connects to them; at once to a new leader."""
         nodes = self._nodes.values()
-        pair = self._cluster.pair()
+        pair = self.cluster.pair()
         for node in nodes:
             if node.connection is not None:
                 node.connection.watches = len(node.watches) if pair else 0  # Of the two, one tells if the other hangs.
             if pair and node not in pair:
                 self._rest(node)
                 continue
-            is_elected = is_new and not node.connection and self._cluster.is_leader(node)
+            is_elected = is_new and not node.connection and self.cluster.is_leader(node)
             if is_elected or node not in self._followers:
                 self._follow(node, self._pause(node, is_elected))
 
@@ -226,7 +215,7 @@ class Nodes:
         """Returns the seconds until a node is connected. The leader comes first."""
         if node.is_refused:
             return REFUSED_FIRST * random.uniform(1, 2)
-        if is_elected or (self._cluster.is_leader(node) and not node.failure):
+        if is_elected or (self.cluster.is_leader(node) and not node.failure):
             return 0 if self._is_awaited else random.uniform(0, SPREAD)
         if node.failure and self._is_awaited:
             return RECONNECT_FIRST
