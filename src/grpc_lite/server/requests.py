@@ -1,8 +1,8 @@
 """The requests of a call, as they arrive."""
 
 import asyncio
-from collections.abc import Callable
-from typing import Any, Self
+from collections.abc import AsyncIterator, Callable
+from typing import Any
 
 import grpc
 
@@ -12,7 +12,7 @@ from grpc_lite.server.methods import RequestHeaders, ServerMethod
 from grpc_lite.status import CallError
 
 
-class Requests:
+class Requests(AsyncIterator[Any]):
     """The requests of one call. A servicer that receives a stream iterates over them.
 
     Attributes:
@@ -62,9 +62,6 @@ class Requests:
         """Cancels the servicer's task that waits for a request. It may be another one than that of the call."""
         if self._arrived is not None:
             self._arrived.cancel()
-
-    def __aiter__(self) -> Self:
-        return self
 
     async def __anext__(self) -> Any:
         request = await self.read()

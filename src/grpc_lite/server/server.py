@@ -93,7 +93,7 @@ class AsyncioServer(Methods):
         loop = asyncio.get_running_loop()
         sockets = await listen_all(address)
         port: int = sockets[0].getsockname()[1]
-        self._listeners = [Listener(each, self._new_connection, self.tls, self.plaintext) for each in sockets]
+        self._listeners = [Listener(each, lambda: AcceptedConnection(self), self.tls, self.plaintext) for each in sockets]
         self._checking = loop.call_later(_CHECK_INTERVAL, self._check_timeouts)
         return port
 
@@ -121,9 +121,6 @@ class AsyncioServer(Methods):
         closed = [connection.closed for connection in self.connections.all]
         if closed:
             await asyncio.wait(closed, timeout=timeout)
-
-    def _new_connection(self) -> "AcceptedConnection":
-        return AcceptedConnection(self)
 
     def connected(self, connection: "AcceptedConnection") -> None:
         """Counts an established connection."""
@@ -224,7 +221,7 @@ class AcceptedConnection(Http2Protocol[ServerConnection]):
             stream.send_headers(request, ended=True)
         elif isinstance(method := self._server.find(request.by_name[b":path"]), Refusal):
             stream.send_headers(method, ended=True)
-        elif method.clients is not None and (denial := self._deny(method, method.clients)):
+        elif method.service.clients is not None and (denial := self._deny(method, method.service.clients)):
             method.outcomes["PERMISSION_DENIED"] += 1
             stream.send_headers(denial, ended=True)
         elif method.limit.is_reached:
@@ -252,9 +249,9 @@ class AcceptedConnection(Http2Protocol[ServerConnection]):
     def _missing_places(self, method: ServerMethod) -> "Places[AcceptedConnection] | None":
         """Returns the places among which the connection needs one for a call; None if it may make the call already."""
         connections = self._server.connections
-        if method.stays:
+        if method.service.stays:
             return None if self.places is connections.reserved else connections.reserved
-        return connections.clients if self.places is None and method.stays is not None else None
+        return connections.clients if self.places is None and method.service.stays is not None else None
 
     def _identified(self) -> None:
         """Gives a newcomer that still has a watch the place of a client, or ends its calls."""
