@@ -39,8 +39,8 @@ def find_defect(certificate: Path, key: Path, authority: Path, reason: str) -> s
     if reason in _WEAK:
         return f"{certificate} is too weak: use RSA with 2048 bits or elliptic curves, and sign with SHA-256"
     if any(_belongs(each, key) for each in _CERTIFICATE.findall(certificate.read_bytes())[1:]):
-        return f"{certificate} begins with another certificate: put the one of {key} first"
-    return f"a certificate is damaged, or that in {certificate} does not belong to {key}"
+        return f"{certificate} starts with the wrong certificate: put the certificate for {key} first"
+    return f"a certificate is corrupt, or the certificate in {certificate} does not belong to {key}"
 
 
 def _belongs(certificate: bytes, key: Path) -> bool:

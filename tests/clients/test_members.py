@@ -313,7 +313,7 @@ async def test_no_call_goes_to_the_leader_of_a_smaller_cluster(order, caplog, mo
             with pytest.raises(CallError):
                 await add(client, "ours is silent", 0.4)
         assert (b.words, c.words) == (["word"], [])
-        assert caplog.messages == [f"no calls go to {c.address}: other given nodes belong to another cluster"]
+        assert caplog.messages == [f"ignoring {c.address}: other nodes in the target are in a different cluster"]
 
 
 async def test_members_that_are_down_count_for_their_cluster():
@@ -383,7 +383,7 @@ async def test_another_cluster_at_a_known_address_is_ignored():
             await b.stop()
             form("theirs", [b], b, term=5)
             await b.start()
-            with pytest.raises(CallError, match=f"cannot reach {b.address}, the leader .*belongs to another cluster"):
+            with pytest.raises(CallError, match=f"cannot reach {b.address}, the leader .*in a different cluster"):
                 await add(client, "to another cluster", 0.5)
             await a.stop()
             with pytest.raises(CallError):

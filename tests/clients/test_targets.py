@@ -98,7 +98,7 @@ def test_a_bad_target_is_refused_with_its_name_and_what_would_be_right(target: A
 def test_the_faulty_address_of_a_list_is_named(target: str | Sequence[str], faulty: str) -> None:
     with pytest.raises(ValueError, match="want host:port") as refused:
         parse_target(target)
-    assert f": {faulty!r} is no address: " in str(refused.value)
+    assert f": {faulty!r} is not an address: " in str(refused.value)
 
 
 @pytest.mark.usefixtures("names")

@@ -47,7 +47,7 @@ def test_what_is_no_address_is_refused_by_name(address: str) -> None:
 
 @pytest.mark.parametrize("host", ["a..b", "a" * 64])
 async def test_a_name_that_cannot_exist_is_unknown(host: str) -> None:
-    with pytest.raises(OSError, match=f"'{host}' is no valid host name"):
+    with pytest.raises(OSError, match=f"'{host}' is not a valid host name"):
         await resolve(f"{host}:1")
 
 

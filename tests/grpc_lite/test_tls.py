@@ -404,7 +404,7 @@ async def test_a_server_without_file_descriptors_waits_before_it_accepts_again(
                     await asyncio.sleep(0)
             finally:
                 resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
-            assert caplog.messages == ["accepting no connections for 0.1 s: Too many open files"]
+            assert caplog.messages == ["not accepting connections for 0.1 s: Too many open files"]
             assert await call(address, client) == b"hello"
 
 
@@ -506,7 +506,7 @@ def test_files_in_each_others_place_are_named(authority: Authority) -> None:
     with pytest.raises(ValueError, match=r"that in .*other.pem does not belong to .*client.key"):
         Tls(other, key, authority.file)
     certificate.write_bytes(authority.file.read_bytes() + certificate.read_bytes())
-    with pytest.raises(ValueError, match=r"client.pem begins with another certificate"):
+    with pytest.raises(ValueError, match=r"client.pem starts with the wrong certificate"):
         Tls(certificate, key, authority.file)
 
 

@@ -262,7 +262,7 @@ async def test_an_rpc_before_there_is_a_handler_is_refused() -> None:
         with pytest.raises(TransportError, match="raft is not running yet"):
             await transport.send(bob, VOTE)
         # A stream may end before its first request is sent, and then grpcio does not say why.
-        with pytest.raises(TransportError, match=r"raft is not running yet|the peer ended the stream"):
+        with pytest.raises(TransportError, match=r"raft is not running yet|the peer closed the stream"):
             await send(transport.pipeline(bob), append(1))
 
 

@@ -256,7 +256,7 @@ async def test_a_closing_node_answers_requests_in_flight_and_ends_the_stream() -
         bobs.service.close()
         slow.gate(1).set()
         assert await taken == yes(append(1))
-        with pytest.raises(TransportError, match="the peer ended the stream"):
+        with pytest.raises(TransportError, match="the peer closed the stream"):
             await send(pipeline, append(2))
 
 

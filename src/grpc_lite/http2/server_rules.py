@@ -67,7 +67,7 @@ class ServerConnection(Connection):
         stream = self._find_receiving(number)
         if stream is None:
             return
-        if defect := defect_in_trailers(headers) or ("" if ended else "the request has begun already"):
+        if defect := defect_in_trailers(headers) or ("" if ended else "trailers without END_STREAM"):
             self._reject(number, headers, defect)
             return
         stream.received_all = True

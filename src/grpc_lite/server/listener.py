@@ -71,7 +71,7 @@ class Listener:
         except BlockingIOError:  # Another turn of the event loop has accepted it.
             return
         except OSError as error:  # The connection still waits, so the next turn would fail, too.
-            logger.warning("accepting no connections for %g s: %s", RETRY_DELAY, error.strerror)
+            logger.warning("not accepting connections for %g s: %s", RETRY_DELAY, error.strerror)
             self._loop.remove_reader(self._listener)
             self._loop.call_later(RETRY_DELAY, self._listen)
             return

@@ -44,7 +44,7 @@ class Requests(AsyncIterator[Any]):
             if self._stream.consume(self._reader.last_size):
                 self._flush_soon()
         elif self.have_ended and not self._reader.is_empty:
-            raise CallError(grpc.StatusCode.INTERNAL, "the stream ended within a message")
+            raise CallError(grpc.StatusCode.INTERNAL, "the stream ended in the middle of a message")
         return message
 
     async def read(self) -> Any:

@@ -114,7 +114,7 @@ class AsyncioServer(Methods):
         await self._wait_closed(_CANCELLATION)
         for connection in self.connections.all:
             if connection.tasks:
-                logger.warning("stopping while %d cancelled calls still run", connection.tasks)
+                logger.warning("stopping while %d cancelled calls are still running", connection.tasks)
             connection.abort()
 
     async def _wait_closed(self, timeout: float) -> None:
@@ -129,7 +129,7 @@ class AsyncioServer(Methods):
             connection.abort()
             return
         if not self.connections.add(connection):
-            self.refused.write("too many connections: closed the oldest that neither a client nor a node uses")
+            self.refused.write("too many connections: closed the oldest one that no client or node is using")
 
     @property
     def has_too_many_calls(self) -> bool:

@@ -108,7 +108,7 @@ class Cluster:
             rivals = present.intersection(others) - {""}  # A cluster that hashicorp/raft began gets its id later.
             for rival in rivals - self._others:
                 places = ", ".join(sorted({each.address for each in self._nodes if each.cluster_id == rival}))
-                _log.write(f"no calls go to {places}: other given nodes belong to another cluster")
+                _log.write(f"ignoring {places}: other nodes in the target are in a different cluster")
             self._others = (self._others | rivals) - {best}
 
     def accepts(self, node: KnownNode) -> bool:
@@ -167,7 +167,7 @@ class Cluster:
         if not there:
             reason = "no such host"
         elif any(each.members for each in there):
-            reason = "the node there belongs to another cluster, or has an earlier version"
+            reason = "the node there is in a different cluster, or runs a previous release"
         else:
             reason = there[0].failure or "no answer yet"
         return f"cannot reach {latest.leader}, the leader according to the other nodes: {reason}"

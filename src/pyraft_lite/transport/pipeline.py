@@ -69,7 +69,7 @@ class GrpcPipeline:
 
     def _ended(self, code: grpc.StatusCode, details: str) -> None:
         if code is grpc.StatusCode.OK:
-            self._break("the peer ended the stream")
+            self._break("the peer closed the stream")
         else:
             self._fail(transport_error(self._rpc, code, details))
 
