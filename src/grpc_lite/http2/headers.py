@@ -1,7 +1,6 @@
 """Header blocks: encodes and decodes them (HPACK, RFC 7541)."""
 
-import re
-from functools import lru_cache
+from functools import cache, lru_cache
 from typing import TypeAlias
 
 from grpc_lite.http2.frames import COMPRESSION_ERROR, ENHANCE_YOUR_CALM, ProtocolError
@@ -30,12 +29,6 @@ _LARGEST_INTEGER = 2**28
 _MAX_REMEMBERED = 128
 _LONGEST_REMEMBERED = 512
 """Number of remembered blocks, and their length in bytes."""
-
-_HUFFMAN_CODE = "|".join((*HUFFMAN_CODES, ".+"))
-"""Matches the next code in a string of bits, or the incomplete code at its end. It is compiled on first use."""
-
-_PADDING = frozenset("1" * size for size in range(1, 8))
-"""The bits that may fill the last byte of a string (RFC 7541, 5.2)."""
 
 
 class HeaderDecoder:
@@ -154,14 +147,27 @@ def _read_string(block: bytes, at: int) -> tuple[bytes, int]:
 
 
 def _decode_huffman(data: bytes) -> bytes:
-    bits = f"{int.from_bytes(data):0{8 * len(data)}b}" if data else ""
-    codes = re.findall(_HUFFMAN_CODE, bits)
-    if codes and codes[-1] in _PADDING:
-        codes.pop()
-    try:
-        return bytes(HUFFMAN_CODES[code] for code in codes)
-    except (KeyError, ValueError):  # ValueError: EOS is not a byte.
-        raise ValueError("a string has an incomplete Huffman code, or EOS") from None
+    decoded, bits = bytearray(), ""
+    for byte in data:
+        symbols, bits = _decode_byte(bits, byte)
+        decoded += symbols
+    if len(bits) > 7 or "0" in bits:  # Up to seven ones pad the last byte (RFC 7541, 5.2).
+        raise ValueError("a string ends in the middle of a character")
+    return bytes(decoded)
+
+
+@cache  # At most 14 MB: there are 256 incomplete codes, and 256 bytes.
+def _decode_byte(bits: str, byte: int) -> tuple[bytes, str]:
+    """Appends a byte to the bits of an incomplete code. Returns the symbols that it completes, and the bits left."""
+    symbols = bytearray()
+    for bit in f"{byte:08b}":
+        bits += bit
+        if (symbol := HUFFMAN_CODES.get(bits)) is not None:
+            if symbol > 0xFF:
+                raise ValueError("a string contains the EOS symbol")
+            symbols.append(symbol)
+            bits = ""
+    return bytes(symbols), bits
 
 
 @lru_cache(64)  # Small, since a peer may cause long headers.

@@ -44,4 +44,4 @@ STATIC_TABLE = _read_headers()
 """The entries with the indexes 1 to 61."""
 
 HUFFMAN_CODES = _read_codes()
-"""The byte for each code, such as "00011", shortest first. 256 is the end-of-string symbol (EOS)."""
+"""The byte for each code, such as "00011". 256 is the end-of-string symbol (EOS)."""
