@@ -93,7 +93,7 @@ class AsyncioServer(Methods):
         loop = asyncio.get_running_loop()
         sockets = await listen_all(address)
         port: int = sockets[0].getsockname()[1]
-        self._listeners = [Listener(each, lambda: AcceptedConnection(self), self.tls, self.plaintext) for each in sockets]
+        self._listeners = [Listener(each, self._new_connection, self.tls, self.plaintext) for each in sockets]
         self._checking = loop.call_later(_CHECK_INTERVAL, self._check_timeouts)
         return port
 
@@ -121,6 +121,9 @@ class AsyncioServer(Methods):
         closed = [connection.closed for connection in self.connections.all]
         if closed:
             await asyncio.wait(closed, timeout=timeout)
+
+    def _new_connection(self) -> "AcceptedConnection":
+        return AcceptedConnection(self)
 
     def connected(self, connection: "AcceptedConnection") -> None:
         """Counts an established connection."""
