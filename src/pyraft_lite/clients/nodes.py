@@ -80,6 +80,7 @@ class Nodes:
         self._connections = ConnectionGroup(tls)
         self.kept: set[GrpcConnection] = set()  # Only closing ends them.
         self._lost = asyncio.Event()
+        self._choice_timer: asyncio.TimerHandle | None = None
 
     @property
     def failure(self) -> str:
@@ -117,12 +118,14 @@ class Nodes:
             await resolved
             if self._nodes:
                 self._spawn(self._resolve_again())
-                self._spawn(self._stop_waiting())
+                self._choice_timer = asyncio.get_running_loop().call_later(CLUSTER_CHOICE_TIMEOUT, self._stop_waiting)
                 return
         raise ValueError(f"cannot resolve {' or '.join(self._addresses)}")
 
     async def close(self) -> None:
         """Closes all connections, which ends their calls."""
+        if self._choice_timer is not None:
+            self._choice_timer.cancel()
         for node in self._nodes.values():
             self._rest(node)
         for task in self._tasks:
@@ -169,8 +172,7 @@ class Nodes:
                     self._follow(node, 0)
         self._update()
 
-    async def _stop_waiting(self) -> None:
-        await asyncio.sleep(CLUSTER_CHOICE_TIMEOUT)
+    def _stop_waiting(self) -> None:
         self.cluster.waits_for_given = False
         self._update()
 
