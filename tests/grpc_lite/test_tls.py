@@ -503,7 +503,7 @@ def test_files_in_each_others_place_are_named(authority: Authority) -> None:
         Tls(key, certificate, authority.file)
     with pytest.raises(ValueError, match=r"client.pem has a certificate, and no private key"):
         Tls(certificate, certificate, authority.file)
-    with pytest.raises(ValueError, match=r"that in .*other.pem does not belong to .*client.key"):
+    with pytest.raises(ValueError, match=r"certificate in .*other.pem does not belong to .*client.key"):
         Tls(other, key, authority.file)
     certificate.write_bytes(authority.file.read_bytes() + certificate.read_bytes())
     with pytest.raises(ValueError, match=r"client.pem starts with the wrong certificate"):
