@@ -27,8 +27,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from grpc_lite import system
 from grpc_lite.client.channel import Channel
-from grpc_lite.client.connection import GrpcConnection
-from grpc_lite.client.stubs import StubChannel
+from grpc_lite.client.connection import GrpcConnection, StubChannel
 from grpc_lite.http2 import protocol
 from grpc_lite.server import listener, server
 from grpc_lite.server.admission import ServiceLimits
@@ -405,7 +404,7 @@ async def test_a_server_without_file_descriptors_waits_before_it_accepts_again(
                     await asyncio.sleep(0)
             finally:
                 resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
-            assert caplog.messages == ["accepting no connections for 0.1 s: Too many open files"]
+            assert caplog.messages == ["not accepting connections for 0.1 s: Too many open files"]
             assert await call(address, client) == b"hello"
 
 
@@ -504,10 +503,10 @@ def test_files_in_each_others_place_are_named(authority: Authority) -> None:
         Tls(key, certificate, authority.file)
     with pytest.raises(ValueError, match=r"client.pem has a certificate, and no private key"):
         Tls(certificate, certificate, authority.file)
-    with pytest.raises(ValueError, match=r"that in .*other.pem does not belong to .*client.key"):
+    with pytest.raises(ValueError, match=r"certificate in .*other.pem does not belong to .*client.key"):
         Tls(other, key, authority.file)
     certificate.write_bytes(authority.file.read_bytes() + certificate.read_bytes())
-    with pytest.raises(ValueError, match=r"client.pem begins with another certificate"):
+    with pytest.raises(ValueError, match=r"client.pem starts with the wrong certificate"):
         Tls(certificate, key, authority.file)
 
 

@@ -1,6 +1,6 @@
 """Header blocks: encodes and decodes them (HPACK, RFC 7541)."""
 
-from functools import lru_cache
+from functools import cache, lru_cache
 from typing import TypeAlias
 
 from grpc_lite.http2.frames import COMPRESSION_ERROR, ENHANCE_YOUR_CALM, ProtocolError
@@ -29,17 +29,6 @@ _LARGEST_INTEGER = 2**28
 _MAX_REMEMBERED = 128
 _LONGEST_REMEMBERED = 512
 """Number of remembered blocks, and their length in bytes."""
-
-_SHORT_CODES = [
-    next(
-        ((HUFFMAN_CODES[key], size) for size in range(5, 9) if (key := (size, first >> 8 - size)) in HUFFMAN_CODES),
-        None,
-    )
-    for first in range(256)
-]
-"""For each value of eight bits: the byte whose code they begin with, and its length; None if the code is longer."""
-
-_LONG_SIZES = sorted({size for size, _ in HUFFMAN_CODES if size > 8})
 
 
 class HeaderDecoder:
@@ -158,38 +147,27 @@ def _read_string(block: bytes, at: int) -> tuple[bytes, int]:
 
 
 def _decode_huffman(data: bytes) -> bytes:
-    decoded = bytearray()
-    code = length = 0  # The bits that are not decoded yet.
+    decoded, bits = bytearray(), ""
     for byte in data:
-        code, length = code << 8 | byte, length + 8
-        while length >= 8:
-            found = _SHORT_CODES[code >> length - 8] or _find_long_code(code, length)
-            if found is None:
-                break  # The code continues in the next byte.
-            decoded.append(found[0])
-            length -= found[1]
-            code &= (1 << length) - 1
-    while length < 8:  # The rest is filled up with ones.
-        found = _SHORT_CODES[(code + 1 << 8 - length) - 1]
-        if found is None or found[1] > length:
-            break
-        decoded.append(found[0])
-        length -= found[1]
-        code &= (1 << length) - 1
-    if length >= 8 or code != (1 << length) - 1:
-        raise ValueError("a string ends within a character")
+        symbols, bits = _decode_byte(bits, byte)
+        decoded += symbols
+    if len(bits) > 7 or "0" in bits:  # Up to seven ones pad the last byte (RFC 7541, 5.2).
+        raise ValueError("a string ends in the middle of a character")
     return bytes(decoded)
 
 
-def _find_long_code(code: int, length: int) -> tuple[int, int] | None:
-    for size in _LONG_SIZES:
-        if size > length:
-            return None
-        if (symbol := HUFFMAN_CODES.get((size, code >> length - size))) is not None:
+@cache  # At most 14 MB: there are 256 incomplete codes, and 256 bytes.
+def _decode_byte(bits: str, byte: int) -> tuple[bytes, str]:
+    """Appends a byte to the bits of an incomplete code. Returns the symbols that it completes, and the bits left."""
+    symbols = bytearray()
+    for bit in f"{byte:08b}":
+        bits += bit
+        if (symbol := HUFFMAN_CODES.get(bits)) is not None:
             if symbol > 0xFF:
-                raise ValueError("a string contains its end")
-            return symbol, size
-    return None
+                raise ValueError("a string contains the EOS symbol")
+            symbols.append(symbol)
+            bits = ""
+    return bytes(symbols), bits
 
 
 @lru_cache(64)  # Small, since a peer may cause long headers.

@@ -114,7 +114,7 @@ class AsyncioServer(Methods):
         await self._wait_closed(_CANCELLATION)
         for connection in self.connections.all:
             if connection.tasks:
-                logger.warning("stopping while %d cancelled calls still run", connection.tasks)
+                logger.warning("stopping while %d cancelled calls are still running", connection.tasks)
             connection.abort()
 
     async def _wait_closed(self, timeout: float) -> None:
@@ -132,7 +132,7 @@ class AsyncioServer(Methods):
             connection.abort()
             return
         if not self.connections.add(connection):
-            self.refused.write("too many connections: closed the oldest that neither a client nor a node uses")
+            self.refused.write("too many connections: closed the oldest one that no client or node is using")
 
     @property
     def has_too_many_calls(self) -> bool:
@@ -224,7 +224,7 @@ class AcceptedConnection(Http2Protocol[ServerConnection]):
             stream.send_headers(request, ended=True)
         elif isinstance(method := self._server.find(request.by_name[b":path"]), Refusal):
             stream.send_headers(method, ended=True)
-        elif method.clients is not None and (denial := self._deny(method, method.clients)):
+        elif method.service.clients is not None and (denial := self._deny(method, method.service.clients)):
             method.outcomes["PERMISSION_DENIED"] += 1
             stream.send_headers(denial, ended=True)
         elif method.limit.is_reached:
@@ -252,9 +252,9 @@ class AcceptedConnection(Http2Protocol[ServerConnection]):
     def _missing_places(self, method: ServerMethod) -> "Places[AcceptedConnection] | None":
         """Returns the places among which the connection needs one for a call; None if it may make the call already."""
         connections = self._server.connections
-        if method.stays:
+        if method.service.stays:
             return None if self.places is connections.reserved else connections.reserved
-        return connections.clients if self.places is None and method.stays is not None else None
+        return connections.clients if self.places is None and method.service.stays is not None else None
 
     def _identified(self) -> None:
         """Gives a newcomer that still has a watch the place of a client, or ends its calls."""
