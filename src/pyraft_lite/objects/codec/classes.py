@@ -44,7 +44,7 @@ Place = tuple[type | None, str, int]
 
 
 class Lost:
-    """Base of stand-ins for classes and functions that a version lacks. Only removed fields may have them."""
+    """Base of stand-ins for classes, functions and enum members that a version lacks. Only ignored fields have them."""
 
     def __new__(cls, *args: object) -> "Lost":
         return super().__new__(cls)
@@ -68,7 +68,7 @@ class Names:
         self._root = root
         self._home = home or root.__module__
         self._factories: dict[CodeType, list[tuple[FunctionType, Place]]] = {}
-        self._lost: dict[str, ref[type]] = {}
+        self._lost: list[tuple[ref[type], str]] = []  # The stand-ins, each with the error for its use.
 
     def of(self, value: Any) -> tuple[str | None, str]:
         """Returns the module and the name of a class or function.
@@ -86,35 +86,40 @@ class Names:
         return "" if module == self._home else module, name
 
     def find(self, module: str | None, name: str) -> Any:
-        """Returns the class or function with this name. If there is none, returns a stand-in: see ``check_lost``."""
+        """Returns the class or function with this name. If there is none, returns a stand-in."""
         if module is None:
             return STANDARD[name]
         found = _look_up(module or self._home, name) or self._annotated.get(name)
         for each in () if found else lineage_of(self._root):  # It may have moved.
             found = found or _look_up(each.__module__, name)
         if found is None:
-            found = type(name, (Lost,), {})
-            self._lost[f"{module}.{name}" if module else name] = ref(found)
+            return self.stand_in(f"{module}.{name}" if module else name, "define it, or import its module at the start")
+        return found
+
+    def stand_in(self, name: str, advice: str) -> type:
+        """Returns a placeholder for something that this version lacks. ``check_lost`` fails if the state keeps it."""
+        found = type(name, (Lost,), {})
+        text = f"the snapshot needs {name}, which this version of the program lacks: {advice}"
+        self._lost.append((ref(found), text))
         return found
 
     @property
     def has_lost(self) -> bool:
-        """A class or function was not found."""
+        """A stand-in was needed."""
         return bool(self._lost)
 
     def check_lost(self) -> None:
-        """Checks that a decoded state uses no class or function that this version lacks.
+        """Checks that a decoded state uses nothing that this version lacks.
 
         Raises:
-            StorageError: It uses one.
+            StorageError: It has a stand-in.
         """
-        lost, self._lost = self._lost, {}
+        lost, self._lost = self._lost, []
         if lost:
-            gc.collect()  # Deletes the values of removed fields.
-        for name, stand_in in lost.items():
+            gc.collect()  # Deletes the values of ignored fields.
+        for stand_in, text in lost:
             if stand_in() is not None:
-                text = f"the snapshot needs {name}, which this version of the program lacks"
-                raise StorageError(f"{text}: define it, or import its module at the start")
+                raise StorageError(text)
 
     def add_factories(self, kind: type) -> None:
         """Finds the functions that are factories of a ``defaultdict`` in new objects of a class.

@@ -5,13 +5,11 @@ library.
 """
 
 import copyreg
-import gc
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from functools import cached_property, partial
 from itertools import chain, islice
 from typing import Any, NamedTuple
-from weakref import WeakValueDictionary
 from zoneinfo import ZoneInfo
 
 import msgspec
@@ -49,13 +47,6 @@ class Shape(NamedTuple):
     is_simple: bool
 
 
-class _LackingError(StorageError):
-    """Stands in for an enum member or a factory that this version lacks. Only ignored fields may have it."""
-
-    def __call__(self) -> None:
-        raise self
-
-
 class Decoder:
     """Decodes one state.
 
@@ -77,7 +68,6 @@ class Decoder:
     ) -> None:
         self._writers = writers
         self._names, self._root, self._marks = names, type(target), marks or {}
-        self._lacking: WeakValueDictionary[str, StorageError] = WeakValueDictionary()
         self._parts = parts
         self._home = ""  # The module that the data names "", if a base of the root has written it.
         self._target = target  # An empty object whose contents come next.
@@ -107,20 +97,15 @@ class Decoder:
         }
 
     def decode(self) -> Any:
-        """Returns the decoded value.
+        """Returns the decoded value. It may have stand-ins: see ``Names.check_lost``.
 
         Raises:
-            StorageError: This version of the program lacks a class or field of the state.
+            StorageError: This version of the program lacks a field of the state.
         """
-        lacking = self._lacking
         try:
             return self._decode(self._part(0))
         finally:
             vars(self).clear()  # Frees the memory, which would else need a garbage collection: it refers to itself.
-            if lacking:
-                gc.collect()  # Deletes the values of ignored fields.
-            for error in lacking.values():
-                raise error
 
     def _decode(self, value: Any) -> Any:
         kind = type(value)
@@ -189,8 +174,7 @@ class Decoder:
         return found
 
     def _set(self, value: list[Any]) -> set[Any]:
-        found: set[Any] = set()
-        self._objects.append(found)
+        found: set[Any] = self._begin(set)
         found.update(self._rest(value))
         return found
 
@@ -211,21 +195,17 @@ class Decoder:
     def _find(self, module: str | None, name: str) -> Any:
         return self._names.find(self._home if module == "" else module, name)
 
-    def _lack(self, name: str, advice: str) -> StorageError:
-        text = f"the snapshot needs {name}, which this version of the program lacks; {advice}"
-        return self._lacking.setdefault(name, _LackingError(text))
-
     def _member(self, kind: Any, name: str | int) -> Any:
         try:
             return kind[name] if isinstance(name, str) else kind(name)
         except (KeyError, ValueError):
-            return self._lack(f"{kind.__qualname__}.{name}", "if it was renamed, add the old name as an alias")
+            return self._names.stand_in(f"{kind.__qualname__}.{name}", "if it was renamed, keep it as an alias")
 
     def _factory(self, kind: type | None, name: str, depth: int) -> Any:
         owner = kind or self._root
         renamed, removed = changes_of(owner)
         if name in self._marks.get(owner, ()) and name not in {*fields_of(owner), *renamed, *removed}:
-            return self._lack(f"the factory of {owner.__qualname__}.{name}", "install a newer version")
+            return self._names.stand_in(f"the factory of {owner.__qualname__}.{name}", "install a newer version")
         return self._names.factory_at(kind, name, depth)
 
     def _shaped(self, value: list[Any]) -> Any:

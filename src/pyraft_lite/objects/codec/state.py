@@ -86,8 +86,10 @@ class StateCodec:
             object.__delattr__(state, name)
         attributes = new.keys() - fields_of(self._kind).keys()
         marked = self._decode_marks(parts[-1], attributes, home_of(self._kind, writers, ())) if marks else {}
-        Decoder(self._names, parts, state, marked, writers).decode()
-        self._names.check_lost()
+        try:
+            Decoder(self._names, parts, state, marked, writers).decode()
+        finally:  # A stand-in may also be the cause of an error, in the ``__post_init__`` of a Struct.
+            self._names.check_lost()
         missing = new.keys() - _state_of(state).keys()  # Among them those that are new in this version.
         for name, value in (new | _state_of(state)).items():
             with suppress(AttributeError):  # The order must be that of a node that has replayed the log instead.
