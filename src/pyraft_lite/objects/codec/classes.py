@@ -1,17 +1,12 @@
 """Finds the classes and functions of a program by name."""
 
 import gc
-import ipaddress
-import pathlib
 import sys
 import warnings
-from collections import Counter, OrderedDict, defaultdict, deque
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import MISSING, Field, fields, is_dataclass
-from datetime import date, datetime, time, timedelta, timezone
-from decimal import Decimal
-from fractions import Fraction
-from functools import cached_property, partial
+from functools import cached_property
 from itertools import chain, islice
 from types import CodeType, FunctionType
 from typing import Any, cast, get_args, get_type_hints
@@ -20,20 +15,7 @@ from weakref import ref
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.codec.records import attributes_of, changes_of, fields_of, generic_of, is_model, stored_fields
-from pyraft_lite.objects.codec.standard import unfrozen
-
-STANDARD: dict[str, type] = {
-    unfrozen(kind).__name__: unfrozen(kind)
-    for kind in (
-        *(bool, bytearray, bytes, complex, dict, float, frozenset, int, list, range, set, slice, str, tuple),
-        *(Counter, OrderedDict, defaultdict, deque, date, datetime, time, timedelta, timezone, Decimal, Fraction),
-        *(ipaddress.IPv4Address, ipaddress.IPv4Interface, ipaddress.IPv4Network),
-        *(ipaddress.IPv6Address, ipaddress.IPv6Interface, ipaddress.IPv6Network),
-        *(pathlib.PosixPath, pathlib.PurePosixPath, pathlib.PureWindowsPath, partial),
-    )
-}
-"""Data types by name. Their constructors may be called with any arguments, since they change nothing else."""
-
+from pyraft_lite.objects.codec.standard import STANDARD
 
 _DEEPEST = 10
 """Levels of dictionaries whose factories are found. A tree has no end."""

@@ -30,7 +30,7 @@ from zoneinfo import ZoneInfo
 
 import msgspec
 
-from pyraft_lite.objects.codec.classes import STANDARD, Names
+from pyraft_lite.objects.codec.classes import Names
 from pyraft_lite.objects.codec.records import (
     attributes_of,
     fields_of,
@@ -39,7 +39,7 @@ from pyraft_lite.objects.codec.records import (
     is_model,
     stored_fields,
 )
-from pyraft_lite.objects.codec.standard import SCALARS
+from pyraft_lite.objects.codec.standard import SCALARS, STANDARD
 
 # The tags. Higher numbers are definitions. All numbers are part of the format.
 REFERENCE, LIST, TUPLE, SET, FROZENSET, PAIRS, INTEGER, TEXT = range(8)

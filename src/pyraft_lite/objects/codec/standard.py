@@ -38,6 +38,9 @@ def unfrozen(kind: Any) -> Any:
     return kind.__base__ if getattr(kind, "__module__", "") == "freezegun.api" else kind
 
 
+_TIMES = (unfrozen(date), unfrozen(datetime), time, timedelta, timezone)
+
+
 def _write_time(value: datetime | time) -> list[Any]:
     """Returns the local time and its zone: a name, or otherwise the offset in microseconds."""
     zone, offset = value.tzinfo, value.utcoffset()
@@ -78,3 +81,10 @@ CLASSES = {name: kind for kind, name in NAMES.items()}
 
 FACTORIES = {NAMES[kind]: kind for kind in (*SCALARS[1:], *SEQUENCES, *MAPPINGS, Decimal)}
 """The factories of a ``defaultdict`` that travel with it."""
+
+STANDARD: dict[str, type] = {
+    kind.__name__: kind
+    for kind in (*SCALARS, *SEQUENCES, *MAPPINGS, *TEXTS, bytearray, range, slice, Fraction, partial, *_TIMES)
+    if kind not in (NoneType, ZoneInfo)
+}
+"""The data types that a snapshot names without a module. Their constructors are safe to call with any arguments."""
