@@ -8,6 +8,7 @@ from typing import Any
 
 import msgspec
 
+from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.codec.classes import Lost, Names, home_of
 from pyraft_lite.objects.codec.decoder import Decoder
@@ -88,8 +89,11 @@ class StateCodec:
         marked = self._decode_marks(parts[-1], attributes, home_of(self._kind, writers, ())) if marks else {}
         try:
             Decoder(self._names, parts, state, marked, writers).decode()
-        finally:  # A stand-in may also be the cause of an error, in the ``__post_init__`` of a Struct.
-            self._names.check_lost()
+        except Exception as error:
+            if not isinstance(error, StorageError):  # The program's ``__hash__`` may have failed on a stand-in.
+                self._names.check_lost()
+            raise
+        self._names.check_lost()
         missing = new.keys() - _state_of(state).keys()  # Among them those that are new in this version.
         for name, value in (new | _state_of(state)).items():
             with suppress(AttributeError):  # The order must be that of a node that has replayed the log instead.
