@@ -12,7 +12,7 @@ import pytest
 from pyraft_lite import CommandError, Replicated, UpgradeNeededError, command, query
 from pyraft_lite.core.entry import NANOSECONDS, Entry, EntryType
 from pyraft_lite.core.errors import StorageError
-from pyraft_lite.objects.errors import to_exception
+from pyraft_lite.objects.codec.exceptions import to_exception
 from pyraft_lite.objects.messages import (
     RESPONSE_DROPPED,
     SESSION_ENDED,

@@ -1,6 +1,8 @@
 """Carries an exception of a command or query to its caller."""
 
+import builtins
 import linecache
+import sys
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import lru_cache
@@ -8,11 +10,11 @@ from itertools import count
 from traceback import walk_tb
 from typing import Any
 
+from pyraft_lite.objects import errors
 from pyraft_lite.objects.codec.classes import Names
 from pyraft_lite.objects.codec.decoder import Decoder
 from pyraft_lite.objects.codec.encoder import Encoder
 from pyraft_lite.objects.codec.records import attributes_of
-from pyraft_lite.objects.errors import RemoteTraceback, to_exception
 from pyraft_lite.objects.messages import ExactResponse, Raised
 
 MAX_ATTRIBUTE_BYTES = 256 * 1024
@@ -20,6 +22,35 @@ _MAX_CHUNKS = 100
 """An attribute may refer to the whole state. Encoding gives up after this many thousand items."""
 
 _MAX_FRAMES = 30
+
+_PLAIN = (str, int, float, type(None))
+
+_STOPS = ("StopIteration", "StopAsyncIteration")
+"""Exceptions that a coroutine cannot raise."""
+
+
+def describe(kind: type[Any], error: BaseException) -> tuple[str, Sequence[Any]]:
+    """Returns the name of an exception's class, and arguments from which :func:`to_exception` can rebuild it."""
+    name, details = type(error).__name__, [each if isinstance(each, _PLAIN) else str(each) for each in error.args]
+    with suppress(Exception):  # The text may need attributes that are not sent.
+        # Some built-in classes keep their text elsewhere.
+        if str(error) and not str(to_exception(kind, name, details)):
+            return "CommandError", [f"{name}: {error}"]
+    return name, details
+
+
+def to_exception(kind: type[Any], name: str, details: Sequence[Any]) -> Exception:
+    """Returns an exception as 0.11 did: as itself only if its class is built-in or in the module of ``kind``."""
+    for module in (sys.modules.get(kind.__module__), builtins, errors):
+        found = getattr(module, name, None)
+        if isinstance(found, type) and issubclass(found, Exception) and name not in _STOPS:
+            try:
+                error = found.__new__(found, *details)  # Not its constructor, which may have other parameters.
+            except (TypeError, ValueError):
+                break
+            BaseException.__setattr__(error, "args", tuple(details))  # Its class may be frozen.
+            return error
+    return errors.CommandError(": ".join([name, *map(str, details)]))
 
 
 def pack_exception(kind: type, error: BaseException, home: str = "") -> Raised | None:
@@ -33,8 +64,7 @@ def pack_exception(kind: type, error: BaseException, home: str = "") -> Raised |
     names = Names(kind, home)
     try:
         module, name = names.of(type(error))
-        _, args, *state = _builtin_base(type(error)).__reduce__(error)
-        attributes = {**attributes_of(error), **(state[0] if state else {})}
+        args, attributes = _contents_of(error, type(error))
         for slot in ("name", "filename"):  # Built-in classes have them outside of their arguments.
             if hasattr(_builtin_base(type(error)), slot) and getattr(error, slot) is not None:
                 attributes.setdefault(slot, getattr(error, slot))
@@ -42,6 +72,12 @@ def pack_exception(kind: type, error: BaseException, home: str = "") -> Raised |
         return Raised(module or "", name, packed, {name: _pack(names, each) for name, each in attributes.items()})
     except Exception:  # Its class has no name, or its own code fails.
         return None
+
+
+def _contents_of(error: Exception, kind: type) -> tuple[Sequence[Any], dict[str, Any]]:
+    """Returns the arguments and attributes of an exception of the class ``kind``, without its own ``__reduce__``."""
+    _, args, *state = _builtin_base(kind).__reduce__(error)
+    return args, {**attributes_of(error), **(state[0] if state else {})}
 
 
 def _pack(names: Names, value: Any) -> tuple[bytes, ...]:
@@ -81,7 +117,7 @@ def unpack_exception(kind: type, response: ExactResponse, home: str = "") -> Exc
             error = _rebuild(kind, home, raised, response.details, type(error), lost)
     if response.trace:
         note = f"\nThese attributes could not be sent: {', '.join(lost)}" if lost else ""
-        cause = RemoteTraceback(f"on the node (most recent call last):\n{response.trace}{note}")
+        cause = errors.RemoteTraceback(f"on the node (most recent call last):\n{response.trace}{note}")
         BaseException.__setattr__(error, "__cause__", cause)  # Its class may be frozen.
     return error
 
@@ -140,8 +176,7 @@ class _Unnoticed:
 @lru_cache(1024)
 def _both(own: Any, legacy: Any) -> type:
     def reduce(error: Exception) -> tuple[Any, ...]:  # This class has no name for pickle, which Celery uses.
-        _, args, *state = _builtin_base(own).__reduce__(error)
-        return _construct, (own, legacy, args, {**attributes_of(error), **(state[0] if state else {})})
+        return _construct, (own, legacy, *_contents_of(error, own))
 
     names = {"__module__": own.__module__, "__qualname__": own.__qualname__, "__reduce__": reduce}
     return type(own.__name__, (_Unnoticed, legacy) if issubclass(legacy, own) else (_Unnoticed, own, legacy), names)

@@ -13,8 +13,8 @@ import msgspec
 from grpc_lite import system
 from grpc_lite.logs import LimitedLog
 from pyraft_lite.objects.base import Base
-from pyraft_lite.objects.codec.exceptions import format_frames, pack_exception
-from pyraft_lite.objects.errors import CommandError, describe
+from pyraft_lite.objects.codec.exceptions import describe, format_frames, pack_exception
+from pyraft_lite.objects.errors import CommandError
 from pyraft_lite.objects.messages import ExactResponse, Response
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.server.impurity import is_application
