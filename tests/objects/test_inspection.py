@@ -82,7 +82,7 @@ IMPURE = {
     "random.random(): use self.log.random()": lambda log: random.random(),
     "random.choice(): use self.log.random()": lambda log: random.choice("ab"),
     "random.seed(): use self.log.random()": lambda log: random.Random(),
-    "secrets.token_hex(): make the secret in the client": lambda log: secrets.token_hex(),
+    "secrets.token_hex(): generate the secret in the client": lambda log: secrets.token_hex(),
     "uuid.uuid4(): use self.log.uuid()": lambda log: uuid.uuid4(),
     "dataclass | uuid.uuid4(): use self.log.uuid()": lambda log: Order(),
     "pydantic | uuid.uuid4(): use self.log.uuid()": lambda log: Ticket(),

@@ -180,7 +180,7 @@ def test_a_named_tuple_that_a_version_cannot_make_is_named(upgrade):
         state.a = vars(sys.modules["versions"])["Point"](1)
 
     lines = f"class Point(NamedTuple):\n    x: int\n{TASK}a: Any = None"
-    with pytest.raises(StorageError, match=r"has a Point that this version of the program cannot make: .*'y'"):
+    with pytest.raises(StorageError, match=r"has a Point that this version of the program cannot construct: .*'y'"):
         upgrade(lines, lines.replace("x: int", "x: int\n    y: int"), choose)
 
 

@@ -252,7 +252,7 @@ class Decoder:
         try:
             self._objects[number] = found = kind(*args) if value[0] == tags.CALL else kind.__new__(kind, *args)
         except TypeError as error:  # From a NamedTuple, for example.
-            text = f"the snapshot has a {kind.__qualname__} that this version of the program cannot make: {error}"
+            text = f"the snapshot has a {kind.__qualname__} that this version of the program cannot construct: {error}"
             raise StorageError(text) from None
         state, items, pairs = parts
         if state is not None:

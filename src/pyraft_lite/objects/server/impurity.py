@@ -20,7 +20,7 @@ _ADVICE = {
     r"time\.(time|monotonic|perf_counter|process_time|clock_gettime)(_ns)?": "use self.log.time",
     r"datetime\.(now|utcnow|today)|date\.today": "use self.log.now",
     r"_?uuid\.(uuid[14678]|generate_time_safe)": "use self.log.uuid()",
-    r"secrets\.\w+": "make the secret in the client, and pass it",
+    r"secrets\.\w+": "generate the secret in the client, and pass it",
     r"posix\.(urandom|getrandom)|random\.(random|getrandbits|seed)": "use self.log.random()",
     r"_?io\.open|(TextIOWrapper|Buffered\w+)\.(read|write)\w*|time\.sleep|_sqlite3\.connect|_posixsubprocess\.\w+"
     r"|posix\.(open|read|write|l?stat|listdir|scandir|mkdir|remove|unlink|rename|replace|system|posix_spawn)"

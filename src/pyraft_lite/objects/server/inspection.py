@@ -77,7 +77,7 @@ class Inspector:
             self._warn(code.co_filename, code.co_firstlineno, text)
         elif places := [each for each in walk_tb(error.__traceback__) if is_application(each[0], module)]:
             text = f"the command {method.name} changed {field} and then raised {type(error).__name__}"
-            self._warn(places[-1][0].f_code.co_filename, places[-1][1], f"{text}; the change remains, so check first")
+            self._warn(places[-1][0].f_code.co_filename, places[-1][1], f"{text}; there is no rollback: validate first")
 
     def _warn(self, file: str, line: int, text: str) -> None:
         if (file, line) in self._reported:

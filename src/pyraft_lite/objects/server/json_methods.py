@@ -70,7 +70,7 @@ class JsonMethod:
                 text = str(unpack_exception(self._kind, response)).encode(errors="backslashreplace").decode()
                 return Outcome(raised=Raised(type=name, message=text[:100_000]))
             if len(result := self._result.dump(self.method.decode_result(response))) > MAX_RESULT_BYTES:
-                raise ValueError(f"it has {len(result)} bytes, at most {MAX_RESULT_BYTES}")
+                raise ValueError(f"it has {len(result)} bytes, but the limit is {MAX_RESULT_BYTES}")
             return Outcome(result=result)
         except Exception as error:  # A status would say that the method did not run.
             text = f"{self.method.name} ran, but its outcome cannot be sent as JSON: {error!r:.1000}"
