@@ -21,9 +21,10 @@ from pyraft_lite.locks import Locks
 from pyraft_lite.objects.codec.digests import Round, compare
 from pyraft_lite.objects.codec.exceptions import unpack_exception
 from pyraft_lite.objects.codec.state import StateCodec
-from pyraft_lite.objects.messages import ClusterVersion, ExactResponse, Member
+from pyraft_lite.objects.messages import ClusterVersion, ExactResponse, Member, Raised
 from pyraft_lite.objects.methods import methods_of
 from pyraft_lite.objects.server import serving
+from pyraft_lite.objects.server.json_methods import JsonMethod
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.testing.processes import free_ports
 from pyraft_lite.testing.simulation import play, simulate
@@ -296,6 +297,12 @@ def test_a_combined_client_avoids_the_nodes_of_a_base_that_it_hides():
 def test_a_legacy_exception_arrives_from_the_module_of_its_base():
     error = unpack_exception(App, ExactResponse(error="NotFoundError", details=("a",)), flags.__name__)
     assert (type(error), error.args) == (flags.NotFoundError, ("a",))
+
+
+def test_a_json_call_has_the_message_of_the_exception_from_the_module_of_its_base(monkeypatch):
+    monkeypatch.setattr(flags.NotFoundError, "__str__", lambda _: "no such flag")
+    response = ExactResponse(error="NotFoundError", raised=Raised("", "NotFoundError", [], {}))
+    assert JsonMethod(App, methods_of(App)["disable"]).outcome(response).raised.message == "no such flag"
 
 
 # -- upgrades ----------------------------------------------------------------------------------------------------------

@@ -67,7 +67,8 @@ class JsonMethod:
         try:
             if response.error:
                 name = response.raised.name.rpartition(".")[2] if response.raised else response.error
-                text = str(unpack_exception(self._kind, response)).encode(errors="backslashreplace").decode()
+                raised = unpack_exception(self._kind, response, self.method.function.__module__)
+                text = str(raised).encode(errors="backslashreplace").decode()
                 return Outcome(raised=Raised(type=name, message=text[:100_000]))
             if len(result := self._result.dump(self.method.decode_result(response))) > MAX_RESULT_BYTES:
                 raise ValueError(f"it has {len(result)} bytes, but the limit is {MAX_RESULT_BYTES}")
