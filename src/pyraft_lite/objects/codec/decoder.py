@@ -199,7 +199,8 @@ class Decoder:
         try:
             return kind[name] if isinstance(name, str) else kind(name)
         except (KeyError, ValueError):
-            return self._names.stand_in(f"{kind.__qualname__}.{name}", "if it was renamed, keep it as an alias")
+            advice = "if it was renamed, add the old name as an alias"
+            return self._names.stand_in(f"{kind.__qualname__}.{name}", advice)
 
     def _factory(self, kind: type | None, name: str, depth: int) -> Any:
         owner = kind or self._root
