@@ -212,14 +212,14 @@ def test_a_command_that_raises_after_a_change_is_reported_with_the_line(recwarn)
 
 
 def test_the_cost_of_comparisons_is_linear_in_the_calls():
-    def cost(calls):
+    def encoded_bytes(calls):
         log = Log(ObjectMachine(Shop))
         inspector = log.machine.runner.inspector = Inspector(is_test=True)
         for number in range(1, calls):
             log.call(number, "add", str(number))
-        return inspector._costs["add"]
+        return inspector._encoded_bytes["add"]
 
-    assert 0 < cost(4000) < 4 * cost(1000)
+    assert 0 < encoded_bytes(4000) < 4 * encoded_bytes(1000)
 
 
 def test_a_simulation_reports_a_place_once_for_all_nodes(recwarn):

@@ -2,23 +2,25 @@
 
 import inspect
 import logging
-import sys
 import warnings
 from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from traceback import walk_tb
+from typing import Any
 
 from pyraft_lite.objects.base import Base
-from pyraft_lite.objects.codec.digests import Round
+from pyraft_lite.objects.codec.classes import Names
+from pyraft_lite.objects.codec.encoder import Encoder
+from pyraft_lite.objects.codec.records import attributes_of, fields_of
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.server.impurity import ImpurityProfiler, is_application
 
 FIRST_CALLS = 5
 """Calls of each command that a node inspects after its start."""
 
-FREE_COST, COST_PER_CALL = 50_000, 10
-"""What a test may spend on digests of the state for each method: at first, and per call. So long tests stay linear."""
+FREE_BYTES, BYTES_PER_CALL = 50_000, 10
+"""How much of the state a test encodes for each method: at first, and per call. This keeps a long test linear."""
 
 logger = logging.getLogger("node")
 
@@ -34,7 +36,7 @@ class Inspector:
         self._is_test = is_test
         self._index = 0  # Of the last command that was inspected.
         self._calls: Counter[str] = Counter()
-        self._costs: Counter[str] = Counter()
+        self._encoded_bytes: Counter[str] = Counter()
         self._reported: set[tuple[str, int]] = set()
 
     def begin(self, method: Method, state: Base) -> Callable[[BaseException | None], None]:
@@ -46,8 +48,8 @@ class Inspector:
                 return _do_nothing
             self._index = state.log.index
         self._calls[method.name] += 1
-        allowance = FREE_COST + COST_PER_CALL * self._calls[method.name]
-        before = self._digests(method, state) if self._is_test and self._costs[method.name] < allowance else {}
+        allowance = FREE_BYTES + BYTES_PER_CALL * self._calls[method.name]
+        before = self._encode(method, state) if self._is_test and self._encoded_bytes[method.name] < allowance else {}
         profiler = ImpurityProfiler(method.function.__module__)
 
         def finish(error: BaseException | None) -> None:
@@ -55,7 +57,7 @@ class Inspector:
             for file, line, text in profiler.findings:
                 self._warn(file, line, f"the command {method.name} can make the replicas diverge, since it {text}")
             if before and (error is not None or not method.is_command):
-                after = self._digests(method, state)
+                after = self._encode(method, state)
                 if changed := [name for name in after if after[name] != before.get(name)]:
                     self._warn_of_change(method, f"{type(state).__name__}.{changed[0]}", error)
 
@@ -63,12 +65,14 @@ class Inspector:
             profiler.start()
         return finish
 
-    def _digests(self, method: Method, state: Base) -> dict[str, int]:
-        """Returns the digest of each field that the nodes compare."""
-        round = Round(state)
-        parts = round.advance(sys.maxsize).parts
-        self._costs[method.name] += sum(round.costs.values())
-        return {name: part.digest for name, part in parts.items()}
+    def _encode(self, method: Method, state: Base) -> dict[str, bytes]:
+        encoded, names = {}, Names(type(state))
+        for name, value in _declared(state).items():
+            encoded[name] = b""
+            with suppress(Exception):  # A snapshot reports values that cannot be stored.
+                encoded[name] = b"".join(_FieldEncoder(names).encode(value))
+            self._encoded_bytes[method.name] += 50 + len(encoded[name])  # An encoder costs as much as 50 bytes.
+        return encoded
 
     def _warn_of_change(self, method: Method, field: str, error: BaseException | None) -> None:
         code, module = inspect.unwrap(method.function).__code__, method.function.__module__
@@ -91,3 +95,24 @@ class Inspector:
 
 
 def _do_nothing(error: BaseException | None) -> None: ...
+
+
+class _FieldEncoder(Encoder):
+    """Encodes records without the attributes that are not fields, such as caches."""
+
+    def _rule_for(self, kind: type, value: Any) -> Callable[[Any], Any]:
+        return self._record if fields_of(kind) else super()._rule_for(kind, value)
+
+    def _record(self, value: Any) -> list[Any]:
+        return self._reference(value) or [type(value).__name__, *map(self._encode, _declared(value).values())]
+
+    def _function(self, value: Any) -> list[Any]:
+        return [value.__qualname__]
+
+
+def _declared(record: Any) -> dict[str, Any]:
+    """Returns the fields of an object, except those with ``compare=False``; if it has none, all attributes."""
+    fields, attributes = fields_of(type(record)), attributes_of(record)
+    ignored = {name for name, each in getattr(record, "__dataclass_fields__", {}).items() if not each.compare}
+    ignored |= {"log"} if isinstance(record, Base) else set()
+    return {name: attributes.get(name) for name in fields or attributes if name not in ignored}
