@@ -72,7 +72,7 @@ class Schema:
         if isinstance(hint, typing.TypeVar) and (bound := scope.variables.get(hint)):
             return bound
         form = Form(tuple(self._options(hint, scope)))
-        vars(form)["hint"] = hint
+        form.hint = hint
         for name, options in form.by_name.items():
             if name.startswith(OWN) and len({self.classes.get(each.layout) for each in options}) > 1:
                 self.problems[f"a union has two classes named {name[1:]}: rename one of them"] = True
@@ -191,7 +191,7 @@ class Schema:
         for name, field in fields.items():
             if scope.is_in_model and type(field.constant) in SCALARS:  # pydantic does not validate ``id: int = None``.
                 forms[name] = Form((*forms[name].options, self._literal(field.constant, scope)))
-                vars(forms[name])["hint"] = hints[name]
+                forms[name].hint = hints[name]
         renamed, removed = changes_of(kind)
         late = (
             [each.name for each in dataclasses.fields(kind) if not each.init] if dataclasses.is_dataclass(kind) else []

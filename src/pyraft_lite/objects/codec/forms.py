@@ -5,7 +5,7 @@ the forms of a member that runs a different version of the program.
 """
 
 from functools import cached_property
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 
@@ -49,10 +49,7 @@ class Form(msgspec.Struct, array_like=True, dict=True):
     """
 
     options: tuple[Option, ...]
-
-    @cached_property
-    def hint(self) -> Any:
-        return Any
+    hint = cast(Any, Any)  # Not annotated, which would make it a field.
 
     @cached_property
     def is_constrained(self) -> bool:
