@@ -8,6 +8,7 @@ from typing import Any
 
 import msgspec
 
+from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.codec.classes import Lost, Names, home_of
 from pyraft_lite.objects.codec.decoder import Decoder
@@ -86,7 +87,12 @@ class StateCodec:
             object.__delattr__(state, name)
         attributes = new.keys() - fields_of(self._kind).keys()
         marked = self._decode_marks(parts[-1], attributes, home_of(self._kind, writers, ())) if marks else {}
-        Decoder(self._names, parts, state, marked, writers).decode()
+        try:
+            Decoder(self._names, parts, state, marked, writers).decode()
+        except Exception as error:
+            if not isinstance(error, StorageError):  # The program's ``__hash__`` may have failed on a stand-in.
+                self._names.check_lost()
+            raise
         self._names.check_lost()
         missing = new.keys() - _state_of(state).keys()  # Among them those that are new in this version.
         for name, value in (new | _state_of(state)).items():
