@@ -17,7 +17,7 @@ from grpc_lite.client.channel import Channel
 from pyraft_lite import RaftError, Replicated, command, idempotency_key
 from pyraft_lite.admin import inspection, raftadmin
 from pyraft_lite.admin.backup import from_best_member
-from pyraft_lite.admin.entrance import FORWARD_TO
+from pyraft_lite.admin.entrance import FORWARD_TO, Target
 from pyraft_lite.node.services.interceptor import FORWARDED
 from pyraft_lite.objects.server import inspect_service, serving
 from pyraft_lite.pb.raft_inspect_pb2 import DumpRequest, LogRequest
@@ -188,7 +188,7 @@ def test_a_follower_is_asked_and_a_broken_stream_does_not_look_complete(capsysbi
         await world.form()
         await write(world, "x" * 1000, times=30_000)
         with pytest.raises(RaftError, match="the output is incomplete"):
-            await from_best_member(world.target, None, 10, "dump", partial(inspection._print, call))
+            await from_best_member(Target(world.target, None, 10), "dump", partial(inspection._print, call))
 
     play(story, [NODE])
     assert capsysbinary.readouterr().out.endswith(b"\n(incomplete)\n")

@@ -5,6 +5,7 @@ from grpc_health.v1.health_pb2_grpc import add_HealthServicer_to_server
 
 from grpc_lite import addresses
 from grpc_lite.addresses import AddressInfo, resolve, split_address
+from pyraft_lite.admin.entrance import Target
 from pyraft_lite.admin.status_table import show
 from pyraft_lite.clients import targets
 from pyraft_lite.node.services.cluster_status import StatusService
@@ -28,7 +29,7 @@ async def test_raftadmin_waits_for_a_slow_name_server(monkeypatch, capsys):
     monkeypatch.setattr(addresses, "resolve", look_up)
     monkeypatch.setattr(targets, "resolve", look_up)
     async with serving(ScriptedRaft()) as address:
-        await show(address.replace("127.0.0.1", "name"), None, 10, False, False)
+        await show(Target(address.replace("127.0.0.1", "name"), None, 10), False, False)
     assert capsys.readouterr().out.startswith("no cluster: this node has no data")
 
 

@@ -8,6 +8,7 @@ import shutil
 import pytest
 
 from examples.counter import Counter
+from pyraft_lite.admin.entrance import Target
 from pyraft_lite.admin.status_table import ask_all
 from pyraft_lite.objects.server.command_line import read_arguments
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
@@ -37,7 +38,7 @@ async def printed(world, caplog, pattern):
 
 
 async def status(target):
-    return await ask_all(target, None, 10)
+    return await ask_all(Target(target, None, 10))
 
 
 async def wait_until_healthy(world):

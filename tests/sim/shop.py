@@ -19,6 +19,7 @@ from pyraft_lite import (
     query,
 )
 from pyraft_lite.admin.backup import save
+from pyraft_lite.admin.entrance import Target
 from pyraft_lite.core import State
 from pyraft_lite.locks import LockLostError, Locks
 from pyraft_lite.node.options import NodeOptions
@@ -300,7 +301,7 @@ class Customers:
         file = directory / f"{next(self._numbers)}.backup"
         acknowledged = {order for order, (times, _) in self.expected.items() if times}
         try:
-            await save(target, None, 10, file)
+            await save(Target(target, None, 10), file)
         except (CallError, RaftError):
             return
         lost = sorted(acknowledged - read_backup(file).orders.keys())

@@ -19,9 +19,8 @@ import grpc
 from grpc_lite import system
 from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.status import CallError
-from grpc_lite.tls import Tls
 from pyraft_lite.admin.comparison import DIFFERENT, EQUAL
-from pyraft_lite.admin.entrance import reach, reach_leader
+from pyraft_lite.admin.entrance import Target, reach, reach_leader
 from pyraft_lite.admin.status_table import ask_all
 from pyraft_lite.clients.leader_channel import RAFT_LEADER
 from pyraft_lite.clients.targets import parse_target
@@ -48,7 +47,7 @@ STALE_ATTEMPTS = 10
 @click.option("--stale", is_flag=True, help="Need no quorum: save the most advanced node, which may lack writes.")
 @click.argument("file", type=UserPath())
 @click.pass_obj
-def backup(connection: tuple[str, Tls | None, float], stale: bool, file: Path) -> None:
+def backup(target: Target, stale: bool, file: Path) -> None:
     """Writes the state of the cluster to FILE, or to the standard output if FILE is "-", with every write that was
     acknowledged before.
 
@@ -57,7 +56,7 @@ def backup(connection: tuple[str, Tls | None, float], stale: bool, file: Path) -
     if str(file) == "-" and os.isatty(1):
         raise RaftError("a terminal cannot hold a backup: name a file, or add | or >")
     try:
-        run_process(_save_until_signal(*connection, file, stale))
+        run_process(_save_until_signal(target, file, stale))
     except CallError as error:
         if error.code() is not grpc.StatusCode.UNIMPLEMENTED:
             raise
@@ -67,24 +66,24 @@ def backup(connection: tuple[str, Tls | None, float], stale: bool, file: Path) -
         raise click.Abort from None
 
 
-async def _save_until_signal(target: str, tls: Tls | None, timeout: float, file: Path, stale: bool) -> None:
+async def _save_until_signal(target: Target, file: Path, stale: bool) -> None:
     stop = cast(asyncio.Task[None], asyncio.current_task()).cancel
     for each in stop_signals():
         if _is_stream(file):  # Its reader may hang.
             signal.signal(each, signal.SIG_DFL)
         else:  # No temporary file stays.
             asyncio.get_running_loop().add_signal_handler(each, stop)
-    await (save_stale if stale else save)(target, tls, timeout, file)
+    await (save_stale if stale else save)(target, file)
 
 
-async def save_stale(target: str, tls: Tls | None, timeout: float, file: Path) -> None:
+async def save_stale(target: Target, file: Path) -> None:
     """Writes the entries that the most advanced node at ``target`` knows to be committed. Needs no leader."""
-    deadline = system.monotonic() + timeout
+    deadline = system.monotonic() + target.timeout
     with ExitStack() as opened:
         for _ in range(STALE_ATTEMPTS):
             # A connection stays with its node, even behind a load balancer.
-            nodes = [opened.enter_context(GrpcConnection(each, tls)) for each in parse_target(target)]
-            calls = (RaftStatusStub(each).Node(NodeRequest(), timeout=timeout) for each in nodes)
+            nodes = [opened.enter_context(GrpcConnection(each, target.tls)) for each in parse_target(target.nodes)]
+            calls = (RaftStatusStub(each).Node(NodeRequest(), timeout=target.timeout) for each in nodes)
             answers = dict(zip(nodes, await asyncio.gather(*calls, return_exceptions=True), strict=True))
             usable = {node: x for node, x in answers.items() if isinstance(x, NodeResponse) and x.commit_index}
             if usable or system.monotonic() > deadline:
@@ -111,21 +110,19 @@ async def save_stale(target: str, tls: Tls | None, timeout: float, file: Path) -
                 return
 
 
-async def save(target: str, tls: Tls | None, timeout: float, file: Path) -> None:
+async def save(target: Target, file: Path) -> None:
     """Writes a backup (G9).
 
     Raises:
         CallError: No node could send it.
         StorageError: The file cannot be written.
     """
-    source = await from_best_member(target, tls, timeout, "backup", partial(_receive, file=file), file)
+    source = await from_best_member(target, "backup", partial(_receive, file=file), file)
     click.echo(f"{file} holds the state of {source}", err=True)
 
 
 async def from_best_member(
-    target: str,
-    tls: Tls | None,
-    timeout: float,
+    target: Target,
     noun: str,
     receive: Callable[[GrpcConnection, int], Awaitable[None]],
     file: Path = Path("stale.backup"),
@@ -140,17 +137,17 @@ async def from_best_member(
         receive: Takes a connection to the member, and an index that follows all acknowledged writes.
         file: The stale backup to suggest if there is no quorum.
     """
-    check = partial(_require_quorum, target, tls, timeout, file)
-    async with reach_leader(target, RAFT_LEADER, tls, timeout, check) as leader:
-        index = await _acknowledged(leader, timeout, check)
-        status: ClusterResponse = await RaftStatusStub(leader).Cluster(ClusterRequest(), timeout=timeout)
+    check = partial(_require_quorum, target, file)
+    async with reach_leader(target, RAFT_LEADER, check) as leader:
+        index = await _acknowledged(leader, target.timeout, check)
+        status: ClusterResponse = await RaftStatusStub(leader).Cluster(ClusterRequest(), timeout=target.timeout)
     # Under other roles, a node of a different cluster or an empty node answers at the member's address.
     members = [each for each in status.members if not each.error and each.node.role in ("Follower", "Leader")]
     ranks = {EQUAL: -1, DIFFERENT: 1}
     members.sort(key=lambda each: (ranks.get(each.comparison.outcome, 0), each.node.role == "Leader", each.lag))
     for number, member in enumerate(members, 1):
         try:
-            with await reach(member, target, tls, timeout) as node:
+            with await reach(member, target) as node:
                 await receive(node, index)
         except CallError as error:
             if number == len(members):
@@ -164,13 +161,13 @@ async def from_best_member(
     raise RaftError(f"no member can send a {noun}: {status.verdict}")
 
 
-async def _require_quorum(target: str, tls: Tls | None, timeout: float, file: Path) -> None:
+async def _require_quorum(target: Target, file: Path) -> None:
     """Raises a RaftError if too few voters run, so that waiting for an election is pointless."""
-    status = await ask_all(target, tls, timeout)
+    status = await ask_all(target)
     voters = [each for each in status.members if each.suffrage == "Voter"]
     running = sum(each.node.role in ("Follower", "Candidate", "Leader") for each in voters)
     if status.health == ClusterResponse.UNAVAILABLE and voters and 2 * running <= len(voters):
-        command = shlex.join(["raftadmin", *flags_for(tls), target, "backup", "--stale", str(file)])
+        command = shlex.join(["raftadmin", *flags_for(target.tls), target.nodes, "backup", "--stale", str(file)])
         step = f"to save what a node has, which may lack the last writes, run: {command}"
         raise RaftError(f"no quorum: {running} of {len(voters)} voters can be reached; {step}")
 

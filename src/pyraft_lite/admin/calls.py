@@ -13,7 +13,7 @@ import msgspec
 from grpc import StatusCode
 
 from grpc_lite.status import CallError
-from grpc_lite.tls import Tls
+from pyraft_lite.admin.entrance import Target
 from pyraft_lite.admin.status_table import output_option
 from pyraft_lite.clients.leader_channel import RETRIED, LeaderChannel
 from pyraft_lite.core.errors import NotLeaderError, RaftError, TransferInProgressError
@@ -36,9 +36,9 @@ _NO_SERVICE = (
 @click.command("raftadmin TARGET methods")
 @output_option
 @click.pass_obj
-def methods(connection: tuple[str, Tls | None, float], output: str) -> None:
+def methods(target: Target, output: str) -> None:
     """Lists the commands and queries of a replicated class. The JSON output has their JSON Schemas."""
-    found = run_process(Caller(*connection).send("Describe", pb.DescribeRequest()))
+    found = run_process(Caller(target).send("Describe", pb.DescribeRequest()))
     described = []
     for each in found.methods:
         kind = pb.MethodDescription.Kind.Name(each.kind).lower().replace("_", " ")
@@ -58,9 +58,7 @@ def methods(connection: tuple[str, Tls | None, float], output: str) -> None:
 @click.argument("method")
 @click.argument("arguments", nargs=-1, metavar="[NAME=VALUE]...")
 @click.pass_obj
-def call(
-    connection: tuple[str, Tls | None, float], idempotency_key: str | None, method: str, arguments: tuple[str, ...]
-) -> None:
+def call(target: Target, idempotency_key: str | None, method: str, arguments: tuple[str, ...]) -> None:
     """Calls a command or query of a replicated class, and prints its result as JSON.
 
     VALUE is text if the parameter accepts text, and otherwise JSON. In NAME:=VALUE, it is always JSON.
@@ -69,7 +67,7 @@ def call(
     """
     if idempotency_key == "":
         raise click.BadParameter("it must not be empty", param_hint="--idempotency_key")
-    caller, key = Caller(*connection), idempotency_key or str(uuid4())
+    caller, key = Caller(target), idempotency_key or str(uuid4())
     found = run_process(caller.send("Describe", pb.DescribeRequest()))
     described = next((each for each in found.methods if each.name == method), None)
     if described is None:
@@ -135,14 +133,14 @@ class Caller:
         may_have_run: An attempt of the last request has an unknown outcome.
     """
 
-    def __init__(self, target: str, tls: Tls | None, timeout: float) -> None:
-        self._target, self._tls, self._timeout = target, tls, timeout
+    def __init__(self, target: Target) -> None:
+        self._target = target
         self.may_have_run = False
 
     async def send(self, rpc: str, request: Any) -> Any:
         """Retries a request until the timeout. Raises a RaftError if it fails."""
-        deadline, self.may_have_run, reason = monotonic() + self._timeout, False, ""
-        async with LeaderChannel(self._target, None, self._tls) as channel:
+        deadline, self.may_have_run, reason = monotonic() + self._target.timeout, False, ""
+        async with LeaderChannel(self._target.nodes, None, self._target.tls) as channel:
             while (left := deadline - monotonic()) > 0:
                 earlier = self.may_have_run
                 try:
@@ -157,10 +155,10 @@ class Caller:
                     )
                     self.may_have_run = earlier or (code.name in _AMBIGUOUS and not is_refusal)
                     if code is StatusCode.UNIMPLEMENTED:
-                        raise RaftError(f"cannot call {self._target}: {_NO_SERVICE}") from None
+                        raise RaftError(f"cannot call {self._target.nodes}: {_NO_SERVICE}") from None
                     # FAILED_PRECONDITION passes when the last member of a new cluster has started.
                     if code not in (*RETRIED, StatusCode.DEADLINE_EXCEEDED, StatusCode.FAILED_PRECONDITION):
                         raise RaftError(details) from None
                     reason = (error.had_no_effect and channel.failure) or details
                 await asyncio.sleep(RETRY_INTERVAL)
-        raise RaftError(f"no result from {self._target} within {self._timeout:g} s: {reason}")
+        raise RaftError(f"no result from {self._target.nodes} within {self._target.timeout:g} s: {reason}")

@@ -5,6 +5,7 @@ import os
 import shutil
 import tempfile
 from collections.abc import Iterator
+from contextlib import closing
 from datetime import datetime
 from pathlib import Path
 
@@ -53,16 +54,13 @@ def _check_node(directory: Path) -> Iterator[str]:
             snapshots.open(meta.id).close()
         for damage in snapshots.unreadable():
             raise damage
-        store = JournaledStore(copy, "")
-        try:
+        with closing(JournaledStore(copy, "")) as store:
             first, last = store.log_start().index + 1, store.last_index()
             yield f"{directory} is whole: a node with the entries {first} to {last}, in term {store.hard_state().term}"
             for meta in snapshots.list():
                 yield f"  snapshot: {_describe(meta)}"
             configurations = [Configuration.decode(store.entries(at, at, 0)[0].data) for at in store.configurations()]
             yield from _members([*(meta.configuration for meta in snapshots.list()[:1]), *configurations][-1])
-        finally:
-            store.close()
 
 
 def _temporary_directory() -> "tempfile.TemporaryDirectory[str]":

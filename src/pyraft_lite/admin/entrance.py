@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import ExitStack, asynccontextmanager
+from dataclasses import dataclass, replace
 
 import grpc
 
@@ -26,14 +27,29 @@ class NoNodeError(RaftError):
     """The leader, or any node, was not found in time."""
 
 
-async def reach(member: Member, target: str, tls: Tls | None, timeout: float) -> GrpcConnection:
+@dataclass(frozen=True, slots=True)
+class Target:
+    """The nodes that a command addresses, and how to call them.
+
+    Attributes:
+        nodes: Their addresses, as the user typed them.
+        timeout: Seconds for finding a node, and for each call.
+    """
+
+    nodes: str
+    tls: Tls | None
+    timeout: float
+
+
+async def reach(member: Member, target: Target) -> GrpcConnection:
     """Returns a connection on which ``member`` answers, or raises the last CallError. The caller closes it."""
     failure = CallError(grpc.StatusCode.UNAVAILABLE, f"a different node answers at {member.address}")
-    for address in (member.address, *parse_target(target)):
+    metadata = ((FORWARD_TO, member.id.encode()),)
+    for address in (member.address, *parse_target(target.nodes)):
         with ExitStack() as undo:
-            connection = undo.enter_context(GrpcConnection(address, tls, metadata=((FORWARD_TO, member.id.encode()),)))
+            connection = undo.enter_context(GrpcConnection(address, target.tls, metadata=metadata))
             try:
-                found = await RaftStatusStub(connection).Node(NodeRequest(), timeout=timeout)
+                found = await RaftStatusStub(connection).Node(NodeRequest(), timeout=target.timeout)
             except CallError as error:
                 failure = error
                 continue
@@ -45,19 +61,15 @@ async def reach(member: Member, target: str, tls: Tls | None, timeout: float) ->
 
 @asynccontextmanager
 async def reach_leader(
-    target: str,
-    service: str | None,
-    tls: Tls | None,
-    timeout: float,
-    check: Callable[[], Awaitable[None]] | None = None,
+    target: Target, service: str | None, check: Callable[[], Awaitable[None]] | None = None
 ) -> AsyncIterator[GrpcConnection]:
     """Yields a connection to the node on which the health ``service`` is SERVING; with None, to any listed node.
 
     All calls on it go to that node, even if it steps down: only the node that began an operation knows its token.
     ``check`` runs after each failed attempt, and may raise an error to give up early.
     """
-    async with LeaderChannel(target, service, tls, is_admin=True) as channel:
-        deadline, connection = system.monotonic() + timeout, None
+    async with LeaderChannel(target.nodes, service, target.tls, is_admin=True) as channel:
+        deadline, connection = system.monotonic() + target.timeout, None
         while connection is None:
             try:
                 connection = await channel.wait_ready(min(DIRECT_TIME, deadline - system.monotonic()), keep=True)
@@ -65,10 +77,10 @@ async def reach_leader(
                 if isinstance(error, RefusedError) or (left := deadline - system.monotonic()) <= 0:
                     wanted = "no connection to" if service is None else "no leader found at"
                     reason = channel.failure or f'no node has "{service}" SERVING'
-                    raise NoNodeError(f"{wanted} {target} within {timeout:g} s: {reason}") from error
+                    raise NoNodeError(f"{wanted} {target.nodes} within {target.timeout:g} s: {reason}") from error
                 try:
                     if leader := channel.hidden_leader:
-                        connection = await reach(leader, target, tls, left)
+                        connection = await reach(leader, replace(target, timeout=left))
                 except CallError as failure:
                     if failure.code() is grpc.StatusCode.PERMISSION_DENIED:
                         raise

@@ -10,8 +10,8 @@ import grpc
 
 from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.status import CallError
-from grpc_lite.tls import Tls
 from pyraft_lite.admin.backup import from_best_member
+from pyraft_lite.admin.entrance import Target
 from pyraft_lite.admin.status_table import output_option
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.pb.raft_inspect_pb2 import DumpRequest, InspectPart, LogRequest
@@ -26,27 +26,27 @@ Call = Callable[[RaftInspectStub, int], AsyncIterable[InspectPart]]
 @click.command("raftadmin TARGET dump")
 @click.argument("field", default="")
 @click.pass_obj
-def dump(connection: tuple[str, Tls | None, float], field: str) -> None:
+def dump(target: Target, field: str) -> None:
     """Prints the state of a replicated class, or its FIELD, as JSON, with every write that was acknowledged before."""
-    _run(connection, "dump", lambda stub, index: stub.Dump(DumpRequest(index=index, field=field)))
+    _run(target, "dump", lambda stub, index: stub.Dump(DumpRequest(index=index, field=field)))
 
 
 @click.command("raftadmin TARGET log")
 @click.option("--since", type=Duration(), help="Print only the commands of this period, such as 90s, 1h or 7d.")
 @output_option
 @click.pass_obj
-def log(connection: tuple[str, Tls | None, float], since: float | None, output: str) -> None:
+def log(target: Target, since: float | None, output: str) -> None:
     """Prints the commands of a replicated class that the log still has, the oldest first."""
     if since is not None and since <= 0:
         raise click.BadParameter("want a duration above 0, such as 1h", param_hint="--since")
     request = partial(LogRequest, since=since or 0, json=output == "json")
-    _run(connection, "log", lambda stub, index: stub.Log(request(index=index)))
+    _run(target, "log", lambda stub, index: stub.Log(request(index=index)))
 
 
-def _run(connection: tuple[str, Tls | None, float], noun: str, call: Call) -> None:
+def _run(target: Target, noun: str, call: Call) -> None:
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # The reader may hang.
     try:
-        run_process(from_best_member(*connection, noun, partial(_print, call)))
+        run_process(from_best_member(target, noun, partial(_print, call)))
     except CallError as error:
         if error.code() is not grpc.StatusCode.UNIMPLEMENTED:
             raise

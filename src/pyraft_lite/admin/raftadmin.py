@@ -16,7 +16,7 @@ from google.protobuf.message import Message
 from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.status import CallError
 from grpc_lite.tls import Tls
-from pyraft_lite.admin.entrance import NoNodeError, reach_leader
+from pyraft_lite.admin.entrance import NoNodeError, Target, reach_leader
 from pyraft_lite.admin.no_effect import CHANGES, explain
 from pyraft_lite.admin.textformat import multi_line, printable
 from pyraft_lite.clients.leader_channel import RAFT_LEADER
@@ -49,10 +49,6 @@ SHORT_TIMEOUT = 1.0
 """Seconds for Forget, whose failure does not matter."""
 
 
-class AdminError(Exception):
-    """An error whose text is printed for the user."""
-
-
 def log(text: str) -> None:
     """Prints a line to stderr with the time, in the format of Go's log package."""
     click.echo(f"{datetime.now():%Y/%m/%d %H:%M:%S} {printable(text)}", err=True)
@@ -69,7 +65,7 @@ def find_method(command: str) -> MethodDescriptor:
     for method in SERVICE.methods:
         if method.name.lower() == wanted:
             return method
-    raise AdminError(f'unknown command "{command}"')
+    raise RaftError(f'unknown command "{command}"')
 
 
 def parse_request(method: MethodDescriptor, command: str, arguments: tuple[str, ...]) -> Message:
@@ -77,7 +73,7 @@ def parse_request(method: MethodDescriptor, command: str, arguments: tuple[str, 
     fields = sorted(method.input_type.fields, key=lambda field: field.number)
     if len(fields) != len(arguments):
         usage = ["Usage: raftadmin <host:port>", command, *(f"<{field.name}>" for field in fields)]
-        raise AdminError(" ".join(usage))
+        raise RaftError(" ".join(usage))
     request = message_factory.GetMessageClass(method.input_type)()
     for field, argument in zip(fields, arguments, strict=True):
         setattr(request, field.name, parse_value(field, argument))
@@ -93,66 +89,63 @@ def parse_value(field: FieldDescriptor, text: str) -> str | bytes | int:
         try:
             return data.decode()
         except UnicodeDecodeError as error:
-            raise AdminError(f"invalid {field.name} {data!r}: must be UTF-8") from error
+            raise RaftError(f"invalid {field.name} {data!r}: must be UTF-8") from error
     wanted = f"{field.name} must be a whole number from 0 to {MAX_UINT64}"
     if not (text.isascii() and text.isdigit()):
-        raise AdminError(f'strconv.ParseUint: parsing "{text}": invalid syntax: {wanted}')
+        raise RaftError(f'strconv.ParseUint: parsing "{text}": invalid syntax: {wanted}')
     # Python refuses to convert thousands of digits.
     number = int(text.lstrip("0")[:21] or "0")
     if number > MAX_UINT64:
-        raise AdminError(f'strconv.ParseUint: parsing "{text}": value out of range: {wanted}')
+        raise RaftError(f'strconv.ParseUint: parsing "{text}": value out of range: {wanted}')
     return number
 
 
-async def administer(
-    target: str, health_service: str | None, tls: Tls | None, timeout: float, method: MethodDescriptor, request: Message
-) -> None:
+async def administer(target: Target, health_service: str | None, method: MethodDescriptor, request: Message) -> None:
     """Calls a method of any node at a target; with a ``health_service``, of the leader, on which that is SERVING.
 
-    If the call begins an operation, waits for the outcome. The timeout applies to each call, and to finding the node.
+    If the call begins an operation, waits for the outcome.
 
     Raises:
         NoNodeError: There is no such node.
-        AdminError: A call failed.
+        RaftError: A call failed.
         ValueError: The target is malformed.
         SystemExit: The operation failed. Its error has been printed.
     """
-    async with reach_leader(target, health_service, tls, timeout) as connection:
+    async with reach_leader(target, health_service) as connection:
         admin, members = RaftAdminStub(connection), pb.GetConfigurationResponse().servers
         if method.name in CHANGES:
             with contextlib.suppress(CallError):  # The change itself reports the error.
-                members = (await admin.GetConfiguration(pb.GetConfigurationRequest(), timeout=timeout)).servers
-        response = await invoke(connection, target, method, request, timeout)
+                members = (await admin.GetConfiguration(pb.GetConfigurationRequest(), timeout=target.timeout)).servers
+        response = await invoke(connection, target, method, request)
         if isinstance(response, pb.Future):
             token = response
-            response = await invoke(
-                connection, target, SERVICE.methods_by_name["Await"], token, timeout * OUTCOME_TIMEOUTS
-            )
+            response = await invoke(connection, target, SERVICE.methods_by_name["Await"], token, OUTCOME_TIMEOUTS)
             with contextlib.suppress(CallError):  # The node drops old outcomes by itself.
                 await admin.Forget(token, timeout=SHORT_TIMEOUT)
         if isinstance(response, pb.AwaitResponse) and response.error:
             sys.exit(1)
-        if members and (remark := explain(method.name, request, members, *flags_for(tls), target)):
+        if members and (remark := explain(method.name, request, members, *flags_for(target.tls), target.nodes)):
             log(remark)
 
 
 async def invoke(
-    connection: GrpcConnection, target: str, method: MethodDescriptor, request: Message, timeout: float
+    connection: GrpcConnection, target: Target, method: MethodDescriptor, request: Message, timeouts: int = 1
 ) -> Message:
     """Calls a method, and prints request and response. Errors have Go's format."""
+    timeout = timeouts * target.timeout
     log(f"Invoking {method.name}({multi_line(request)})")
     try:
         response: Message = await getattr(RaftAdminStub(connection), method.name)(request, timeout=timeout)
     except CallError as error:
         details = error.details()
         if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
-            details = f"no answer from {target} within {timeout:g} s"
+            details = f"no answer from {target.nodes} within {timeout:g} s"
             if isinstance(request, pb.Future):
                 node = f"--leader {connection.address}" if connection.metadata else connection.address  # Forwarded.
                 again = f"raftadmin {node} await {request.operation_token}"
                 details += f"; the operation may still be under way, ask again: {again}"
         code = "".join(word.capitalize() for word in error.code().name.split("_")).replace("Cancelled", "Canceled")
-        raise AdminError(f"rpc error: code = {code} desc = {details}") from error
+        raise RaftError(f"rpc error: code = {code} desc = {details}") from error
     log(f"Response: {multi_line(response)}".rstrip())
     return response
 
@@ -195,21 +188,22 @@ def main(leader: bool, health_check_service: str, timeout: float, tls: Tls | Non
     try:
         commands = sorted(["check", *MODULES, *map(command_name, SERVICE.methods)])
         if len(arguments) < 2 or (arguments[0] in commands and arguments[1] != "check"):
-            raise AdminError(f"Usage: raftadmin <host:port> <command> <args...>\nCommands: {', '.join(commands)}")
-        target, command, *rest = arguments
+            raise RaftError(f"Usage: raftadmin <host:port> <command> <args...>\nCommands: {', '.join(commands)}")
+        nodes, command, *rest = arguments
+        target = Target(nodes, tls, timeout)
         if command in MODULES:
             module = import_module(f"pyraft_lite.admin.{MODULES[command]}")
-            getattr(module, command).main(rest, f"raftadmin TARGET {command}", obj=(target, tls, timeout))
+            getattr(module, command).main(rest, f"raftadmin TARGET {command}", obj=target)
         if command == "check":
             from pyraft_lite.admin.check import check
 
-            for line in check(Path(target)):
+            for line in check(Path(nodes)):
                 click.echo(escape_control(line))
             return
         method = find_method(command)
         request = parse_request(method, command, tuple(rest))
-        run_process(administer(target, health_check_service if leader else None, tls, timeout, method, request))
-    except (AdminError, CallError, RaftError, ValueError) as error:
+        run_process(administer(target, health_check_service if leader else None, method, request))
+    except (CallError, RaftError, ValueError) as error:
         log(f"rpc error: code = Unavailable desc = {error}" if isinstance(error, NoNodeError) else str(error))
         sys.exit(1)
 

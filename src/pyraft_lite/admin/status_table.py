@@ -14,8 +14,8 @@ from rich.table import Column, Table
 
 from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.status import CallError
-from grpc_lite.tls import Tls
 from pyraft_lite.admin.comparison import compare, find_leader
+from pyraft_lite.admin.entrance import Target
 from pyraft_lite.admin.phrases import CANNOT_JOIN, IDLE_STEPS, IF_BLOCKED, NO_CLUSTER
 from pyraft_lite.admin.status_json import to_json
 from pyraft_lite.clients.targets import endpoints_of, parse_target
@@ -50,18 +50,18 @@ output_option = click.option("--output", type=click.Choice(["table", "json"]), d
 @click.option("--watch", is_flag=True, help="Print the table every second.")
 @output_option
 @click.pass_obj
-def status(connection: tuple[str, Tls | None, float], watch: bool, output: str) -> None:
+def status(target: Target, watch: bool, output: str) -> None:
     """Prints the state of the whole cluster, and what to do about it.
 
     The exit code is 0 if the cluster is healthy, 3 if something needs attention, and 4 if it refuses writes.
     """
-    sys.exit(run_process(show(*connection, watch, output == "json")))
+    sys.exit(run_process(show(target, watch, output == "json")))
 
 
-async def show(target: str, tls: Tls | None, timeout: float, watch: bool, as_json: bool) -> int:
+async def show(target: Target, watch: bool, as_json: bool) -> int:
     """Asks the nodes at ``target`` for the status of their cluster, and prints it. Returns the exit code."""
     while True:
-        found = await ask_all(target, tls, timeout)
+        found = await ask_all(target)
         if watch:
             Console().clear()
         print_status(found, as_json)
@@ -108,18 +108,19 @@ def _clock(time: float) -> str:
     return datetime.fromtimestamp(time).isoformat(" ", "seconds")
 
 
-async def ask_all(target: str, tls: Tls | None, timeout: float) -> ClusterResponse:
+async def ask_all(target: Target) -> ClusterResponse:
     """Returns the most authoritative answer of the nodes at ``target``, and names those that are no members."""
-    by_address = await asyncio.gather(*(ask(address, tls, timeout) for address in parse_target(target)))
+    by_address = await asyncio.gather(*(ask(address, target) for address in parse_target(target.nodes)))
     answers = [answer for each in by_address for answer in each]
     found = max(answers, key=authority)
     if found.verdict.startswith(NO_CLUSTER) and (leader := find_leader(found.members)):
-        found = max([found, *await ask(leader.address, tls, timeout)], key=authority)
+        found = max([found, *await ask(leader.address, target)], key=authority)
     compare(found.members)  # A node of 0.11 only relays the findings.
     if not found.verdict.startswith(NO_CLUSTER):
         for answer in answers:
             _mention_outsider(found, answer)
-        found.verdict = found.verdict.replace("--leader TARGET", shlex.join([*flags_for(tls), "--leader", target]))
+        arguments = shlex.join([*flags_for(target.tls), "--leader", target.nodes])
+        found.verdict = found.verdict.replace("--leader TARGET", arguments)
     return found
 
 
@@ -139,27 +140,26 @@ def _mention_outsider(found: ClusterResponse, answer: ClusterResponse) -> None:
         found.health, found.verdict = ClusterResponse.DEGRADED, found.verdict.replace("healthy", "degraded", 1)
 
 
-async def ask(address: str, tls: Tls | None, timeout: float) -> list[ClusterResponse]:
+async def ask(address: str, target: Target) -> list[ClusterResponse]:
     """Returns what each node at an address says about its cluster, or why it says nothing."""
     endpoints: list[str] = []
     with suppress(TimeoutError):
-        async with asyncio.timeout(timeout):  # A lookup takes seconds if a name server is down.
+        async with asyncio.timeout(target.timeout):  # A lookup takes seconds if a name server is down.
             endpoints = await endpoints_of(address)
-    wait = min(timeout, LONGEST_WAIT)
-    answers = (_ask(GrpcConnection(address, tls, endpoint), wait) for endpoint in endpoints or [address])
+    wait = min(target.timeout, LONGEST_WAIT)
+    answers = (_ask(GrpcConnection(address, target.tls, endpoint), wait) for endpoint in endpoints or [address])
     return (await asyncio.gather(*answers))[::-1]  # Of several failures, report that of IPv4: more machines have it.
 
 
 async def _ask(node: GrpcConnection, timeout: float) -> ClusterResponse:
     try:
-        response: ClusterResponse = await RaftStatusStub(node).Cluster(ClusterRequest(), timeout=timeout)
+        with node:
+            response: ClusterResponse = await RaftStatusStub(node).Cluster(ClusterRequest(), timeout=timeout)
     except CallError as error:
         is_go = error.code() is grpc.StatusCode.UNIMPLEMENTED
         is_silent = error.code() is grpc.StatusCode.DEADLINE_EXCEEDED
         reason = NO_SERVICE if is_go else f"{error}; {IF_BLOCKED}" if is_silent else error
         return ClusterResponse(health=ClusterResponse.UNAVAILABLE, verdict=f"no status from {node.address}: {reason}")
-    finally:
-        node.disconnect()
     return response
 
 

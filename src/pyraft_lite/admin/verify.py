@@ -8,9 +8,8 @@ import click
 import grpc
 
 from grpc_lite.status import CallError
-from grpc_lite.tls import Tls
 from pyraft_lite.admin.comparison import DIFFERENT, EQUAL, compare, find_leader
-from pyraft_lite.admin.entrance import reach
+from pyraft_lite.admin.entrance import Target, reach
 from pyraft_lite.admin.status_table import EXIT_CODES, NO_SERVICE, ask_all, output_option, print_status
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse, Member, VerifyRequest
@@ -27,12 +26,12 @@ _NO_CHECKS = "does not compare states: only nodes of a replicated class do, in r
 @click.command("raftadmin TARGET verify")
 @output_option
 @click.pass_obj
-def verify(connection: tuple[str, Tls | None, float], output: str) -> None:
+def verify(target: Target, output: str) -> None:
     """Compares the states of all members now. Gives up on a member after --timeout without progress.
 
     The exit code is 0 if all members are equal, 3 if one differed or was not compared, and 4 without a leader.
     """
-    result = run_process(Verification(*connection).run())
+    result = run_process(Verification(target).run())
     print_status(result, output == "json")
     sys.exit(EXIT_CODES[result.health])
 
@@ -40,8 +39,8 @@ def verify(connection: tuple[str, Tls | None, float], output: str) -> None:
 class Verification:
     """Has the leader start a round of checks, and follows it in the status."""
 
-    def __init__(self, target: str, tls: Tls | None, timeout: float) -> None:
-        self._target, self._tls, self._timeout = target, tls, timeout
+    def __init__(self, target: Target) -> None:
+        self._target = target
         self._term = 0  # Of the leader that started the round.
         self._since = 0  # The round starts at this entry or later.
         self._counts: dict[str, int] = {}
@@ -49,12 +48,12 @@ class Verification:
 
     async def run(self) -> ClusterResponse:
         """Returns the last status, with the result as its health and verdict. Raises a RaftError if no round starts."""
-        deadline, shown = monotonic() + self._timeout, ""
+        deadline, shown = monotonic() + self._target.timeout, ""
         seen: set[tuple[object, ...]] = set()
         while True:
-            status = await ask_all(self._target, self._tls, self._timeout)
+            status = await ask_all(self._target)
             if status.verdict.endswith(NO_SERVICE):
-                raise RaftError(f"{self._target} {_NO_CHECKS}")
+                raise RaftError(f"{self._target.nodes} {_NO_CHECKS}")
             leader = find_leader(status.members)
             is_running = leader is not None and (leader.node.term == self._term or await self._start(leader))
             compare(status.members, self._since)
@@ -68,7 +67,7 @@ class Verification:
                 # Later rounds and entries are no progress: a busy cluster would postpone the deadline forever.
                 steps = {(x.id, min(x.node.applied_index, self._since), _percent(x), self._term) for x in pending}
                 if steps - seen:
-                    seen, deadline = seen | steps, monotonic() + self._timeout
+                    seen, deadline = seen | steps, monotonic() + self._target.timeout
                 waiting = f"waiting for {', '.join(x.id for x in pending)}"
                 line = f"comparing: {_percent(leader) // 10 * 10} %" if leader in pending else waiting
                 if line != shown:
@@ -85,8 +84,8 @@ class Verification:
         if not leader.node.HasField("findings"):
             raise RaftError(f"{leader.id} {_NO_CHECKS}")
         try:
-            with await reach(leader, self._target, self._tls, self._timeout) as channel:
-                response = await RaftStatusStub(channel).Verify(VerifyRequest(), timeout=self._timeout)
+            with await reach(leader, self._target) as channel:
+                response = await RaftStatusStub(channel).Verify(VerifyRequest(), timeout=self._target.timeout)
         except CallError as error:
             if error.code() not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED):
                 raise RaftError(f"{leader.id} cannot verify: {error.details()}") from error

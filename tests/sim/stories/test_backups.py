@@ -15,6 +15,7 @@ from grpc_lite import system
 from grpc_lite.client.channel import Channel
 from pyraft_lite import CallError
 from pyraft_lite.admin.backup import save
+from pyraft_lite.admin.entrance import Target
 from pyraft_lite.objects.server import serving
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.pb.raft_backup_pb2 import BackupRequest
@@ -35,7 +36,7 @@ async def add(world: World, times: int = 1) -> int:
 
 async def back_up(world: World, file: Path) -> int:
     """Takes a backup, and returns the value in it."""
-    await save(world.target, None, 10, file)
+    await save(Target(world.target, None, 10), file)
     machine = ObjectMachine(Counter)
     with open_backup(file) as (_, state):
         machine.restore(state)
@@ -163,7 +164,7 @@ def test_a_follower_survives_an_interrupted_snapshot(tmp_path, kills_leader):
         await world.form()
         async with KeyValueStore.connect(world.target) as store:
             await store.put("large", "x" * 3_000_000)
-        await save(world.target, None, 10, tmp_path / "saved")
+        await save(Target(world.target, None, 10), tmp_path / "saved")
         first, second, _ = world.machines
         for machine in world.machines:
             wipe(machine)
