@@ -1,8 +1,9 @@
 """The metrics of a node for Prometheus. ``docs/metrics.md`` lists them."""
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate
+from typing import Any
 
 from prometheus_client import CollectorRegistry, PlatformCollector, ProcessCollector
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
@@ -19,6 +20,8 @@ from pyraft_lite.runtime.guard import Outcome
 
 _INTERVAL = 0.5
 """Seconds between two measurements of the event loop and of the peers' progress."""
+
+_Family = type[GaugeMetricFamily | CounterMetricFamily]
 
 
 class NodeMetrics(Collector):
@@ -93,14 +96,8 @@ class NodeMetrics(Collector):
             (gauge, "raft_operations_limit", "Their limit.", "kind", {x.what: x.most for x in limits}),
             (counter, "raft_refused_operations", "Operations beyond it.", "kind", {x.what: x.refused for x in limits}),
         ):
-            metric = family(name, text, labels=[label])
-            for each, value in values.items():
-                metric.add_metric([each], value)
-            yield metric
-        calls = CounterMetricFamily("grpc_calls", "Calls that have ended.", labels=["method", "code"])
-        for method, code, count in self._server.outcomes():
-            calls.add_metric([method, code], count)
-        yield calls
+            yield _labelled(family, name, text, [label], values.items())
+        yield _labelled(counter, "grpc_calls", "Finished calls.", ["method", "code"], self._server.outcomes())
         if raft.application is not None:
             yield from _application_metrics(raft.application)
         yield from self._state_checks()
@@ -116,10 +113,8 @@ class NodeMetrics(Collector):
         if (findings := findings_of(self._raft)) is None:
             return
         is_alone = findings.outcome == Outcome.EQUAL and len(self._raft.configuration.servers) == 1
-        outcomes = GaugeMetricFamily("raft_state_check", "1 for the outcome of the last check.", labels=["outcome"])
-        for outcome in Outcome:
-            outcomes.add_metric([outcome.value], outcome == (Outcome.NOT_COMPARED if is_alone else findings.outcome))
-        yield outcomes
+        outcomes = ((each.value, each == (Outcome.NOT_COMPARED if is_alone else findings.outcome)) for each in Outcome)
+        yield _labelled(GaugeMetricFamily, "raft_state_check", "1 for the last check's outcome.", ["outcome"], outcomes)
         yield CounterMetricFamily("raft_state_differences", "Differences of this node's state.", findings.count)
         text = "Time since the latest difference was found; 0 while it lasts."
         labels = ["member", "fields", "entries", "commands", "rollout"]
@@ -153,19 +148,24 @@ class NodeMetrics(Collector):
         self._measuring = asyncio.get_running_loop().call_later(_INTERVAL, self._measure, now + _INTERVAL)
 
 
+def _labelled(family: _Family, name: str, text: str, labels: Sequence[str], rows: Iterable[Sequence[Any]]) -> Metric:
+    """Returns a metric with a sample for each row. A row has a value for each label, followed by the number."""
+    metric = family(name, text, labels=labels)
+    for *values, number in rows:
+        metric.add_metric(values, number)
+    return metric
+
+
 def _application_metrics(application: Application) -> Iterator[Metric]:
-    info = GaugeMetricFamily("raft_application_info", "The replicated class.", labels=["name", "version"])
-    info.add_metric([application.name, application.version], 1)
-    yield info
+    info = [(application.name, application.version, 1)]
+    yield _labelled(GaugeMetricFamily, "raft_application_info", "The replicated class.", ["name", "version"], info)
     for name, text, attribute in (
         ("raft_method_calls", "Runs of a command or query on this node.", "count"),
         ("raft_method_errors", "Runs that raised an exception.", "errors"),
         ("raft_method_seconds", "Time of all runs.", "seconds"),
     ):
-        metric = CounterMetricFamily(name, text, labels=["method", "kind"])
-        for method, calls in application.calls.items():
-            metric.add_metric([method, calls.kind], getattr(calls, attribute))
-        yield metric
+        rows = ((method, calls.kind, getattr(calls, attribute)) for method, calls in application.calls.items())
+        yield _labelled(CounterMetricFamily, name, text, ["method", "kind"], rows)
     keys, limit = application.key_usage()
     yield GaugeMetricFamily("raft_idempotency_keys", "Idempotency keys that the node keeps.", keys)
     yield GaugeMetricFamily("raft_idempotency_keys_limit", "Their limit.", limit)

@@ -5,7 +5,7 @@ import sys
 from collections.abc import Callable, Coroutine
 from dataclasses import fields
 from datetime import timedelta
-from functools import wraps
+from functools import partial, wraps
 from pathlib import Path
 from typing import Any
 
@@ -42,22 +42,16 @@ logger = logging.getLogger("node")
 _SETTINGS = Settings()
 
 
-class Addresses(click.ParamType[tuple[str, ...]]):
-    """A list of addresses that ``check`` accepts; it raises ValueError for others."""
+def _parse_addresses(text: str) -> tuple[str, ...]:
+    return tuple(parse_target(text)) if text else ()
 
-    name = "host:port,…"
 
-    def __init__(self, check: Callable[[str], object] = split_address) -> None:
-        self._check = check
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> tuple[str, ...]:
-        try:
-            addresses = parse_target(value) if value else []
-            for address in addresses:
-                self._check(address)
-        except ValueError as error:
-            self.fail(str(error), param, ctx)
-        return tuple(addresses)
+def _parse_peers(text: str) -> tuple[str, ...]:
+    """Returns the addresses of a list that becomes the cluster's configuration."""
+    addresses = _parse_addresses(text)
+    for address in addresses:
+        check_address(address)
+    return addresses
 
 
 def _seconds(value: float) -> str:
@@ -65,14 +59,11 @@ def _seconds(value: float) -> str:
     return durationpy.to_str(timedelta(seconds=value)) or "0s"
 
 
+_list_option = partial(click.option, default=(), metavar="HOST:PORT,…")
+
 _FLAGS = (
-    click.option(
-        "--peers",
-        type=Addresses(check_address),
-        default=(),
-        help="All nodes: form a cluster with them, or join theirs.",
-    ),
-    click.option("--join", type=Addresses(), default=(), help="Join the cluster of these nodes, and never begin one."),
+    _list_option("--peers", type=_parse_peers, help="All nodes: form a cluster with them, or join their cluster."),
+    _list_option("--join", type=_parse_addresses, help="Join the cluster of these nodes, and never form a new one."),
     click.option("--nonvoter", is_flag=True, help="With --join: join without a vote."),
     click.option("--restore", type=UserPath(), help="If all --peers are empty, start a new cluster from this backup."),
     click.option("--listen", type=Address(split_address), default=None, help="Where to listen, if not on the address."),
@@ -100,80 +91,70 @@ _STARTS = ("bootstrap", "peers", "join")
 """The ways to start a new node. It needs one of them at most."""
 
 
-def options_flags(*, apply_on_loop: bool) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
-    """Adds the flags that describe a node to a click command. The function below receives them as
+def options_flags(use: Callable[..., Any], *, apply_on_loop: bool) -> Callable[..., Any]:
+    """Returns a function for a click command with the flags that describe a node. It passes them to ``use`` as
     :class:`NodeOptions`.
 
     The command needs further flags, which set the parameters ``node_id``, ``address``, ``directory`` and ``bootstrap``.
     Without an id, the address is the id.
     """
 
-    def decorate(use: Callable[..., Any]) -> Callable[..., Any]:
-        @wraps(use)
-        def main(
-            *,
-            node_id: str | None,
-            address: str,
-            listen: str | None,
-            snapshot_interval: float,
-            snapshot_threshold: int,
-            **others: Any,
-        ) -> Any:
-            typed = click.get_current_context().get_parameter_source
-            starts = [name for name in _STARTS if others[name]]
-            if any(typed(name) is ParameterSource.COMMANDLINE for name in starts):  # It replaces the environment.
-                others |= {name: type(others[name])() for name in starts if typed(name) is ParameterSource.ENVIRONMENT}
-            if sum(bool(others[name]) for name in _STARTS) > 1:
-                raise click.UsageError("use only one of --peers, --join and bootstrapping")
-            if others["restore"] and (others["join"] or others["bootstrap"]):
-                raise click.UsageError("--restore begins a cluster by itself: use only --peers with it")
-            if others["nonvoter"] and not others["join"]:
-                raise click.UsageError("--nonvoter needs --join with the address of a member")
-            if typed("trailing_logs") is ParameterSource.DEFAULT:
-                del others["trailing_logs"]  # Settings then limits the bytes, too.
-            check_stray_text(click.get_current_context(), others["directory"], node_id or "")
-            settings = {each.name: others.pop(each.name) for each in fields(Settings) if each.name in others}
-            try:
-                config = Config(
-                    local_id=node_id or address,
-                    local_address=address,
-                    settings=Settings(**settings),
-                    snapshot_interval=snapshot_interval,
-                    snapshot_threshold=snapshot_threshold,
-                    apply_on_loop=apply_on_loop,
-                )
-            except ValueError as error:
-                raise click.UsageError(str(error)) from error
-            flags = {each.name: others.pop(each.name) for each in fields(NodeOptions) if each.name in others}
-            return use(NodeOptions(raft=config, listen=listen or address, **flags), **others)
+    @wraps(use)
+    def main(*, node_id: str | None, address: str, listen: str | None, **others: Any) -> Any:
+        typed = click.get_current_context().get_parameter_source
+        starts = [name for name in _STARTS if others[name]]
+        if any(typed(name) is ParameterSource.COMMANDLINE for name in starts):  # It replaces the environment.
+            others |= {name: type(others[name])() for name in starts if typed(name) is ParameterSource.ENVIRONMENT}
+        if sum(bool(others[name]) for name in _STARTS) > 1:
+            raise click.UsageError("use only one of --peers, --join and bootstrapping")
+        if others["restore"] and (others["join"] or others["bootstrap"]):
+            raise click.UsageError("--restore begins a cluster by itself: use only --peers with it")
+        if others["nonvoter"] and not others["join"]:
+            raise click.UsageError("--nonvoter needs --join with the address of a member")
+        if typed("trailing_logs") is ParameterSource.DEFAULT:
+            del others["trailing_logs"]  # Settings then limits the bytes, too.
+        check_stray_text(click.get_current_context(), others["directory"], node_id or "")
+        try:
+            config = Config(
+                local_id=node_id or address,
+                local_address=address,
+                settings=Settings(**_pop_fields(others, Settings)),
+                snapshot_interval=others.pop("snapshot_interval"),
+                snapshot_threshold=others.pop("snapshot_threshold"),
+                apply_on_loop=apply_on_loop,
+            )
+        except ValueError as error:
+            raise click.UsageError(str(error)) from error
+        options = NodeOptions(raft=config, listen=listen or address, **_pop_fields(others, NodeOptions))
+        return use(options, **others)
 
-        return add_flags(security_flags(main), *_FLAGS)
-
-    return decorate
+    return add_flags(security_flags(main), *_FLAGS)
 
 
-def node_flags(*, apply_on_loop: bool) -> Callable[[Callable[..., Coroutine[Any, Any, None]]], Callable[..., None]]:
-    """Runs the coroutine function below in a process of its own, with the options of :func:`options_flags`."""
+def _pop_fields(flags: dict[str, Any], kind: type[Settings | NodeOptions]) -> dict[str, Any]:
+    """Removes the flags that are named like fields of a dataclass, and returns them."""
+    return {each.name: flags.pop(each.name) for each in fields(kind) if each.name in flags}
 
-    def decorate(run: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
-        @wraps(run)
-        def main(options: NodeOptions, *, log_level: str, log_format: str, **others: Any) -> None:
-            write_in_background()
-            configure(_if_given("log_level", log_level), _if_given("log_format", log_format), sys.stderr)
-            for variable, similar in misspelled_variables(click.get_current_context()).items():
-                logger.warning("ignoring the variable %s: did you mean %s?", variable, similar)
-            try:
-                run_process(run(options, **others))
-            except (RaftError, ListenError) as error:
-                name = click.get_current_context().command.name
-                if log_format == "text":
-                    sys.exit(f"{name}: {error}")
-                logging.getLogger(name).error("%s", error)
-                sys.exit(1)
 
-        return add_flags(options_flags(apply_on_loop=apply_on_loop)(main), *_LOG_FLAGS)
+def node_flags(run: Callable[..., Coroutine[Any, Any, None]], *, apply_on_loop: bool) -> Callable[..., None]:
+    """Like :func:`options_flags`, but for a coroutine function that owns the process. Adds the flags of the log."""
 
-    return decorate
+    @wraps(run)
+    def main(options: NodeOptions, *, log_level: str, log_format: str, **others: Any) -> None:
+        write_in_background()
+        configure(_if_given("log_level", log_level), _if_given("log_format", log_format), sys.stderr)
+        for variable, similar in misspelled_variables(click.get_current_context()).items():
+            logger.warning("ignoring the variable %s: did you mean %s?", variable, similar)
+        try:
+            run_process(run(options, **others))
+        except (RaftError, ListenError) as error:
+            name = click.get_current_context().command.name
+            if log_format == "text":
+                sys.exit(f"{name}: {error}")
+            logging.getLogger(name).error("%s", error)
+            sys.exit(1)
+
+    return add_flags(options_flags(main, apply_on_loop=apply_on_loop), *_LOG_FLAGS)
 
 
 def _if_given(flag: str, value: str) -> str | None:
@@ -194,7 +175,7 @@ def node_program(
     """
 
     def decorate(run: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
-        program = node_flags(apply_on_loop=apply_on_loop)(run)
+        program = node_flags(run, apply_on_loop=apply_on_loop)
 
         @wraps(program)
         def main(*, raft_id: str, raft_data_dir: Path, raft_bootstrap: bool, **others: Any) -> None:

@@ -12,26 +12,22 @@ from pyraft_lite.pb.raft_backup_pb2_grpc import RaftBackupServicer
 from pyraft_lite.runtime import Raft
 from pyraft_lite.storage import FileSnapshotStore
 from pyraft_lite.storage.backups import backup_parts
-from pyraft_lite.transport.error_codes import abort_with
 
 STALL_TIMEOUT = 10.0
 """Seconds without a new commit after which a lagging node gives up."""
 
 
 class BackupService(RaftBackupServicer):
-    """The service ``RaftBackup`` of one node."""
+    """The service ``RaftBackup`` of one node. Its router turns each RaftError into a status."""
 
     def __init__(self, raft: Raft, snapshots: FileSnapshotStore) -> None:
         self._raft = raft
         self._snapshots = snapshots
 
     async def Read(self, request: BackupRequest, context: CallContext) -> AsyncIterator[BackupPart]:
-        try:
-            meta = await self._snapshot(request.index)
-            description = await asyncio.to_thread(self._snapshots.read_description, meta.id)
-            state = await asyncio.to_thread(self._snapshots.open, meta.id)
-        except RaftError as error:
-            await abort_with(context, error, retriable=True)
+        meta = await self._snapshot(request.index)
+        description = await asyncio.to_thread(self._snapshots.read_description, meta.id)
+        state = await asyncio.to_thread(self._snapshots.open, meta.id)
         with state:
             yield BackupPart(size=meta.size)
             parts = backup_parts(meta, description, state)

@@ -18,7 +18,6 @@ from grpc_lite.tls import Tls
 from pyraft_lite.admin.comparison import EQUAL, compare, find_leader
 from pyraft_lite.core.configuration import Configuration, Server
 from pyraft_lite.core.entry import NANOSECONDS
-from pyraft_lite.core.errors import NotLeaderError, RaftError
 from pyraft_lite.core.messages import Peer
 from pyraft_lite.core.recovery import first_id
 from pyraft_lite.node.services.verdict import LONGEST_SILENCE, TLS_FAILED, judge, judge_outsider
@@ -42,7 +41,6 @@ from pyraft_lite.pb.raft_status_pb2 import (
 from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusServicer, RaftStatusStub
 from pyraft_lite.runtime import Raft, State
 from pyraft_lite.runtime.transport import TransportError
-from pyraft_lite.transport.error_codes import abort_with
 from pyraft_lite.transport.grpc_transport import GrpcTransport
 
 TIMEOUT = 0.8
@@ -64,7 +62,7 @@ _REFUSED = os.strerror(errno.ECONNREFUSED)
 
 
 class StatusService(RaftStatusServicer):
-    """The service ``RaftStatus`` of one node.
+    """The service ``RaftStatus`` of one node. Its router turns each RaftError into a status.
 
     Args:
         tls: Encrypts the connections to other members.
@@ -133,12 +131,7 @@ class StatusService(RaftStatusServicer):
         if self._raft.guard.findings() is None:
             await context.abort(grpc.StatusCode.FAILED_PRECONDITION, "this service does not compare states")
         response = VerifyResponse(last_index=self._raft.last_index)
-        try:
-            if self._raft.state is not State.LEADER:
-                raise NotLeaderError
-            self._raft.guard.verify()
-        except RaftError as error:
-            await abort_with(context, error, retriable=True)
+        self._raft.guard.verify()
         return response
 
     async def WatchMembers(self, request: WatchMembersRequest, context: CallContext) -> AsyncIterator[Members]:
@@ -174,12 +167,15 @@ class StatusService(RaftStatusServicer):
         raft = self._raft
         if self._transport is not None and raft.leader.address and raft.state is not State.LEADER:
             with suppress(CallError, TransportError):
-                leader = RaftStatusStub(self._transport.channel(raft.leader.address))
-                response: ClusterResponse = await leader.Cluster(ClusterRequest(), timeout=LEADER_TIMEOUT)
-                response.source = raft.id
-                compare(response.members)  # A leader of 0.11 only relays the findings.
-                return response
+                return await self._relay(self._transport.channel(raft.leader.address))
         return await self._ask_all()
+
+    async def _relay(self, leader: Channel) -> ClusterResponse:
+        """Returns the leader's answer as this node's."""
+        response: ClusterResponse = await RaftStatusStub(leader).Cluster(ClusterRequest(), timeout=LEADER_TIMEOUT)
+        response.source = self._raft.id
+        compare(response.members)  # A leader of 0.11 only relays the findings.
+        return response
 
     async def _ask_all(self) -> ClusterResponse:
         members = await asyncio.gather(*map(self._ask, self._raft.configuration))
@@ -188,11 +184,7 @@ class StatusService(RaftStatusServicer):
         if leader is not None and leader.id != me and {leader.id, *leader.node.silences} != known:
             with suppress(CallError):  # This node has missed changes of the configuration.
                 async with Channel(leader.address, self._tls) as channel:
-                    response: ClusterResponse = await RaftStatusStub(channel).Cluster(
-                        ClusterRequest(), timeout=LEADER_TIMEOUT
-                    )
-                    response.source = me
-                    return response
+                    return await self._relay(channel)
         committed = max((member.node.commit_index for member in members), default=0)
         silences = {} if leader is None else {leader.id: 0.0, **leader.node.silences}
         for member in members:
@@ -223,14 +215,14 @@ class StatusService(RaftStatusServicer):
 
     async def _ask(self, server: Server) -> Member:
         member = _describe(server)
-        connection = GrpcConnection(server.address, self._tls)
         try:
-            member.node.CopyFrom(await _status_of(connection))
-            own = self._raft.guard.findings()
-            if own and member.node.findings.outcome == EQUAL and member.node.findings.index < own.index:
-                await asyncio.sleep(ROUND_GRACE)
+            with GrpcConnection(server.address, self._tls) as connection:
                 member.node.CopyFrom(await _status_of(connection))
-            member.certificate_start, member.certificate_expiry = connection.certificate_dates
+                own = self._raft.guard.findings()
+                if own and member.node.findings.outcome == EQUAL and member.node.findings.index < own.index:
+                    await asyncio.sleep(ROUND_GRACE)
+                    member.node.CopyFrom(await _status_of(connection))
+                member.certificate_start, member.certificate_expiry = connection.certificate_dates
             if self._raft.me.is_foreign_to(Peer(cluster_id=member.node.cluster_id)):
                 is_separated = first_id(member.node.cluster_id) == first_id(self._raft.me.cluster_id)
                 member.node.CopyFrom(NodeResponse(role="Separated" if is_separated else "Foreign"))
@@ -243,8 +235,6 @@ class StatusService(RaftStatusServicer):
                 member.node.CopyFrom(self.node())
             else:
                 member.error = str(error)
-        finally:
-            connection.disconnect()
         return member
 
 
