@@ -18,7 +18,8 @@ class Deprecation(NamedTuple):
     Attributes:
         since: The release that deprecated it.
         provider: The module or name that stands in for it.
-        replacement: What new code should use, if that is not the provider.
+        replacement: What new code should use, if that is not the provider. The provider is then a module of this
+            package, which defines each deprecated name under that name.
     """
 
     since: str
@@ -85,16 +86,10 @@ MODULES = {
 }
 
 NAMES = {
-    "pyraft_lite.clients.leader_channel.call_leader": Deprecation(
-        "0.2.0", f"{_RPC}.call_leader", "pyraft_lite.LeaderChannel"
-    ),
-    "pyraft_lite.clients.leader_channel.channel_options": Deprecation(
-        "0.2.0", f"{_RPC}.channel_options", "pyraft_lite.LeaderChannel"
-    ),
-    "pyraft_lite.clients.leader_stream.stream_to_leader": Deprecation(
-        "0.2.0", f"{_RPC}.stream_to_leader", "pyraft_lite.LeaderStream"
-    ),
-    "pyraft_lite.clients.targets.grpc_target": Deprecation("0.2.0", f"{_RPC}.grpc_target", "pyraft_lite.LeaderChannel"),
+    "pyraft_lite.clients.leader_channel.call_leader": Deprecation("0.2.0", _RPC, "pyraft_lite.LeaderChannel"),
+    "pyraft_lite.clients.leader_channel.channel_options": Deprecation("0.2.0", _RPC, "pyraft_lite.LeaderChannel"),
+    "pyraft_lite.clients.leader_stream.stream_to_leader": Deprecation("0.2.0", _RPC, "pyraft_lite.LeaderStream"),
+    "pyraft_lite.clients.targets.grpc_target": Deprecation("0.2.0", _RPC, "pyraft_lite.LeaderChannel"),
     "pyraft_lite.core.Core": Deprecation("0.2.0", "pyraft_lite.core.RawNode"),
     "pyraft_lite.program.node_program": Deprecation("0.8.0", "pyraft_lite.node_program"),
     "pyraft_lite.runtime.Leader": Deprecation("0.2.0", "pyraft_lite.core.messages.Peer"),
@@ -102,16 +97,10 @@ NAMES = {
     "pyraft_lite.runtime.RaftOperations": Deprecation("0.2.0", "pyraft_lite.Raft"),
     "pyraft_lite.sim.Fault": Deprecation("0.2.0", "pyraft_lite.sim.faults.Fault"),
     "pyraft_lite.sim.Kind": Deprecation("0.2.0", "pyraft_lite.sim.faults.Kind"),
-    "pyraft_lite.sim.draw_profile": Deprecation("0.2.0", f"{_SIM}.draw_profile", "pyraft_lite.sim.PROFILES"),
-    "pyraft_lite.storage.LmdbStore": Deprecation(
-        "0.2.0", f"{_STORAGE}.LmdbStore", "pyraft_lite.storage.JournaledStore"
-    ),
-    "pyraft_lite.storage.MemorySnapshotStore": Deprecation(
-        "0.2.0", f"{_STORAGE}.MemorySnapshotStore", "pyraft_lite.storage.FileSnapshotStore"
-    ),
-    "pyraft_lite.storage.MemoryStore": Deprecation(
-        "0.2.0", f"{_STORAGE}.MemoryStore", "pyraft_lite.storage.JournaledStore"
-    ),
+    "pyraft_lite.sim.draw_profile": Deprecation("0.2.0", _SIM, "pyraft_lite.sim.PROFILES"),
+    "pyraft_lite.storage.LmdbStore": Deprecation("0.2.0", _STORAGE, "pyraft_lite.storage.JournaledStore"),
+    "pyraft_lite.storage.MemorySnapshotStore": Deprecation("0.2.0", _STORAGE, "pyraft_lite.storage.FileSnapshotStore"),
+    "pyraft_lite.storage.MemoryStore": Deprecation("0.2.0", _STORAGE, "pyraft_lite.storage.JournaledStore"),
 }
 
 
@@ -120,6 +109,8 @@ def find_name(name: str) -> Any:
     since, provider, replacement = NAMES[name]
     warn(name, since, replacement or provider, depth=2)
     module, _, attribute = provider.rpartition(".")
+    if replacement:
+        module, attribute = provider, name.rpartition(".")[2]
     return getattr(import_module(module), attribute)
 
 

@@ -168,16 +168,14 @@ async def stream_to_leader(
     room = asyncio.Semaphore(window)
 
     async def send_all(stream: LeaderStream[Any, Any]) -> None:
-        requested = aiter(requests)
         try:
-            while await room.acquire():
-                request = await anext(requested)
+            await room.acquire()
+            async for request in requests:
                 response = stream.send(request)
-                # The first error is raised. Else asyncio would log the others.
+                # The first error is raised. Otherwise asyncio would log the others.
                 response.add_done_callback(lambda ended: ended.cancelled() or ended.exception())
                 sent.put_nowait((request, response))
-        except StopAsyncIteration:
-            pass
+                await room.acquire()  # Before the next request is read.
         finally:
             sent.put_nowait(None)
 
