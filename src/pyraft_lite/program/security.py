@@ -175,16 +175,16 @@ def security_flags(command: Callable[..., Any]) -> Callable[..., Any]:
         click.option(
             "--tls_mode", type=click.Choice(MODES), help="How far the cluster uses TLS.  [require with files]"
         ),
-        click.option(
-            "--tls_peer_names", type=_parse_names, metavar="NAME,…", default="", help="TLS names of all nodes."
-        ),
-        click.option(
-            "--tls_admin_names", type=_parse_names, metavar="NAME,…", default="", help="TLS names of administrators."
-        ),
+        click.option("--tls_peer_names", type=_Names(), default="", help="The TLS names of all nodes."),
+        click.option("--tls_admin_names", type=_Names(), default="", help="The TLS names of administrators."),
     )
 
 
-def _parse_names(text: str) -> frozenset[str]:
-    """Returns the names of TLS certificates in a comma-separated list."""
-    names = (name.strip() for name in text.split(","))
-    return frozenset(name if ":" in name else name.lower() for name in names if name)
+class _Names(click.ParamType[frozenset[str]]):
+    """Names of TLS certificates, separated by commas."""
+
+    name = "name,…"
+
+    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> frozenset[str]:
+        names = (name.strip() for name in str(value).split(","))
+        return frozenset(name if ":" in name else name.lower() for name in names if name)
