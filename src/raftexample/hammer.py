@@ -139,16 +139,16 @@ async def longest_words(target: str, tls: Tls | None, timeout: float) -> str:
 
 @click.command(cls=Program, context_settings={"show_default": True, "help_option_names": ["-h", "--help"]})
 @client_option("--target", default=DEFAULT_TARGET, help="The nodes: host:port,host:port,…")
-@client_option("--timeout", type=Seconds(), default=60.0, help="Seconds for each call, retries included.")
-@client_option("--mode", type=click.Choice(MODES), default=MODES[0], help="A call for each word, or a stream of words.")
+@client_option("--timeout", type=Seconds(), default=60.0, help="Timeout per call, including retries.")
+@client_option("--mode", type=click.Choice(MODES), default=MODES[0], help="One call per word, or a stream of words.")
 @client_option(
-    "--concurrency", type=click.IntRange(1, 10_000), default=10, help="Calls, or requests of the stream, in flight."
+    "--concurrency", type=click.IntRange(1, 10_000), default=10, help="Calls or stream requests in flight."
 )
-@client_option("--duration", type=Seconds(), default=None, help="Instead: add words for so many seconds, and measure.")
-@client_option("--rate", type=click.IntRange(1, 10_000_000), help="With --duration: words a second in all.")
-@client_option("--size", type=click.IntRange(1, MAX_WORD_BYTES), help=f"With --duration: bytes a word.  [{WORD_BYTES}]")
+@client_option("--duration", type=Seconds(), default=None, help="Run a benchmark for this many seconds instead.")
+@client_option("--rate", type=click.IntRange(1, 10_000_000), help="With --duration: total words per second.")
+@client_option("--size", type=click.IntRange(1, MAX_WORD_BYTES), help=f"With --duration: bytes per word.  [{WORD_BYTES}]")
 @client_option("--json", "as_json", is_flag=True, help="With --duration: print the figures as a JSON object.")
-@client_option("--report", type=UserPath(), help="Write an HTML page with the course of the run here.")
+@client_option("--report", type=UserPath(), help="Write an HTML report with charts to this file.")
 @tls_flags
 def main(
     target: str,
@@ -162,7 +162,7 @@ def main(
     as_json: bool,
     report: Path | None,
 ) -> None:
-    """Adds the Dutch words for 1 to 1999 through whatever node leads, and prints the three longest."""
+    """Adds the Dutch words for 1 to 1999 through the current leader, and prints the three longest."""
     context = click.get_current_context()
     if duration is None:
         for flag, name in (("--rate", "rate"), ("--size", "size"), ("--json", "as_json")):

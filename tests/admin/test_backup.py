@@ -179,7 +179,7 @@ def test_a_terminal_gets_no_backup(cluster):
     command = [sys.executable, "-m", "pyraft_lite.admin.raftadmin", cluster.addresses, "backup", "-"]
     result = subprocess.run(command, stdout=output, stderr=subprocess.PIPE, check=False)
     assert result.returncode == 1
-    assert b"a terminal cannot hold a backup" in result.stderr
+    assert b"refusing to write a backup to a terminal" in result.stderr
     os.close(terminal)
     os.close(output)
 
@@ -190,7 +190,7 @@ def test_a_backup_takes_the_place_of_the_file_to_which_a_link_leads(cluster, tmp
     (tmp_path / "latest").symlink_to(name)
     assert run(cluster.addresses, "backup", tmp_path / "latest").endswith("\n0")
     assert (tmp_path / "latest").readlink() == Path(name)
-    assert "is whole" in run(tmp_path / name, "check")
+    assert "is intact" in run(tmp_path / name, "check")
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGHUP])
@@ -248,7 +248,7 @@ def test_a_damaged_backup_is_refused(saved, addresses, tmp_path, at):
 
 def test_check_says_what_there_is_and_changes_nothing(cluster, saved, addresses, tmp_path, monkeypatch):
     file, _ = saved
-    assert "counter.backup is whole: the state after entry" in run(file, "check")
+    assert "counter.backup is intact: the state after entry" in run(file, "check")
     advice = run(cluster.directory / "a", "check").partition("is in use: stop the node, or ask it: raftadmin ")[2]
     assert cluster.nodes["a"].address in run(*advice.replace("<host:port>", cluster.addresses).splitlines()[0].split())
     with node(addresses[0], data=tmp_path / "a", restore=file) as counter:
@@ -256,7 +256,7 @@ def test_check_says_what_there_is_and_changes_nothing(cluster, saved, addresses,
     shutil.copytree(tmp_path / "a", tmp_path / "before")
     (tmp_path / "a/lost+found").symlink_to("unreadable")
     found = run(tmp_path / "a", "check")
-    assert "is whole: a node with the entries" in found
+    assert "is intact: a node with the entries" in found
     assert f"member: {addresses[0]} at {addresses[0]}" in found
     for each in (tmp_path / "before").rglob("*"):
         if each.is_file():

@@ -43,7 +43,7 @@ def test_the_status_adds_an_empty_node_and_a_removed_one(tmp_path):
         cluster.wait_for(lambda: "removed from the cluster" in verdict(cluster, outsider)[1], "the node knows")
         for target in (outsider, cluster.target):
             code, text = verdict(cluster, target)
-            assert (code, f"the listed node {AWKWARD} is no member: removed" in text) == (0, True)
+            assert (code, f"the listed node {AWKWARD} is not a member: removed" in text) == (0, True)
         follow(cluster, text, cluster.target)
         assert members(cluster, "a") == {"a": "VOTER", AWKWARD: "VOTER"}
         assert verdict(cluster, cluster.target) == (0, "healthy, tolerates no failures: add voters")

@@ -78,7 +78,7 @@ def test_a_damaged_database_is_named_and_kept(tmp_path):
 @pytest.mark.parametrize(
     ("address", "reason"),
     [
-        ("127.0.0.1:1", ' lacks this node: add {"id": "nodeA", "address": "127.0.0.1:'),
+        ("127.0.0.1:1", ' does not list this node: add {"id": "nodeA", "address": "127.0.0.1:'),
         ("[::]:1", ": '[::]:1' names no machine: want host:port"),
         ("", ": "),
     ],

@@ -68,7 +68,7 @@ def test_a_slow_reader_gets_everything_up_to_the_limit_and_then_how_much_is_lost
             kept += 1
         process.kill()
     assert kept >= output.MAX_WAITING // 100
-    assert b"bytes of output were dropped, since their reader had stopped" in received
+    assert b"bytes of output were dropped, because the reader stalled" in received
 
 
 @pytest.mark.parametrize("end", ["", "sys.exit('an error')", "raise ValueError('an error')"])

@@ -35,7 +35,7 @@ def test_a_path_may_begin_with_a_home_directory(monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setenv("HOME", "/home/ada")
     assert convert(UserPath(), "~/data") == Path("/home/ada/data")
     assert convert(UserPath(), "./~/data") == Path("~/data")
-    with pytest.raises(click.BadParameter, match="'~nobody-here/data' begins with an unknown home directory"):
+    with pytest.raises(click.BadParameter, match="'~nobody-here/data' starts with an unknown home directory"):
         convert(UserPath(), "~nobody-here/data")
 
 

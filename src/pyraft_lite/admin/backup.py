@@ -44,24 +44,24 @@ STALE_ATTEMPTS = 10
 
 
 @click.command("raftadmin TARGET backup")
-@click.option("--stale", is_flag=True, help="Need no quorum: save the most advanced node, which may lack writes.")
+@click.option("--stale", is_flag=True, help="Work without a quorum; the backup may miss the latest writes.")
 @click.argument("file", type=UserPath())
 @click.pass_obj
 def backup(target: Target, stale: bool, file: Path) -> None:
-    """Writes the state of the cluster to FILE, or to the standard output if FILE is "-", with every write that was
-    acknowledged before.
+    """Writes the state of the cluster to FILE, or to the standard output if FILE is "-". The backup includes every
+    write that was acknowledged before it started.
 
     To restore it, start the empty nodes of a new cluster with --restore FILE.
     """
     if str(file) == "-" and os.isatty(1):
-        raise RaftError("a terminal cannot hold a backup: name a file, or add | or >")
+        raise RaftError("refusing to write a backup to a terminal; give a file or a pipe")
     try:
         run_process(_save_until_signal(target, file, stale))
     except CallError as error:
         if error.code() is not grpc.StatusCode.UNIMPLEMENTED:
             raise
         step = "run raftadmin <host:port> snapshot, and copy the newest directory in that node's snapshots/"
-        raise RaftError(f"nodes of hashicorp/raft and of earlier versions send no backups: {step}") from error
+        raise RaftError(f"nodes of hashicorp/raft and of previous releases cannot send backups: {step}") from error
     except asyncio.CancelledError:
         raise click.Abort from None
 
@@ -152,7 +152,7 @@ async def from_best_member(
         except CallError as error:
             if number == len(members):
                 raise
-            click.echo(escape_control(f"{member.id} sends no {noun}: {error}; asking another node"), err=True)
+            click.echo(escape_control(f"{member.id} cannot send a {noun}: {error}; trying the next node"), err=True)
         else:
             if member.comparison.outcome == DIFFERENT:
                 warning = f"warning: only {member.id} could send a {noun}, and it has diverged"
@@ -217,7 +217,7 @@ async def _receive(node: GrpcConnection, index: int, file: Path, prefix: bytes =
 
 @contextmanager
 def _open(file: Path) -> Iterator[BinaryIO]:
-    """Opens a temporary file, which takes the place of ``file`` if it holds a whole backup at the end.
+    """Opens a temporary file, which takes the place of ``file`` if it holds an intact backup at the end.
 
     Opens the standard output for ``-``, and a pipe or a device itself.
 
@@ -228,7 +228,7 @@ def _open(file: Path) -> Iterator[BinaryIO]:
         try:
             with open(os.dup(1) if str(file) == "-" else file, "wb") as written:
                 yield written
-        except CallError as error:  # Another node would begin anew.
+        except CallError as error:  # Another node would start again.
             raise RaftError(f"{file} received only a part of the backup: {error}") from error
         return
     target = os.path.realpath(file)  # A symbolic link stays.

@@ -80,7 +80,7 @@ def call(target: Target, idempotency_key: str | None, method: str, arguments: tu
     except (RaftError, KeyboardInterrupt) as error:
         if not (caller.may_have_run and described.kind == described.COMMAND):
             raise
-        advice = f"to find out, repeat the call within 24 hours with --idempotency_key {key}"
+        advice = f"to find out, retry the call within 24 hours with --idempotency_key {key}"
         click.echo(escape_control(f"{method} may have run ({str(error) or 'interrupted'}); {advice}"), err=True)
         sys.exit(OUTCOME_UNKNOWN)
     if not outcome.HasField("result"):

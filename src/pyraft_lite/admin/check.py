@@ -1,4 +1,4 @@
-"""``raftadmin PATH check``: what a backup or the data of a node holds, and whether it is whole. Changes nothing."""
+"""``raftadmin PATH check``: what a backup or the data of a node holds, and whether it is intact. Changes nothing."""
 
 import fcntl
 import os
@@ -31,7 +31,7 @@ def check(path: Path) -> Iterator[str]:
     else:
         warnings: list[str] = []
         with open_backup(path, warnings.append) as (meta, _):
-            yield f"{path} is whole: {_describe(meta)}"
+            yield f"{path} is intact: {_describe(meta)}"
             yield from warnings
             yield from _members(meta.configuration)
 
@@ -56,7 +56,7 @@ def _check_node(directory: Path) -> Iterator[str]:
             raise damage
         with closing(JournaledStore(copy, "")) as store:
             first, last = store.log_start().index + 1, store.last_index()
-            yield f"{directory} is whole: a node with the entries {first} to {last}, in term {store.hard_state().term}"
+            yield f"{directory} is intact: a node with the entries {first} to {last}, in term {store.hard_state().term}"
             for meta in snapshots.list():
                 yield f"  snapshot: {_describe(meta)}"
             configurations = [Configuration.decode(store.entries(at, at, 0)[0].data) for at in store.configurations()]

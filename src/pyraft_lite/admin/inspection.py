@@ -27,7 +27,7 @@ Call = Callable[[RaftInspectStub, int], AsyncIterable[InspectPart]]
 @click.argument("field", default="")
 @click.pass_obj
 def dump(target: Target, field: str) -> None:
-    """Prints the state of a replicated class, or its FIELD, as JSON, with every write that was acknowledged before."""
+    """Prints the state of a replicated class, or its FIELD, as JSON, including all acknowledged writes."""
     _run(target, "dump", lambda stub, index: stub.Dump(DumpRequest(index=index, field=field)))
 
 
@@ -36,7 +36,7 @@ def dump(target: Target, field: str) -> None:
 @output_option
 @click.pass_obj
 def log(target: Target, since: float | None, output: str) -> None:
-    """Prints the commands of a replicated class that the log still has, the oldest first."""
+    """Prints the commands of a replicated class that are still in the log, oldest first."""
     if since is not None and since <= 0:
         raise click.BadParameter("want a duration above 0, such as 1h", param_hint="--since")
     request = partial(LogRequest, since=since or 0, json=output == "json")

@@ -28,7 +28,7 @@ def explain(method: str, request: Any, before: Sequence[Server], *target: str) -
         return f"{text}; the ids are {', '.join(each.id for each in before)}"
     if method == "AddNonvoter" and known.suffrage == Server.VOTER:
         changed = "nothing" if known.address == request.address else "only the address"
-        return f"{changed} changed: {known.id} remains a voter; to take its vote, run: {command('demote_voter', known)}"
+        return f"{changed} changed: {known.id} remains a voter; to demote it, run: {command('demote_voter', known)}"
     if method == "DemoteVoter" and known.suffrage == Server.NONVOTER:
         return (
             f"nothing changed: {known.id} is already a nonvoter; to remove it, run: {command('remove_server', known)}"

@@ -154,13 +154,13 @@ async def invoke(
     cls=Program,
     context_settings={"allow_interspersed_args": False, "help_option_names": ["-h", "-help", "--help"]},
 )
-@client_option("--leader", "-leader", is_flag=True, help="Talk to the node among TARGET's that leads.")
+@client_option("--leader", "-leader", is_flag=True, help="Find the leader through TARGET, and send the command to it.")
 @client_option(
     "--health_check_service",
     "-health_check_service",
     default=RAFT_LEADER,
     show_default=True,
-    help="The health service by which the leader is known.",
+    help="The health service that is SERVING only on the leader.",
 )
 @client_option(
     "--timeout",
@@ -168,15 +168,15 @@ async def invoke(
     type=Seconds(),
     default=10.0,
     show_default=True,
-    help=f"Seconds to find a leader, to connect, and for each answer; {OUTCOME_TIMEOUTS} times that for the outcome "
-    "of an operation.",
+    help="Timeout in seconds for finding the leader, for connecting, and for each call. An operation may take "
+    f"{OUTCOME_TIMEOUTS} times as long.",
 )
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED, metavar="TARGET COMMAND [ARGS]...")
 @tls_flags
 def main(leader: bool, health_check_service: str, timeout: float, tls: Tls | None, arguments: tuple[str, ...]) -> None:
-    """Asks or changes the node at TARGET: host:port, or a list: host:port,host:port,…
+    """Inspects or administers the node at TARGET, which is host:port or a list: host:port,host:port,…
 
-    "PATH check" says what a backup or the data of a stopped node holds, and whether it is intact.
+    "PATH check" describes a backup or the data of a stopped node, and checks that it is intact.
 
     COMMAND is "status", which describes the whole cluster, "verify", which compares the states of its members,
     "backup FILE", which saves its state, or a method of the RaftAdmin service in any spelling: add_voter, AddVoter,

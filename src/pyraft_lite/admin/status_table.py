@@ -51,9 +51,9 @@ output_option = click.option("--output", type=click.Choice(["table", "json"]), d
 @output_option
 @click.pass_obj
 def status(target: Target, watch: bool, output: str) -> None:
-    """Prints the state of the whole cluster, and what to do about it.
+    """Prints the status of the cluster and the recommended next step.
 
-    The exit code is 0 if the cluster is healthy, 3 if something needs attention, and 4 if it refuses writes.
+    The exit code is 0 if the cluster is healthy, 3 if something needs attention, and 4 if it cannot accept writes.
     """
     sys.exit(run_process(show(target, watch, output == "json")))
 
@@ -131,7 +131,7 @@ def _mention_outsider(found: ClusterResponse, answer: ClusterResponse) -> None:
     if ours and theirs and ours.isdisjoint(theirs):
         remark, needs_attention = f"belongs to a different cluster, {min(theirs)}", True
     elif answer.source and (step.startswith(CANNOT_JOIN) or all(each.id != answer.source for each in found.members)):
-        remark = f"is no member: {step}" if step else "is no member"
+        remark = f"is not a member: {step}" if step else "is not a member"
         needs_attention = bool(step) and not step.startswith(IDLE_STEPS)
     else:
         return

@@ -58,7 +58,7 @@ class NodeMetrics(Collector):
             ("raft_commit_index", "The last committed entry.", raft.commit_index),
             ("raft_applied_index", "The last entry that the state machine has applied.", raft.applied_index),
             ("raft_tolerated_failures", "On the leader: how many more voters may fail.", self._tolerated_failures()),
-            ("raft_disk_full", "1 while the disk has no room for commands.", raft.disk_full),
+            ("raft_disk_full", "1 while the disk is too full for commands.", raft.disk_full),
             ("raft_disk_hangs", "1 while a write to the disk is unfinished for seconds.", raft.disk_hangs),
             ("raft_snapshot_timestamp_seconds", "When the node stored its latest snapshot.", raft.snapshot_time),
             ("raft_snapshot_failed", "1 from a failed snapshot until the next success.", bool(raft.snapshot_error)),
@@ -67,9 +67,9 @@ class NodeMetrics(Collector):
             ("event_loop_lag_seconds", "How late the event loop ran a callback.", self._lag),
         ):
             yield GaugeMetricFamily(name, text, value)
-        failures = "Clients that did not establish a connection with TLS."
+        failures = "Failed TLS handshakes of clients."
         yield CounterMetricFamily("tls_failed_handshakes", failures, tls.failures.count if tls else 0)
-        yield CounterMetricFamily("grpc_refused_clients", "Clients without room.", self._server.refusals)
+        yield CounterMetricFamily("grpc_refused_clients", "Rejected clients.", self._server.refusals)
 
         for name, text, timing in (
             ("raft_commit_seconds", "On the leader: from the proposal of a command to its commit.", raft.commits),
@@ -93,8 +93,8 @@ class NodeMetrics(Collector):
             (gauge, "raft_snapshot_transfer_failed", "1 until a peer has received a snapshot.", "peer", failed),
             (counter, "raft_reads", "Linearizable reads.", "kind", raft.reads),
             (gauge, "raft_operations", "Operations in flight.", "kind", {x.what: x.count for x in limits}),
-            (gauge, "raft_operations_limit", "Their limit.", "kind", {x.what: x.most for x in limits}),
-            (counter, "raft_refused_operations", "Operations beyond it.", "kind", {x.what: x.refused for x in limits}),
+            (gauge, "raft_operations_limit", "Limit of operations.", "kind", {x.what: x.most for x in limits}),
+            (counter, "raft_refused_operations", "Rejected operations.", "kind", {x.what: x.refused for x in limits}),
         ):
             yield _labelled(family, name, text, [label], values.items())
         yield _labelled(counter, "grpc_calls", "Finished calls.", ["method", "code"], self._server.outcomes())
@@ -168,4 +168,4 @@ def _application_metrics(application: Application) -> Iterator[Metric]:
         yield _labelled(CounterMetricFamily, name, text, ["method", "kind"], rows)
     keys, limit = application.key_usage()
     yield GaugeMetricFamily("raft_idempotency_keys", "Idempotency keys that the node keeps.", keys)
-    yield GaugeMetricFamily("raft_idempotency_keys_limit", "Their limit.", limit)
+    yield GaugeMetricFamily("raft_idempotency_keys_limit", "Maximum number of idempotency keys.", limit)

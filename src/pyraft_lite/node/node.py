@@ -332,7 +332,7 @@ class Node:
         senders = sorted(answer.sender for answer in answers if answer.sender.address != me.address)
         if strangers := [f"{each.address} of {each.cluster_id}" for each in senders if me.is_foreign_to(each)]:
             logger.error(
-                "listed nodes belong to other clusters than this one of %s: %s; "
+                "this node belongs to cluster %s, but listed nodes belong to other clusters: %s; "
                 "keep the cluster with the data that you need, and start the other nodes with empty directories",
                 me.cluster_id,
                 ", ".join(strangers),

@@ -64,10 +64,10 @@ _list_option = partial(click.option, default=(), metavar="HOST:PORT,…")
 _FLAGS = (
     _list_option("--peers", type=_parse_peers, help="All nodes: form a cluster with them, or join their cluster."),
     _list_option("--join", type=_parse_addresses, help="Join the cluster of these nodes, and never form a new one."),
-    click.option("--nonvoter", is_flag=True, help="With --join: join without a vote."),
-    click.option("--restore", type=UserPath(), help="If all --peers are empty, start a new cluster from this backup."),
-    click.option("--listen", type=Address(split_address), default=None, help="Where to listen, if not on the address."),
-    click.option("--exit_on_shutdown", is_flag=True, help="End the process when Raft is shut down or removed."),
+    click.option("--nonvoter", is_flag=True, help="With --join: join as a nonvoter."),
+    click.option("--restore", type=UserPath(), help="If all --peers are empty, form a new cluster from this backup."),
+    click.option("--listen", type=Address(split_address), default=None, help="Listen here, not on the node's address."),
+    click.option("--exit_on_shutdown", is_flag=True, help="Exit when Raft is shut down or the node is removed."),
     click.option("--heartbeat_timeout", type=Duration(), default=_seconds(_SETTINGS.heartbeat_timeout)),
     click.option("--election_timeout", type=Duration(), default=_seconds(_SETTINGS.election_timeout)),
     click.option("--leader_lease_timeout", type=Duration(), default=_seconds(_SETTINGS.leader_lease_timeout)),
@@ -75,10 +75,10 @@ _FLAGS = (
     click.option("--snapshot_interval", type=Duration(), default="2m", help="How often to check if a snapshot is due."),
     click.option("--snapshot_threshold", type=int, default=8192, help="Entries after which a snapshot is due."),
     click.option("--trailing_logs", type=int, default=_SETTINGS.trailing_logs, help="Entries kept after a snapshot."),
-    click.option("--max_append_entries", type=int, default=MAX_APPEND_ENTRIES, help="Most entries in one message."),
+    click.option("--max_append_entries", type=int, default=MAX_APPEND_ENTRIES, help="Maximum entries per message."),
     # "h2corn" was a third server in the first release. Now it selects the default one.
     click.option("--grpc_engine", type=click.Choice((*ENGINES, "h2corn")), default=ENGINES[0], help="The gRPC server."),
-    click.option("--http_address", type=Address(split_address), help="Where to serve a page, metrics and probes."),
+    click.option("--http_address", type=Address(split_address), help="Serve the status page, metrics and probes."),
 )
 """The flags of all nodes, besides those that name the node, its address and its directory."""
 
@@ -108,7 +108,7 @@ def options_flags(use: Callable[..., Any], *, apply_on_loop: bool) -> Callable[.
         if sum(bool(others[name]) for name in _STARTS) > 1:
             raise click.UsageError("use only one of --peers, --join and bootstrapping")
         if others["restore"] and (others["join"] or others["bootstrap"]):
-            raise click.UsageError("--restore begins a cluster by itself: use only --peers with it")
+            raise click.UsageError("--restore forms a new cluster: use it only with --peers")
         if others["nonvoter"] and not others["join"]:
             raise click.UsageError("--nonvoter needs --join with the address of a member")
         if typed("trailing_logs") is ParameterSource.DEFAULT:
@@ -190,7 +190,7 @@ def node_program(
             click.option(
                 "--address", type=Address(), default="localhost:50051", help="Where peers and clients reach the node."
             ),
-            click.option("--raft_data_dir", type=UserPath(), default=Path("data/"), help="Holds a directory per id."),
+            click.option("--raft_data_dir", type=UserPath(), default=Path("data/"), help="Parent of node directories."),
             click.option(
                 "--raft_bootstrap", is_flag=True, help="Bootstrap a cluster with this node as its only voter."
             ),

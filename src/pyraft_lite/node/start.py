@@ -52,7 +52,7 @@ def recover(options: NodeOptions, store: JournaledStore, snapshots: FileSnapshot
         sync_directory(peers_json.parent)
     except OSError as error:
         copy.unlink(missing_ok=True)
-        reason = f"{error.strerror}, and each start would repeat the recovery"
+        reason = f"{error.strerror}, and the recovery would run again at every start"
         raise StorageError(f"cannot remove {peers_json}: {reason}; put a plain file there, not a mount") from error
     except RaftError as error:
         raise RaftError(f"cannot recover from {peers_json}: {error}") from error
@@ -90,7 +90,7 @@ def report_membership(options: NodeOptions, raft: Raft) -> None:
     admin = f"raftadmin --leader {shlex.quote(','.join([me.address, *others]))}"
     if options.nonvoter and stored.is_voter:
         command = f"{admin} demote_voter {shlex.quote(me.id)} 0"
-        logger.warning("--nonvoter has no effect: this node is a voter; to take its vote, run %s", command)
+        logger.warning("--nonvoter has no effect: this node is a voter; to demote it, run %s", command)
     if stored.address == me.address:
         return
     known = f"the cluster knows this node as {me.id} at {stored.address}"
@@ -112,7 +112,7 @@ async def _stage(backup: Path, raft: Raft, *, is_alone: bool) -> StagedBackup:
         is_alone: No listed node can have newer data. So the file must exist, and local queries see it at once.
     """
     if not is_alone and not os.path.exists(backup):  # noqa: ASYNC240  # The node does not serve yet.
-        logger.warning("--restore: %s is missing, so this node waits for one with a backup or data", backup)
+        logger.warning("--restore: %s is missing, so this node waits for a peer that has a backup or data", backup)
         return StagedBackup(str(backup), MISSING)
     with ExitStack() as opened:
         meta, state = await asyncio.to_thread(opened.enter_context, open_backup(backup))
@@ -149,7 +149,7 @@ async def can_be_spared(options: NodeOptions, error: DamagedError) -> bool:
     if not nodes:
         return False
     others = ", ".join(sorted(nodes))
-    logger.error("%s; asking %s whether the cluster can do without this node", error.reason, others)
+    logger.error("%s; asking %s whether the cluster has a quorum without this node", error.reason, others)
     request = IntroduceRequest(Peer(config.local_id, config.local_address))
     transport = GrpcTransport(tls=options.security.outgoing)
     try:
@@ -189,5 +189,5 @@ def _read_recovery(peers_json: Path, this_node: Server) -> Configuration:
     listed = configuration.get(this_node.id)
     if listed is None or listed.address != this_node.address:
         entry = json.dumps({"id": this_node.id, "address": this_node.address}, ensure_ascii=False)
-        raise ConfigurationError(f"{peers_json} lacks this node: add {entry}, or correct the node's id and address")
+        raise ConfigurationError(f"{peers_json} does not list this node: add {entry}, or correct the node's id and address")
     return configuration

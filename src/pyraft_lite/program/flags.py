@@ -95,12 +95,12 @@ class UserPath(click.ParamType[Path]):
     def convert(self, value: str | os.PathLike[str], param: click.Parameter | None, ctx: click.Context | None) -> Path:
         path = os.path.expanduser(value)  # Unlike Path.expanduser, this keeps a directory named ``./~``.
         if path.startswith("~"):
-            self.fail(f"{path!r} begins with an unknown home directory: write the whole path", param, ctx)
+            self.fail(f"{path!r} starts with an unknown home directory: give the full path", param, ctx)
         if not path and not (nodes_in(Path()) or os.path.exists("data.mdb")):  # Keep nodes that were started like this.
             self.fail("the path is empty: write . for the current directory", param, ctx)
         bare = os.path.expanduser(os.fspath(value).strip(" \t\r\n\"'"))  # Files with variables may keep the quotes.
         if bare != path and os.path.exists(bare) and not os.path.exists(path):
-            self.fail(f"{path!r} does not exist, but {bare!r} does: write that", param, ctx)
+            self.fail(f"{path!r} does not exist, but {bare!r} does: use that path", param, ctx)
         return Path(path)
 
 
@@ -110,7 +110,7 @@ def nodes_in(directory: Path) -> list[str]:
 
 
 def check_new_id(node_id: str, directory: Path) -> None:
-    """Checks that an id without data in a ``--raft_data_dir`` is no slip for one with data.
+    """Checks that an id without data in a ``--raft_data_dir`` is not a typo of one with data.
 
     Raises:
         click.BadParameter: They differ only in spaces, quotes or the case of letters.
@@ -122,7 +122,7 @@ def check_new_id(node_id: str, directory: Path) -> None:
     nodes = nodes_in(directory)
     similar = [each for each in nodes if folded(each) == folded(node_id)]
     if similar and node_id not in nodes:
-        text = f"{node_id!r} has no data in {directory}, but {similar[0]!r} has: write that, or use another directory"
+        text = f"{node_id!r} has no data in {directory}, but {similar[0]!r} has: use that id, or a different directory"
         raise click.BadParameter(text, param_hint="--raft_id")
 
 

@@ -82,7 +82,7 @@ class BackgroundFile(io.RawIOBase):
                 self._writing = True
             self._write(chunk)
             if lost:
-                logger.warning("%d bytes of output were dropped, since their reader had stopped", lost)
+                logger.warning("%d bytes of output were dropped, because the reader stalled", lost)
 
     def _write(self, chunk: bytes | bytearray) -> None:
         rest = memoryview(chunk)

@@ -50,7 +50,7 @@ def run_process(main: Coroutine[Any, Any, T]) -> T:
         try:
             runner.close()
         except RuntimeError as error:  # It starts a thread to wait for the others, which are idle.
-            logger.warning("the process ends although threads are left: %s", error)
+            logger.warning("exiting although some threads are still running: %s", error)
 
 
 def allow_open_files() -> None:

@@ -138,13 +138,13 @@ def tls_flags(command: Callable[..., Any]) -> Callable[..., Any]:
     return add_flags(
         main,
         click.option(
-            "--tls_cert", type=UserPath(), envvar=_FILES[0], help="PEM file: encrypt, and prove this identity."
+            "--tls_cert", type=UserPath(), envvar=_FILES[0], help="PEM file: the certificate; enables TLS."
         ),
         click.option("--tls_key", type=UserPath(), envvar=_FILES[1], help="PEM file: the key of --tls_cert."),
         click.option(
-            "--tls_ca", type=UserPath(), envvar=_FILES[2], help="PEM file: the authority of all certificates."
+            "--tls_ca", type=UserPath(), envvar=_FILES[2], help="PEM file: the certificate authority (CA)."
         ),
-        click.option("--tls_server_name", default="", help="The name that servers must have, if not their host."),
+        click.option("--tls_server_name", default="", help="Expected name in server certificates.  [their host]"),
     )
 
 
@@ -173,7 +173,7 @@ def security_flags(command: Callable[..., Any]) -> Callable[..., Any]:
     return add_flags(
         tls_flags(main),
         click.option(
-            "--tls_mode", type=click.Choice(MODES), help="How far the cluster uses TLS.  [require with files]"
+            "--tls_mode", type=click.Choice(MODES), help="How TLS is used.  [require, if certificates are given]"
         ),
         click.option("--tls_peer_names", type=_Names(), default="", help="The TLS names of all nodes."),
         click.option("--tls_admin_names", type=_Names(), default="", help="The TLS names of administrators."),

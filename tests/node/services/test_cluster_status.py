@@ -188,7 +188,7 @@ def test_nodes_outside_of_the_cluster_do_not_hide_its_state(tmp_path):
         cluster.kill(removed)
         cluster.operate(leader, "RemoveServer", id=removed)
         cluster.start(removed)
-        expected = f"healthy, tolerates no failures: add voters; the listed node {removed} is no member"
+        expected = f"healthy, tolerates no failures: add voters; the listed node {removed} is not a member"
         for target in (cluster.target, cluster.nodes[removed].address):
             status = cluster.raftadmin(target, "status")
             assert (status.returncode, status.stdout[: len(expected)]) == (0, expected)

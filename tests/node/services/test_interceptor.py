@@ -104,7 +104,7 @@ async def test_an_invalid_request_is_logged_with_its_place(caplog: pytest.LogCap
         assert await status(stub.Call(b"x")) == (grpc.StatusCode.INVALID_ARGUMENT, text)
     (record,) = caplog.records
     assert re.fullmatch(
-        rf"""Call refuses a request: ValueError\("{text}"\) \(.*/fractions.py, line \d+\)""", record.getMessage()
+        rf"""Call rejected a request: ValueError\("{text}"\) \(.*/fractions.py, line \d+\)""", record.getMessage()
     )
 
 

@@ -72,12 +72,12 @@ def with_certificate(name: str, lifetime: int, rest: int) -> Member:
         (
             [member("a", "Leader"), member("b", **DEAD), member("c", **DEAD), *map(member, "de")],
             "DEGRADED",
-            "c has been unreachable for 12 s; restart or replace them, or remove them for good",
+            "c has been unreachable for 12 s; restart or replace them, or remove them permanently",
         ),
         (
             [member("a", "Leader"), member("b", **DEAD), *map(member, "cd")],
             "DEGRADED",
-            "b has been unreachable for 12 s; restart or replace it, or remove it for good",
+            "b has been unreachable for 12 s; restart or replace it, or remove it permanently",
         ),
         (
             [member("a", "Leader"), member("b", suffrage="Nonvoter", **DEAD)],

@@ -30,7 +30,7 @@ def test_outsiders_do_not_hide_the_cluster_in_any_order():
             found = await status(",".join(each.address for each in order))
             assert (found.health, [each.id for each in found.members]) == (ClusterResponse.HEALTHY, [leader.address])
             for each in (removed, cut_off):
-                assert f"the listed node {each.address} is no member" in found.verdict
+                assert f"the listed node {each.address} is not a member" in found.verdict
         wipe(foreign)
         start(foreign, bootstrap=True)
         await asyncio.sleep(10)
@@ -77,7 +77,7 @@ def test_a_node_that_was_restored_alone_is_not_healthy_while_listed_nodes_wait(t
         await asyncio.sleep(30)
         found = await status(world.target)
         assert (found.health, "healthy" in found.verdict) == (ClusterResponse.DEGRADED, False)
-        assert f"{second.address} is no member: waiting for the listed nodes" in found.verdict
+        assert f"{second.address} is not a member: waiting for the listed nodes" in found.verdict
         reconnect()
         await wait_until_healthy(world)
 

@@ -136,7 +136,7 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
             await context.abort(grpc.StatusCode.UNKNOWN if is_ambiguous else code, details)
         # The error may come from a library, and mean a fault of the service instead of the request.
         place = traceback.extract_tb((error.__cause__ or error).__traceback__)[-1]
-        self._log.write(f"{name} refuses a request: {error!r:.300} ({place.filename}, line {place.lineno})")
+        self._log.write(f"{name} rejected a request: {error!r:.300} ({place.filename}, line {place.lineno})")
         await context.abort(grpc.StatusCode.INVALID_ARGUMENT, str(error))
 
     def _forward(self, name: str, context: CallContext) -> Callable[[Any], Any] | None:

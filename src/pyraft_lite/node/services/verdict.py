@@ -38,7 +38,7 @@ def judge_outsider(me: Peer, waits_for: str, *, has_data: bool) -> str:
     command = f"raftadmin --leader TARGET add_voter {shlex.join([me.id, me.address])} 0"
     step = waits_for or f"{ADD_IT} with {command}, or start all nodes with the same --peers"
     way_back = f"; to add it, run {command}" if waits_for.startswith(REMOVED) else ""
-    return f"{NO_CLUSTER}this node {'is no member' if has_data else 'has no data'}; {step}{way_back}"
+    return f"{NO_CLUSTER}this node {'is not a member' if has_data else 'has no data'}; {step}{way_back}"
 
 
 def judge(members: Sequence[Member]) -> "tuple[ClusterResponse.Health.ValueType, str]":
@@ -122,7 +122,7 @@ def _cure(defects: Mapping[str, str], *, has_quorum: bool, has_surplus: bool) ->
     idle = [name for name, defect in defects.items() if defect not in (_FOREIGN, _EMPTY, _FULL, _NEW)]
     if has_quorum:
         them = "them" if len(defects) > 1 else "it"
-        return f"{'restart or ' if idle else ''}replace {them}{f', or remove {them} for good' if has_surplus else ''}"
+        return f"{'restart or ' if idle else ''}replace {them}{f', or remove {them} permanently' if has_surplus else ''}"
     if idle:
         return f"restart {' and '.join(idle)}, repair the network, or, if a majority is lost, recover with peers.json"
     return "recover with peers.json"
@@ -133,7 +133,7 @@ def _snapshot_cure(reasons: Sequence[str]) -> str:
     if not any(reasons):
         return ""
     is_full = all(os.strerror(errno.ENOSPC) in reason for reason in reasons if reason)
-    return f"; {'free space there' if is_full else 'remove the cause'}, and the next attempt succeeds"
+    return f"; {'free space there' if is_full else 'remove the cause'}, so that the next attempt succeeds"
 
 
 def _worry(member: Member, lacks_snapshot: Mapping[str, str]) -> str:
