@@ -141,12 +141,12 @@ async def longest_words(target: str, tls: Tls | None, timeout: float) -> str:
 @client_option("--target", default=DEFAULT_TARGET, help="The nodes: host:port,host:port,…")
 @client_option("--timeout", type=Seconds(), default=60.0, help="Timeout per call, including retries.")
 @client_option("--mode", type=click.Choice(MODES), default=MODES[0], help="One call per word, or a stream of words.")
-@client_option(
-    "--concurrency", type=click.IntRange(1, 10_000), default=10, help="Calls or stream requests in flight."
-)
+@client_option("--concurrency", type=click.IntRange(1, 10_000), default=10, help="Calls or stream requests in flight.")
 @client_option("--duration", type=Seconds(), default=None, help="Run a benchmark for this many seconds instead.")
 @client_option("--rate", type=click.IntRange(1, 10_000_000), help="With --duration: total words per second.")
-@client_option("--size", type=click.IntRange(1, MAX_WORD_BYTES), help=f"With --duration: bytes per word.  [{WORD_BYTES}]")
+@client_option(
+    "--size", type=click.IntRange(1, MAX_WORD_BYTES), help=f"With --duration: bytes per word.  [{WORD_BYTES}]"
+)
 @client_option("--json", "as_json", is_flag=True, help="With --duration: print the figures as a JSON object.")
 @client_option("--report", type=UserPath(), help="Write an HTML report with charts to this file.")
 @tls_flags

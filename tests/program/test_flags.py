@@ -83,7 +83,7 @@ def test_an_id_that_looks_like_that_of_a_node_with_data_is_refused(slip: str, tm
     check_new_id("nodé", tmp_path)
     check_new_id("node", tmp_path)
     flags = [f"--raft_id={slip}", f"--raft_data_dir={tmp_path}"]
-    with pytest.raises(click.BadParameter, match=r"has no data in .*, but 'nodé' has: write that"):
+    with pytest.raises(click.BadParameter, match=r"has no data in .*, but 'nodé' has: use that id"):
         PROGRAMS["raft-example"].main(flags, standalone_mode=False)
     (tmp_path / slip).mkdir()
     (tmp_path / slip / "data.mdb").touch()

@@ -189,5 +189,7 @@ def _read_recovery(peers_json: Path, this_node: Server) -> Configuration:
     listed = configuration.get(this_node.id)
     if listed is None or listed.address != this_node.address:
         entry = json.dumps({"id": this_node.id, "address": this_node.address}, ensure_ascii=False)
-        raise ConfigurationError(f"{peers_json} does not list this node: add {entry}, or correct the node's id and address")
+        raise ConfigurationError(
+            f"{peers_json} does not list this node: add {entry}, or correct the node's id and address"
+        )
     return configuration

@@ -137,13 +137,9 @@ def tls_flags(command: Callable[..., Any]) -> Callable[..., Any]:
 
     return add_flags(
         main,
-        click.option(
-            "--tls_cert", type=UserPath(), envvar=_FILES[0], help="PEM file: the certificate; enables TLS."
-        ),
+        click.option("--tls_cert", type=UserPath(), envvar=_FILES[0], help="PEM file: the certificate; enables TLS."),
         click.option("--tls_key", type=UserPath(), envvar=_FILES[1], help="PEM file: the key of --tls_cert."),
-        click.option(
-            "--tls_ca", type=UserPath(), envvar=_FILES[2], help="PEM file: the certificate authority (CA)."
-        ),
+        click.option("--tls_ca", type=UserPath(), envvar=_FILES[2], help="PEM file: the certificate authority (CA)."),
         click.option("--tls_server_name", default="", help="Expected name in server certificates.  [their host]"),
     )
 

@@ -95,7 +95,7 @@ def test_members_of_several_clusters_name_each_other(caplog: pytest.LogCaptureFi
                 each.start()
                 await elected(world, *(other for other in world.machines if other is not each))
         mine, other = second.raft.me.cluster_id, first.raft.me.cluster_id
-        text = f"than this one of {mine}: {first.address} of {other}; keep the cluster with the data"
+        text = f"cluster {mine}, but listed nodes belong to other clusters: {first.address} of {other}; keep the"
         await world.wait_for(lambda: text in caplog.text)
 
     play_tracker(story, 2)

@@ -122,7 +122,9 @@ def _cure(defects: Mapping[str, str], *, has_quorum: bool, has_surplus: bool) ->
     idle = [name for name, defect in defects.items() if defect not in (_FOREIGN, _EMPTY, _FULL, _NEW)]
     if has_quorum:
         them = "them" if len(defects) > 1 else "it"
-        return f"{'restart or ' if idle else ''}replace {them}{f', or remove {them} permanently' if has_surplus else ''}"
+        return (
+            f"{'restart or ' if idle else ''}replace {them}{f', or remove {them} permanently' if has_surplus else ''}"
+        )
     if idle:
         return f"restart {' and '.join(idle)}, repair the network, or, if a majority is lost, recover with peers.json"
     return "recover with peers.json"
