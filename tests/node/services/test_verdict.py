@@ -160,7 +160,7 @@ def with_certificate(name: str, lifetime: int, rest: int) -> Member:
             "DEGRADED",
             "tolerates 1 failure: c cannot take a snapshot, so its log grows: ValueError: no; remove the cause",
         ),
-        ([without_snapshot("a", f"x: {os.strerror(errno.ENOSPC)}", "Leader")], "DEGRADED", "; free space there, and"),
+        ([without_snapshot("a", f"x: {os.strerror(errno.ENOSPC)}", "Leader")], "DEGRADED", "; free space there, so"),
         (
             [sender("a", b="refused"), member("b"), member("c")],
             "DEGRADED",
