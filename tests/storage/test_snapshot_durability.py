@@ -166,7 +166,8 @@ def test_a_step_that_fails_is_reported_and_leaves_nothing(
     else:
         parent = tmp_path / "snapshots"
         monkeypatch.setattr(
-            snapshots, "sync_directory", lambda path: broken() if path == parent else sync_directory(path)
+            "pyraft_lite.storage.files.sync_directory",
+            lambda path: broken() if path == parent else sync_directory(path),
         )
     with pytest.raises(
         StorageError, match=f"cannot write snapshot {tmp_path}/snapshots/1-1-[0-9]+: Input/output error"

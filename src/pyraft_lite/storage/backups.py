@@ -15,7 +15,7 @@ from fastcrc import crc64
 
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.core.messages import SnapshotMeta
-from pyraft_lite.storage.files import sync_directory, sync_file
+from pyraft_lite.storage.files import CHUNK_BYTES, rename, write_file
 from pyraft_lite.storage.snapshots import DamagedSnapshotError, check_state, format_description, parse_description
 
 try:
@@ -23,7 +23,6 @@ try:
 except ImportError:  # CPython can be built without it. Then tarfile rejects such a file.
     from tarfile import CompressionError as LZMAError  # type: ignore[assignment]
 
-_PART_BYTES = 1024 * 1024
 _NOTE = "STALE.txt"
 
 logger = logging.getLogger("raft")
@@ -39,7 +38,7 @@ def backup_parts(meta: SnapshotMeta, description: bytes, state: BinaryIO) -> Ite
         member = tarfile.TarInfo(f"{meta.id}/{name}")
         member.size, member.mode, member.mtime = size, 0o600, int(meta.id.rpartition("-")[2]) // 1000
         yield member.tobuf()
-        while data := file.read(_PART_BYTES):
+        while data := file.read(CHUNK_BYTES):
             yield data
         yield bytes(-size % tarfile.BLOCKSIZE)
     yield bytes(2 * tarfile.BLOCKSIZE)
@@ -56,12 +55,8 @@ def write_backup(path: Path, meta: SnapshotMeta, state: bytes) -> None:
     """Writes a backup durably, or nothing. The state determines ``meta.size``."""
     meta, temporary = replace(meta, size=len(state)), path.with_name("backup.tmp")
     try:
-        with temporary.open("wb") as file:
-            file.writelines(backup_parts(meta, format_description(meta, crc64.xz(state)), BytesIO(state)))
-            file.flush()
-            sync_file(file.fileno())
-        temporary.rename(path)
-        sync_directory(path.parent)
+        write_file(temporary, backup_parts(meta, format_description(meta, crc64.xz(state)), BytesIO(state)))
+        rename(temporary, path)
     finally:
         temporary.unlink(missing_ok=True)
 

@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from pyraft_lite.core.errors import StorageError
-from pyraft_lite.storage.files import lock_directory, make_directory, sync_directory
+from pyraft_lite.storage.files import lock_directory, make_directory, rename, sync_directory
 
 NAMES = ("snapshots", "data.mdb", "lock.mdb", "journal")
 """In this order, so that an earlier version, which does not complete the move, refuses the rest."""
@@ -30,13 +30,10 @@ def set_aside(directory: Path) -> Path:
     Raises:
         StorageError: the directory is in use, holds too many of these subdirectories, or the files cannot be moved.
     """
-    lock = lock_directory(directory)
-    try:
+    with lock_directory(directory):
         if len(earlier := sorted(directory.glob("damaged-*"))) >= KEPT:
             raise StorageError(f"the files were damaged {KEPT} times before: check the disk, then delete {earlier[0]}")
         return _move(directory, directory / f"damaged-{datetime.now(UTC):%Y%m%dT%H%M%S.%fZ}.tmp")
-    finally:
-        os.close(lock)
 
 
 def complete_move(directory: Path) -> None:
@@ -58,8 +55,7 @@ def _move(directory: Path, unfinished: Path) -> Path:
                 (directory / name).rename(unfinished / name)
         sync_directory(unfinished)
         sync_directory(directory)
-        unfinished.rename(finished)
-        sync_directory(directory)
+        rename(unfinished, finished)
     except OSError as error:
         with suppress(OSError):
             unfinished.rmdir()  # Fails if it holds files already.

@@ -4,13 +4,40 @@ import contextlib
 import errno
 import fcntl
 import os
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import BinaryIO
 
 from pyraft_lite.core.errors import StorageError
 
+CHUNK_BYTES = 1024 * 1024
+"""Bytes per read and write of a snapshot's state."""
+
 DISK_FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 """The errors of a write that may succeed when there is more room."""
+
+
+@contextlib.contextmanager
+def trying_to(action: str) -> Iterator[None]:
+    """Turns an OSError in the block into a StorageError that says "cannot <action>: <reason>"."""
+    try:
+        yield
+    except OSError as error:
+        raise StorageError(f"cannot {action}: {error.strerror}") from error
+
+
+def write_file(path: Path, parts: Iterable[bytes]) -> None:
+    """Writes a file, and makes its content durable, but not its name."""
+    with path.open("wb") as file:
+        file.writelines(parts)
+        file.flush()
+        sync_file(file.fileno())
+
+
+def rename(source: Path, target: Path) -> None:
+    """Renames a file or directory durably. Both names must be in the same directory."""
+    source.rename(target)
+    sync_directory(target.parent)
 
 
 def make_directory(path: Path) -> None:
@@ -56,8 +83,9 @@ def check_same_file(descriptor: int, path: Path) -> None:
         raise StorageError(f"{path} was deleted or replaced while the node runs")
 
 
-def lock_directory(directory: Path) -> int:
-    """Locks ``directory``, which is created with mode 0700 if missing, until the returned descriptor is closed.
+@contextlib.contextmanager
+def lock_directory(directory: Path) -> Iterator[BinaryIO]:
+    """Locks ``directory``, which is created with mode 0700 if missing, and yields the lock's file.
 
     The file ``LOCK`` holds the id of the process. It is never removed: otherwise two processes could each lock a
     file of that name.
@@ -72,18 +100,16 @@ def lock_directory(directory: Path) -> int:
     except OSError as error:
         step = f": make user {os.geteuid()} its owner" if isinstance(error, PermissionError) else ""
         raise StorageError(f"cannot use {directory} as data directory: {error.strerror}{step}") from error
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        os.ftruncate(descriptor, 0)
-        os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
-    except BlockingIOError as error:
-        holder = os.pread(descriptor, 20, 0).decode(errors="replace").strip() or "unknown"
-        os.close(descriptor)
-        raise StorageError(f"{directory} is in use by process {holder}") from error
-    except OSError as error:
-        os.close(descriptor)
-        raise StorageError(f"cannot lock {path}: {error.strerror}") from error
-    return descriptor
+    with open(descriptor, "rb") as lock:
+        with trying_to(f"lock {path}"):
+            try:
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError as error:
+                holder = lock.read(20).decode(errors="replace").strip() or "unknown"
+                raise StorageError(f"{directory} is in use by process {holder}") from error
+            os.ftruncate(descriptor, 0)
+            os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
+        yield lock
 
 
 def begin_writeback(file: BinaryIO, size: int) -> None:

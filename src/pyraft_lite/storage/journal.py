@@ -16,7 +16,7 @@ import zlib
 from pathlib import Path
 
 from pyraft_lite.core.errors import DamagedError, NoRoomError, StorageError
-from pyraft_lite.storage.files import DISK_FULL, check_same_file, flush_drive_cache, sync_directory, sync_file
+from pyraft_lite.storage.files import DISK_FULL, check_same_file, flush_drive_cache, rename, trying_to, write_file
 
 JOURNAL_BYTES = 1024 * 1024
 BLOCK = 4096
@@ -34,17 +34,14 @@ class Journal:
 
     def __init__(self, file: Path) -> None:
         self.file = file
-        try:
+        with trying_to(f"open {file}"):
             if not file.exists():
                 _create(file)
-            self._descriptor = os.open(file, os.O_RDWR | os.O_DSYNC | os.O_CLOEXEC)
-            if os.fstat(self._descriptor).st_size != JOURNAL_BYTES:
-                os.close(self._descriptor)
+            if file.stat().st_size != JOURNAL_BYTES:
                 raise DamagedError(f"{file} is damaged: its length is not {JOURNAL_BYTES} bytes")
+            self._descriptor = os.open(file, os.O_RDWR | os.O_DSYNC | os.O_CLOEXEC)
             # Opened now, as a running node may have no descriptor left.
             self._unflushed = os.open(file, os.O_WRONLY | os.O_CLOEXEC)
-        except OSError as error:
-            raise StorageError(f"cannot open {file}: {error.strerror}") from error
         self._generation = b""
         self._end = 0
 
@@ -59,10 +56,8 @@ class Journal:
             StorageError: the file cannot be read.
         """
         self._generation, self._end = generation, 0
-        try:
+        with trying_to(f"read {self.file}"):
             data = os.pread(self._descriptor, JOURNAL_BYTES, 0)
-        except OSError as error:
-            raise StorageError(f"cannot read {self.file}: {error.strerror}") from error
         records = {at: _parse(data, at) for at in range(0, JOURNAL_BYTES, BLOCK)}
         first = records[0]
         if first is not None and first[0] != generation and first[0][:8] >= generation[:8]:
@@ -139,9 +134,5 @@ def _create(file: Path) -> None:
     """Creates a journal without records; it gets its name when it is complete."""
     unfinished = file.with_suffix(".new")
     unfinished.touch(mode=0o600)
-    with unfinished.open("wb") as opened:
-        opened.write(bytes(JOURNAL_BYTES))
-        opened.flush()
-        sync_file(opened.fileno())
-    unfinished.rename(file)
-    sync_directory(file.parent)
+    write_file(unfinished, [bytes(JOURNAL_BYTES)])
+    rename(unfinished, file)

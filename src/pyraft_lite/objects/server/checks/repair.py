@@ -25,8 +25,8 @@ from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.runtime import Raft, State
 from pyraft_lite.runtime.fsm import FSMSnapshot, Sink
 from pyraft_lite.runtime.guard import Difference, Replacement
-from pyraft_lite.runtime.snapshots import CHUNK_BYTES
 from pyraft_lite.storage.backups import write_backup
+from pyraft_lite.storage.files import CHUNK_BYTES
 from pyraft_lite.storage.files import make_directory
 
 SOURCE_TIMEOUT = 0.25
