@@ -7,7 +7,11 @@ even if the caller gave up: its entry is still queued.
 import asyncio
 import sys
 from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
 from typing import Any
+
+import msgspec
 
 from pyraft_lite.core.errors import OverloadedError
 
@@ -34,33 +38,31 @@ def call_back(callback: Callable[..., object], *values: object) -> None:
         asyncio.get_running_loop().call_exception_handler(context)
 
 
+@dataclass(eq=False, slots=True)
 class OperationLimit:
     """Limits how many operations of one kind are in flight. As a context manager it counts one operation.
 
-    Args:
-        what: The kind of operation, in the plural, for error messages.
-        most: The most operations in flight.
-        most_bytes: No operation begins while those in flight have this many bytes. So a single operation may be
-            larger.
-
     Attributes:
-        most: The limit of operations.
+        what: The kind of operation, in the plural, for error messages.
+        most: The maximum number of operations in flight.
+        most_bytes: No operation starts while those in flight have this many bytes. So a single operation may be
+            larger.
         count, bytes: The operations in flight.
-        refused: How many operations were refused.
+        refused: How many operations were rejected.
     """
 
-    __slots__ = ("_most_bytes", "_too_large", "_too_many", "bytes", "count", "most", "refused", "what")
+    what: str
+    most: int
+    most_bytes: int = sys.maxsize
+    count: int = 0
+    bytes: int = 0
+    refused: int = 0
 
-    def __init__(self, what: str, most: int, most_bytes: int = sys.maxsize) -> None:
-        self.what = what
-        self.most = most
-        self._most_bytes = most_bytes
-        # Formatted once, because an overloaded node refuses many operations.
-        self._too_many = f"overloaded: the limit of {most} {what} in flight is reached"
-        self._too_large = f"overloaded: the limit of {most_bytes} bytes of {what} in flight is reached"
-        self.count = 0
-        self.bytes = 0
-        self.refused = 0
+    async def run(self, start: Callable[["OperationToken"], None], *, waits_for_apply: bool = False) -> Any:
+        """Starts an operation by passing its token to ``start``, and returns its result or raises its error."""
+        future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+        start(OperationToken(self, partial(resolve_future, future), waits_for_apply=waits_for_apply))
+        return await future
 
     def enter(self, size: int = 0, count: int = 1) -> None:
         """Counts ``count`` operations that have ``size`` bytes in total.
@@ -68,9 +70,10 @@ class OperationLimit:
         Raises:
             OverloadedError: the limit is reached; nothing was counted.
         """
-        if self.count >= self.most or self.bytes >= self._most_bytes:
+        if self.count >= self.most or self.bytes >= self.most_bytes:
             self.refused += 1
-            raise OverloadedError(self._too_many if self.count >= self.most else self._too_large)
+            limit = self.most if self.count >= self.most else f"{self.most_bytes} bytes of"
+            raise OverloadedError(f"overloaded: the limit of {limit} {self.what} in flight is reached")
         self.count += count
         self.bytes += size
 
@@ -86,38 +89,31 @@ class OperationLimit:
         self.leave()
 
 
-class OperationToken:
+class OperationToken(msgspec.Struct, eq=False):
     """One operation, or a batch of commands that the core returns one by one.
 
-    Args:
+    Attributes:
         limit: Counts ``count`` operations, and their ``size`` in bytes.
         on_done: Called ``count`` times, with a result or RaftError each.
         waits_for_apply: The operation is a read, which ends when the state machine has applied its index.
+        finished: How many of the operations have finished.
 
     Raises:
         OverloadedError: ``limit`` is reached.
     """
 
-    __slots__ = ("_count", "_limit", "_on_done", "_pending", "_size", "waits_for_apply")
+    limit: OperationLimit
+    on_done: Callable[[Any], None]
+    size: int = 0
+    count: int = 1
+    waits_for_apply: bool = False
+    finished: int = 0
 
-    def __init__(
-        self,
-        limit: OperationLimit,
-        on_done: Callable[[Any], None],
-        size: int = 0,
-        count: int = 1,
-        *,
-        waits_for_apply: bool = False,
-    ) -> None:
-        limit.enter(size, count)
-        self._limit = limit
-        self._on_done = on_done
-        self._size = size
-        self._count = self._pending = count
-        self.waits_for_apply = waits_for_apply
+    def __post_init__(self) -> None:
+        self.limit.enter(self.size, self.count)
 
     def finish(self, outcome: object) -> None:
-        self._pending -= 1
-        if not self._pending:
-            self._limit.leave(self._size, self._count)
-        call_back(self._on_done, outcome)
+        self.finished += 1
+        if self.finished == self.count:
+            self.limit.leave(self.size, self.count)
+        call_back(self.on_done, outcome)
