@@ -1,0 +1,82 @@
+"""Sends the requests of the core to peers, and reports each outcome to the core as an event."""
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from functools import partial
+
+from pyraft_lite.core.effects import Join, Send, SendSnapshot
+from pyraft_lite.core.errors import StorageError
+from pyraft_lite.core.events import Event, JoinEnded, LeaderGone, RpcFailed, RpcResponse
+from pyraft_lite.core.messages import AppendEntriesRequest, Peer, Response
+from pyraft_lite.runtime.node_log import NodeLog
+from pyraft_lite.runtime.transport import Transport, TransportError
+
+GONE_PROBES = (0.0, 0.01, 0.05)
+"""Seconds before each check whether the process of a lost leader is gone. A dying process closes its connections and
+its listening socket one after the other (R19)."""
+
+
+@dataclass(frozen=True, slots=True)
+class PeerRequests:
+    """The outgoing requests of a node. The core waits for exactly one outcome of each, so any exception is reported.
+
+    Attributes:
+        post: Receives the outcomes.
+    """
+
+    transport: Transport
+    post: Callable[[Event], None]
+    log: NodeLog
+
+    def send_on_stream(self, effect: Send) -> None:
+        """Sends entries on the peer's append stream, which needs no task."""
+        assert isinstance(effect.request, AppendEntriesRequest)
+        try:
+            self.transport.send_on_stream(effect.to, effect.request, partial(self._report, effect))
+        except Exception as error:
+            self._report(effect, error)
+
+    async def request(self, effect: Send | SendSnapshot, send: Callable[[], Awaitable[Response]]) -> None:
+        """Reports the outcome of ``send``, which carries out ``effect``."""
+        response: Response | Exception
+        try:
+            response = await send()
+        except Exception as error:
+            response = error
+        self._report(effect, response)
+
+    async def join(self, effect: Join, me: Peer, before: Callable[[], Awaitable[object]] | None) -> None:
+        """Awaits ``before``, and then asks a cluster to add this node (R24)."""
+        try:
+            if before is not None:
+                await before()
+            keywords = {"is_nonvoter": True} if effect.is_nonvoter else {}  # A user's transport may not know it.
+            await self.transport.join(effect.address, me, effect.previous_index, **keywords)
+        except Exception as error:
+            if not isinstance(error, TransportError):
+                self.log.write(logging.ERROR, "unexpected error while joining", error, peer=effect.address)
+            self.post(JoinEnded(str(error)))
+        else:
+            self.post(JoinEnded())
+
+    async def watch_leader(self, address: str) -> None:
+        """Reports LeaderGone when the connection to the leader breaks and a new one is refused (R19). Vote requests use
+        the same connection, which is then already open."""
+        while True:
+            await self.transport.wait_disconnected(address)
+            for delay in GONE_PROBES:
+                await asyncio.sleep(delay)
+                if await self.transport.is_refused(address):
+                    self.post(LeaderGone(address))
+                    return
+
+    def _report(self, effect: Send | SendSnapshot, response: Response | Exception) -> None:
+        if not isinstance(response, Exception):
+            self.post(RpcResponse(effect.rpc_id, response))
+            return
+        if not isinstance(response, TransportError | StorageError | OSError):
+            self.log.write(logging.ERROR, "unexpected error in a request", response, peer=effect.to.address)
+        is_unsupported = isinstance(response, TransportError) and response.unsupported
+        self.post(RpcFailed(effect.rpc_id, str(response), is_unsupported))
