@@ -6,7 +6,7 @@ even if the caller gave up: its entry is still queued.
 
 import asyncio
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -36,6 +36,12 @@ def call_back(callback: Callable[..., object], *values: object) -> None:
     except Exception as error:
         context = {"message": f"{callback!r} failed", "exception": error}
         asyncio.get_running_loop().call_exception_handler(context)
+
+
+def notify(observers: Sequence[Callable[..., object]], *values: object) -> None:
+    """Calls each observer, even if one fails or unregisters itself."""
+    for observer in list(observers):
+        call_back(observer, *values)
 
 
 @dataclass(eq=False, slots=True)
