@@ -192,7 +192,7 @@ async def test_a_compaction_that_a_stop_interrupts_continues_after_the_start(tmp
     async with cluster(tmp_path, 1, settings) as members:
         (node,) = members.values()
         with monkeypatch.context() as stopped:
-            stopped.setattr(Writer, "compact", lambda writer, to_index: writer._queue.put(0))
+            stopped.setattr(Writer, "compact", lambda *_: None)
             last = (await node.raft.apply_all([b"x"] * 100))[-1]
             await node.raft.snapshot()
             assert node.store.log_start().index == 0
