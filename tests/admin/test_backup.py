@@ -157,7 +157,7 @@ def test_a_backup_may_be_piped_and_compressed(cluster, saved, addresses, tmp_pat
     with node(addresses[0], data=tmp_path / "a", restore=file) as counter:
         assert counter.read() == value
     file.write_bytes(gzip.compress(piped)[:-20])
-    assert "is no backup, or is damaged" in run(file, "check")
+    assert "is not a backup, or is corrupt" in run(file, "check")
 
 
 def test_a_signal_ends_a_backup_whose_reader_hangs(addresses, tmp_path):
@@ -240,7 +240,7 @@ def test_a_damaged_backup_is_refused(saved, addresses, tmp_path, at):
     content = bytearray(file.read_bytes())
     file.write_bytes(content[:at] if at < 0 else content[:at] + bytes([content[at] ^ 1]) + content[at + 1 :])
     assert run(file, "check").endswith("\n1")
-    with pytest.raises(StorageError, match=r"counter\.backup.* is damaged"):
+    with pytest.raises(StorageError, match=r"counter\.backup.* is corrupt"):
         node(addresses[0], data=tmp_path / "a", restore=file).__enter__()
     with node(addresses[0], data=tmp_path / "a", bootstrap=True) as counter:
         assert counter.read() == 0

@@ -143,9 +143,9 @@ def test_the_page_shows_why_a_snapshot_fails_until_one_succeeds(cluster: Cluster
     directory = cluster.directory / "nodeB" / "snapshots"
     directory.rmdir()
     directory.touch()  # Not a directory.
-    with pytest.raises(LocalClusterError, match="cannot begin a snapshot"):
+    with pytest.raises(LocalClusterError, match="cannot create a snapshot"):
         cluster.operate("nodeB", "Snapshot")
-    expect(row).to_contain_text("Snapshot failed: cannot begin a snapshot in")
+    expect(row).to_contain_text("Snapshot failed: cannot create a snapshot in")
     expect(verdict).to_contain_text("nodeB cannot take a snapshot, so its log grows")
     expect(verdict).to_contain_text("Next step: remove the cause")
     check_accessibility(page)

@@ -68,7 +68,7 @@ def test_timed_commands_wait_for_the_first_command():
     ("kind", "content", "message"),
     [
         (Reminders, None, "cannot read .*saved: No such file"),
-        (Reminders, b"", "saved is no backup"),
+        (Reminders, b"", "saved is not a backup"),
         (Reminders, BACKUP.read_bytes().replace(b"never", b"NEVER"), "saved.* (CRC|checksum)"),
         (Counter, BACKUP.read_bytes(), "cannot open .*saved as a backup of Counter: .* field Counter.pending"),
         (Lookalike, BACKUP.read_bytes(), "of Lookalike: it is of a class with the commands add, send"),

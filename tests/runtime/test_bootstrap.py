@@ -206,7 +206,7 @@ def test_a_damaged_snapshot_is_state(tmp_path: Path) -> None:
     store, snapshots = JournaledStore(tmp_path, "nodeA"), FileSnapshotStore(tmp_path)
     snapshot_id = snapshots.create(SnapshotMeta("", 9, 1, NODE_A, 1, 0)).close().id
     (tmp_path / "snapshots" / snapshot_id / "meta.json").write_text("{")
-    with pytest.raises(StorageError, match=rf"{snapshot_id}/meta\.json is damaged: "):
+    with pytest.raises(StorageError, match=rf"{snapshot_id}/meta\.json is corrupt: "):
         recover_cluster(store, snapshots, NODE_A)
     with pytest.raises(CantBootstrapError):
         bootstrap_cluster(store, snapshots, NODE_A)
@@ -268,7 +268,7 @@ def test_an_invalid_peers_json_is_refused_with_the_file_the_reason_and_the_valid
     assert message.startswith(f"{path}: ")
     assert reason in message
     assert message.endswith(
-        '; the file should be like [{"id": "nodeA", "address": "localhost:50051", "non_voter": false}]'
+        '; expected a file like [{"id": "nodeA", "address": "localhost:50051", "non_voter": false}]'
     )
 
 

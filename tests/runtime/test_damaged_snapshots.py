@@ -39,7 +39,7 @@ async def test_a_node_without_its_newest_snapshot_and_without_a_log_refuses_to_s
     node = await stopped_node(tmp_path, trailing_logs=0)
     newest = FileSnapshotStore(node.directory).list()[0]
     damage(node.directory / "snapshots" / newest.id / name)
-    lost = f"entries before the log, up to {newest.index}, are lost: .*{newest.id}.* damaged.*; {START_OVER}$"
+    lost = f"entries before the log, up to {newest.index}, are lost: .*{newest.id}.* corrupt.*; {START_OVER}$"
     with pytest.raises(DamagedError, match=lost):
         await node.start()
     node.store.close()
@@ -112,7 +112,7 @@ async def test_damaged_snapshots_beside_a_log_that_was_never_written_are_not_ign
     damage(node.directory / "snapshots" / newest.id / "state.bin")
     for name in ("data.mdb", "journal"):
         (node.directory / name).unlink()
-    with pytest.raises(DamagedError, match=f"{newest.id} is damaged"):
+    with pytest.raises(DamagedError, match=f"{newest.id} is corrupt"):
         await node.start()
     node.store.close()
 

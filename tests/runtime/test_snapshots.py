@@ -179,7 +179,7 @@ async def test_the_leader_knows_why_a_member_receives_no_snapshot(tmp_path):
         await follower.start()
         while not leader.raft.snapshot_transfer_errors:  # noqa: ASYNC110 - no event reports it
             await asyncio.sleep(0.01)
-        assert "is damaged" in leader.raft.snapshot_transfer_errors[follower.id]
+        assert "is corrupt" in leader.raft.snapshot_transfer_errors[follower.id]
         await leader.raft.apply(b"y")
         await leader.raft.snapshot()
         while leader.raft.snapshot_transfer_errors:  # noqa: ASYNC110

@@ -48,7 +48,7 @@ def test_the_node_starts_without_its_data_which_is_kept(node: Path, caplog: pyte
     assert names(node) == ["LOCK", moved[0].name, "peers.json"]
     assert names(moved[0]) == DATA
     assert re.fullmatch(r"damaged-\d{8}T\d{6}\.\d{6}Z", moved[0].name)
-    assert caplog.messages == [f"moved the damaged files of this node to {moved[0]}: the cluster replaces them"]
+    assert caplog.messages == [f"moved the corrupt files of this node to {moved[0]}: the cluster replaces them"]
     assert content(node) == (0, 0)
     moved.append(set_aside(node))
     assert content(node) == (0, 0)
@@ -114,6 +114,6 @@ def test_a_disk_that_fails_again_and_again_does_not_fill_up(tmp_path: Path) -> N
         JournaledStore(tmp_path, "a").close()
         set_aside(tmp_path)
     JournaledStore(tmp_path, "a").close()
-    with pytest.raises(StorageError, match=r"damaged 3 times before: check the disk, then delete .*damaged-"):
+    with pytest.raises(StorageError, match=r"corrupt 3 times before: check the disk, then delete .*damaged-"):
         set_aside(tmp_path)
     assert (tmp_path / "data.mdb").exists()

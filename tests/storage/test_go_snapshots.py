@@ -74,7 +74,7 @@ def test_a_flipped_bit_is_refused(node: Path, at: int) -> None:
     state = bytearray(path.read_bytes())
     state[at] ^= 1
     path.write_bytes(state)
-    with pytest.raises(StorageError, match=r"is damaged: its checksum is [0-9a-f]{16}, should be 4c0a0f1d9e86b512"):
+    with pytest.raises(StorageError, match=r"is corrupt: its checksum is [0-9a-f]{16}, should be 4c0a0f1d9e86b512"):
         FileSnapshotStore(node).open(IDS[0])
 
 
@@ -91,7 +91,7 @@ def test_a_state_that_the_disk_does_not_give_back_is_named(node: Path) -> None:
 def test_a_state_that_is_too_short_or_too_long_is_refused(node: Path, size: int) -> None:
     path = node / "snapshots" / IDS[0] / "state.bin"
     path.write_bytes(path.read_bytes().ljust(size, b"\0")[:size])
-    with pytest.raises(StorageError, match=rf"{IDS[0]} is damaged: its state has {size} bytes, should have 142"):
+    with pytest.raises(StorageError, match=rf"{IDS[0]} is corrupt: its state has {size} bytes, should have 142"):
         FileSnapshotStore(node).open(IDS[0])
 
 
@@ -107,7 +107,7 @@ def test_a_description_that_is_no_json_object_is_named(node: Path, text: str) ->
     (node / "snapshots" / IDS[0] / "meta.json").write_text(text)
     store = FileSnapshotStore(node)
     assert [meta.id for meta in store.list()] == IDS[1:]
-    with pytest.raises(StorageError, match=rf"{IDS[0]}/meta\.json is damaged: it does not describe a snapshot"):
+    with pytest.raises(StorageError, match=rf"{IDS[0]}/meta\.json is corrupt: it does not describe a snapshot"):
         store.open(IDS[0])
 
 
@@ -147,7 +147,7 @@ def test_a_description_that_makes_no_sense_is_named(node: Path, changed: dict[st
     edit_meta(node, **changed)
     store = FileSnapshotStore(node)
     assert [meta.id for meta in store.list()] == IDS[1:]
-    with pytest.raises(StorageError, match=rf"{IDS[0]}/meta\.json is damaged: it does not describe a snapshot"):
+    with pytest.raises(StorageError, match=rf"{IDS[0]}/meta\.json is corrupt: it does not describe a snapshot"):
         store.open(IDS[0])
 
 
@@ -156,5 +156,5 @@ def test_a_description_of_another_snapshot_is_refused(node: Path, changed: dict[
     edit_meta(node, **changed)
     store = FileSnapshotStore(node)
     assert [meta.id for meta in store.list()] == IDS[1:]
-    with pytest.raises(StorageError, match=rf"{IDS[0]}/meta\.json is damaged: it describes snapshot 3-4007-"):
+    with pytest.raises(StorageError, match=rf"{IDS[0]}/meta\.json is corrupt: it describes snapshot 3-4007-"):
         store.open(IDS[0])

@@ -74,7 +74,7 @@ def test_damage_before_the_last_record_is_an_error(journal: Journal) -> None:
     for start, content in zip((0, BLOCK, 2 * BLOCK), CONTENTS[:-1], strict=True):
         for at in (*range(start, start + 32), start + 31 + len(content)):
             journal.file.write_bytes(whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :])
-            with pytest.raises(DamagedError, match=f"{journal.file} is damaged at byte {start}: .*; {START_OVER}"):
+            with pytest.raises(DamagedError, match=f"{journal.file} is corrupt at byte {start}: .*; {START_OVER}"):
                 journal.read(NOW)
 
 
@@ -104,7 +104,7 @@ def test_a_power_failure_may_undo_the_start_of_a_generation(journal: Journal) ->
 
 def test_a_file_of_another_length_is_an_error(journal: Journal) -> None:
     journal.file.write_bytes(bytes(JOURNAL_BYTES - 1))
-    with pytest.raises(DamagedError, match=f"{journal.file} is damaged: its length is not .*; {START_OVER}"):
+    with pytest.raises(DamagedError, match=f"{journal.file} is corrupt: its length is not .*; {START_OVER}"):
         Journal(journal.file)
 
 

@@ -186,7 +186,7 @@ def test_a_snapshot_that_can_not_be_begun_leaves_nothing(tmp_path: Path) -> None
             begin(store)
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
-    assert str(raised.value) == f"cannot begin a snapshot in {tmp_path}/snapshots: Too many open files"
+    assert str(raised.value) == f"cannot create a snapshot in {tmp_path}/snapshots: Too many open files"
     assert files(tmp_path) == []
 
 
@@ -267,7 +267,7 @@ def test_damaged_snapshots_do_not_push_out_good_ones_and_are_reported(
     (reason,) = store.unreadable()
     take(store, 10)
     assert not store.unreadable(), "a newer one replaces it"
-    assert str(reason) == f"{tmp_path}/snapshots/{damaged}/meta.json is damaged: it does not describe a snapshot"
+    assert str(reason) == f"{tmp_path}/snapshots/{damaged}/meta.json is corrupt: it does not describe a snapshot"
     assert caplog.messages == [f"ignoring a snapshot: {reason}"], "one warning for each start"
 
 
@@ -306,7 +306,7 @@ def test_a_state_larger_than_one_read_is_verified_whole(tmp_path: Path) -> None:
     with (tmp_path / "snapshots" / meta.id / "state.bin").open("r+b") as file:
         file.seek(3_000_000)
         file.write(b"!")
-    with pytest.raises(StorageError, match=f"{meta.id} is damaged: its checksum is"):
+    with pytest.raises(StorageError, match=f"{meta.id} is corrupt: its checksum is"):
         store.open(meta.id)
 
 

@@ -36,7 +36,7 @@ async def check_identity(
     if found.is_foreign_to(expected) or found.id not in ("", expected.id):
         raise ConfigurationError(f"{change.address} belongs to {found}, not to {expected}")
     if not found.id:
-        log.write(logging.WARNING, "adding a server that does not tell its id", peer=change.server_id)
+        log.write(logging.WARNING, "adding a server that does not report its id", peer=change.server_id)
     return replace(change, has_data=last_index > 0, disk_id=found.disk_id)
 
 

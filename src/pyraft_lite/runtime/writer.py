@@ -85,7 +85,7 @@ class Writer:
         if self.disk_hangs != (system.monotonic() - self._busy_since > LONGEST_WRITE):
             self.disk_hangs = not self.disk_hangs
             if self.disk_hangs:
-                text = "disk hangs: a write is unfinished after %g s, and this node stores nothing until it ends"
+                text = "disk hangs: a write has not finished in %g s, and this node stores nothing until it does"
                 logger.error(text, LONGEST_WRITE)
             else:
                 logger.info("disk works again")
@@ -155,7 +155,7 @@ class Writer:
         if is_full != self._is_full:
             self._is_full = is_full
             if is_full:
-                logger.warning("disk is full, refusing commands until there is room")
+                logger.warning("disk is full, rejecting commands until there is room")
             else:
                 logger.info("disk has room again, accepting commands")
             self._post_soon(DiskSpace(is_full))

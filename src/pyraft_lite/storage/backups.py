@@ -86,7 +86,7 @@ def open_backup(path: Path, warn: Callable[[str], object] = logger.warning) -> I
             check_state(state, meta, crc, path)
         except (tarfile.TarError, LookupError, AttributeError, EOFError, BadGzipFile, zlib.error, LZMAError) as error:
             expected = "a file of raftadmin backup, plain or in gzip, bzip2 or xz, or a directory in snapshots/"
-            raise DamagedSnapshotError(f"{path} is no backup, or is damaged: expected {expected}") from error
+            raise DamagedSnapshotError(f"{path} is not a backup, or is corrupt: expected {expected}") from error
         except OSError as error:
             raise StorageError(f"cannot read {error.filename or path}: {error.strerror}") from error
         yield meta, state

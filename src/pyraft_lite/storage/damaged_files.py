@@ -32,7 +32,7 @@ def set_aside(directory: Path) -> Path:
     """
     with lock_directory(directory):
         if len(earlier := sorted(directory.glob("damaged-*"))) >= KEPT:
-            raise StorageError(f"the files were damaged {KEPT} times before: check the disk, then delete {earlier[0]}")
+            raise StorageError(f"the files were corrupt {KEPT} times before: check the disk, then delete {earlier[0]}")
         return _move(directory, directory / f"damaged-{datetime.now(UTC):%Y%m%dT%H%M%S.%fZ}.tmp")
 
 
@@ -60,5 +60,5 @@ def _move(directory: Path, unfinished: Path) -> Path:
         with suppress(OSError):
             unfinished.rmdir()  # Fails if it holds files already.
         raise StorageError(f"cannot move the files in {directory} to {unfinished}: {error.strerror}") from error
-    logger.warning("moved the damaged files of this node to %s: the cluster replaces them", finished)
+    logger.warning("moved the corrupt files of this node to %s: the cluster replaces them", finished)
     return finished

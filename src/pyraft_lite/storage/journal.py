@@ -38,7 +38,7 @@ class Journal:
             if not file.exists():
                 _create(file)
             if file.stat().st_size != JOURNAL_BYTES:
-                raise DamagedError(f"{file} is damaged: its length is not {JOURNAL_BYTES} bytes")
+                raise DamagedError(f"{file} is corrupt: its length is not {JOURNAL_BYTES} bytes")
             self._descriptor = os.open(file, os.O_RDWR | os.O_DSYNC | os.O_CLOEXEC)
             # Opened now, as a running node may have no descriptor left.
             self._unflushed = os.open(file, os.O_WRONLY | os.O_CLOEXEC)
@@ -68,7 +68,7 @@ class Journal:
             contents.append(record[1])
             self._end += _padded(len(record[1]))
         if any(record is not None and record[0] == generation for at, record in records.items() if at > self._end):
-            raise DamagedError(f"{self.file} is damaged at byte {self._end}: intact records follow")
+            raise DamagedError(f"{self.file} is corrupt at byte {self._end}: intact records follow")
         return contents
 
     def has_room(self, size: int) -> bool:
