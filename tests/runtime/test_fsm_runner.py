@@ -209,6 +209,17 @@ async def test_a_failure_is_reported_once_and_ends_it(on_loop: bool) -> None:
     assert fixture.runner.applied_index == 0
 
 
+async def test_a_cancelled_error_in_apply_stops_the_node(on_loop: bool) -> None:
+    fixture = Fixture(on_loop=on_loop)
+    fixture.journal.apply = Mock(side_effect=[1, asyncio.CancelledError])  # type: ignore[method-assign]
+    fixture.runner.commit(2, [])
+    async with asyncio.timeout(5):
+        assert await fixture.posted.get() == Stop("state machine failed to apply entry 2: CancelledError: ")
+    fixture.runner.commit(3, [])
+    await fixture.runner.close(RaftError())
+    assert fixture.journal.apply.call_count == 2, "entry 1 must not be applied twice"
+
+
 async def test_a_state_machine_can_tell_the_operator_why_it_cannot_continue(
     on_loop: bool, caplog: pytest.LogCaptureFixture
 ) -> None:
