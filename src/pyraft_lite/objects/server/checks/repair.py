@@ -26,8 +26,7 @@ from pyraft_lite.runtime import Raft, State
 from pyraft_lite.runtime.fsm import FSMSnapshot, Sink
 from pyraft_lite.runtime.guard import Difference, Replacement
 from pyraft_lite.storage.backups import write_backup
-from pyraft_lite.storage.files import CHUNK_BYTES
-from pyraft_lite.storage.files import make_directory
+from pyraft_lite.storage.files import CHUNK_BYTES, make_directory
 
 SOURCE_TIMEOUT = 0.25
 """Seconds that a node waits for a matching follower, before it takes the leader's state."""
