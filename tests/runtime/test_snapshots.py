@@ -179,7 +179,7 @@ async def test_the_leader_knows_why_a_member_receives_no_snapshot(tmp_path):
         await follower.start()
         while not leader.raft.snapshot_transfer_errors:  # noqa: ASYNC110 - no event reports it
             await asyncio.sleep(0.01)
-        assert "is damaged" in leader.raft.snapshot_transfer_errors[follower.id]
+        assert "is corrupt" in leader.raft.snapshot_transfer_errors[follower.id]
         await leader.raft.apply(b"y")
         await leader.raft.snapshot()
         while leader.raft.snapshot_transfer_errors:  # noqa: ASYNC110
@@ -192,7 +192,7 @@ async def test_a_compaction_that_a_stop_interrupts_continues_after_the_start(tmp
     async with cluster(tmp_path, 1, settings) as members:
         (node,) = members.values()
         with monkeypatch.context() as stopped:
-            stopped.setattr(Writer, "compact", lambda writer, to_index: writer._queue.put(0))
+            stopped.setattr(Writer, "compact", lambda *_: None)
             last = (await node.raft.apply_all([b"x"] * 100))[-1]
             await node.raft.snapshot()
             assert node.store.log_start().index == 0
