@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable
+from contextlib import AsyncExitStack, ExitStack
 from threading import Lock
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
@@ -56,37 +57,34 @@ class Connection(Generic[S]):
     async def __aenter__(self) -> S:
         if asyncio._get_running_loop() is None:
             raise RuntimeError("`async with` needs asyncio: in trio, use `with`, and call the object from threads")
-        self._open(self._new_async_client)
-        try:
+        async with AsyncExitStack() as stack:
+            self._open(self._new_async_client, stack)
+            if self._thread is not None:
+                stack.push_async_callback(self._thread.aclose)
             await self._wait(self._client.__aenter__())
-        except BaseException:
-            await self._end()
-            raise
-        return self._object(AwaitedCalls(self._client, self._thread) if self._thread else self._client)
+            stack.push_async_callback(lambda: self._wait(self._client.__aexit__()))
+            self._async_exit = stack.pop_all()
+        calls = AwaitedCalls(self._client, self._thread) if self._thread else self._client
+        return cast(S, make_proxy(self._kind, calls))
 
     async def __aexit__(self, *reason: Any) -> None:
-        try:
-            await self._wait(self._client.__aexit__(*reason))
-        finally:
-            await self._end()
+        await self._async_exit.__aexit__(*reason)
 
     def __enter__(self) -> type[S]:  # So type checkers know that calls return no coroutines. It is an object.
-        self._open(self._new_client)
         thread = self._thread or _shared
-        try:
+        with ExitStack() as stack:
+            self._open(self._new_client, stack)
+            if self._thread is not None:
+                stack.callback(self._thread.stop)
             thread.run(self._client.__aenter__())
-        except BaseException:
-            self._stop()
-            raise
-        self._calls = BlockingCalls(self._client, thread)
-        return self._object(self._calls)  # type: ignore[return-value]
+            stack.callback(lambda: thread.run(self._client.__aexit__()))
+            calls = BlockingCalls(self._client, thread)
+            stack.callback(calls.disconnected.set_result, None)
+            self._exit = stack.pop_all()
+        return cast(type[S], make_proxy(self._kind, calls))
 
     def __exit__(self, *reason: Any) -> None:
-        self._calls.disconnected.set_result(None)
-        try:
-            (self._thread or _shared).run(self._client.__aexit__(*reason))
-        finally:
-            self._stop()
+        self._exit.__exit__(*reason)
 
     def open(self) -> type[S]:
         """Returns a proxy without a ``with`` block, for use as a module-level variable.
@@ -101,7 +99,7 @@ class Connection(Generic[S]):
         """
         if self._thread is not None:
             raise TypeError("a node needs a context: use with")
-        return self._object(BlockingCalls(self._new_client(), _shared))  # type: ignore[return-value]
+        return cast(type[S], make_proxy(self._kind, BlockingCalls(self._new_client(), _shared)))
 
     async def ready(self, timeout: float) -> None:
         """Waits until the cluster has a leader. Call it inside the ``async with`` block.
@@ -130,29 +128,11 @@ class Connection(Generic[S]):
     async def _wait(self, work: Any) -> Any:
         return await (self._thread.wait(work) if self._thread else work)
 
-    def _open(self, new_client: Callable[[], Client]) -> None:
+    def _open(self, new_client: Callable[[], Client], stack: ExitStack | AsyncExitStack) -> None:
         if not self._is_open.acquire(blocking=False):
             raise RuntimeError("this connection is already open: share its object, or make another connection")
-        try:
-            self._client = new_client()
-        except BaseException:
-            self._is_open.release()
-            raise
-
-    async def _end(self) -> None:
-        try:
-            if self._thread is not None:
-                await self._thread.aclose()
-        finally:
-            self._is_open.release()
-
-    def _stop(self) -> None:
-        if self._thread is not None:
-            self._thread.stop()
-        self._is_open.release()
-
-    def _object(self, client: Any) -> S:
-        return cast(S, make_proxy(self._kind, client))
+        stack.callback(self._is_open.release)
+        self._client = new_client()
 
 
 class InMemory(Connection[S]):
