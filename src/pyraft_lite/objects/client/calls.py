@@ -58,19 +58,15 @@ class ObjectClient:
     """A client of a replicated object, connected within its context; see :meth:`Replicated.connect`.
 
     A forked process gets connections and a session of its own with its first call.
-
-    Args:
-        node: The id of the node in this process; see :class:`Sender`.
     """
 
-    def __init__(
-        self, kind: type[Any], nodes: str | Sequence[str], timeout: float, tls: Tls | None, node: str = ""
-    ) -> None:
+    _node_id = ""  # Of the node in this process; see Sender.
+
+    def __init__(self, kind: type[Any], nodes: str | Sequence[str], timeout: float, tls: Tls | None) -> None:
         self.nodes = ",".join(parse_target(nodes))
         self._kind = kind
         self._timeout = timeout
         self._tls = tls or tls_from_environment()
-        self._node = node
         self._fallback = Fallback()
         hidden = {name: hidden_methods(kind, bases) for name, bases in service_names(kind).items()}
         self._hidden = set[Method]().union(*hidden.values())
@@ -81,10 +77,10 @@ class ObjectClient:
         self._use_loop()
 
     def _use_loop(self) -> None:
-        """Begins anew on the event loop that runs, if any."""
+        """Creates a new channel and session state, for the running event loop if there is one."""
         self._loop = asyncio._get_running_loop()
         self._channel = LeaderChannel(self.nodes, tls=self._tls)
-        self._commands = Sender(self._attempt, "Command", "Commands", self._node)
+        self._commands = Sender(self._attempt, "Command", "Commands", self._node_id)
         self._queries = Sender(self._attempt, "Query", "Queries")
         self._local_queries = Sender(self._attempt, "Query", "Queries")  # They must not wait for a quorum.
         self._session: ClientSession | None = None
@@ -147,11 +143,6 @@ class ObjectClient:
     def time_limit(self) -> float:
         """Seconds until a call that starts now fails."""
         return CALL_TIMEOUT.get() or self._timeout
-
-    @property
-    def index(self) -> int:
-        """The greatest index of a command that has ended."""
-        return self._commands.index
 
     async def ready(self, timeout: float) -> None:
         """Waits for a leader.

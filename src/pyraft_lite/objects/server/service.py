@@ -57,21 +57,21 @@ class ObjectService:
 
     def __init__(self, raft: Raft, machine: ObjectMachine, guard: StateGuard) -> None:
         self._guard = guard
-        self._leadership = guard.leadership
+        self.leadership = guard.leadership
         self._raft = raft
-        self._machine = machine
+        self.machine = machine
         self._watched = WatchedQueries(raft, machine)
         self.versions = Versions(raft, machine)
         self._foreign: dict[str, str] = {}  # The methods that callers must not reach, with the reasons.
 
     def restricted_to(self, bases: list[type]) -> "ObjectService":
         """Returns the service for the clients of a base. It rejects the methods that belong to other bases."""
-        kind, view = type(self._machine.state), copy(self)
+        kind, view = type(self.machine.state), copy(self)
         own = {name for base in bases for name in methods_of(base)} - {x.name for x in hidden_methods(kind, bases)}
         view._foreign = {
             name: f"on the nodes of {kind.__name__}, {name} is {each.function.__qualname__}, which is not a method of "
             f"{bases[0].__name__}: give them different names"
-            for name, each in self._machine.methods.items()
+            for name, each in self.machine.methods.items()
             if name not in own
         }
         return view
@@ -79,11 +79,11 @@ class ObjectService:
     def _method_of(self, call: Command | Watch, *, is_command: bool) -> Method:
         if call.method in self._foreign:
             raise UpgradeNeededError(self._foreign[call.method])
-        return self._machine.check(call.method, call.arguments, is_command=is_command)
+        return self.machine.check(call.method, call.arguments, is_command=is_command)
 
     async def command(self, request: bytes, context: object) -> bytes:
         await self.versions.prepare()
-        await self._leadership.admit_command()
+        await self.leadership.admit_command()
         applied = await self._raft.apply(self._checked(request))
         assert isinstance(applied.response, bytes)
         return limit_response(applied.response, "command")
@@ -96,7 +96,7 @@ class ObjectService:
         node, commands = _decode(request, tuple[str, list[bytes]])
         try:
             await self.versions.prepare()
-            await self._leadership.admit_command()
+            await self.leadership.admit_command()
         except RaftError as error:
             if not _knows_effects(context):
                 raise
@@ -132,7 +132,7 @@ class ObjectService:
 
     def _checked(self, request: bytes) -> bytes:
         """Returns the entry for a command. Nothing unchecked enters the log."""
-        is_first = self._machine.version is ClusterVersion.FIRST
+        is_first = self.machine.version is ClusterVersion.FIRST
         command: Command | End = _decode(add_tag(request), Command | KeyedCommand if is_first else _REQUEST)
         if not command.session:
             raise ValueError("malformed request: only a leader proposes commands without a session")
@@ -160,7 +160,7 @@ class ObjectService:
 
     async def announce(self, request: bytes, context: object) -> bytes:
         announcement = _decode(request, Announcement)
-        is_legacy = self._machine.version < ClusterVersion.EXACT_CALLS
+        is_legacy = self.machine.version < ClusterVersion.EXACT_CALLS
         await self._raft.apply(msgspec.msgpack.encode(announcement if is_legacy else to_member(announcement)))
         await self.versions.adopt()
         return b""
@@ -201,11 +201,11 @@ class ObjectService:
         return msgspec.msgpack.encode((0, outcomes))
 
     async def _confirm_leadership(self) -> None:
-        await self._leadership.admit_query()
+        await self.leadership.admit_query()
         await self._raft.read_index()
 
     def _run_query(self, method: Method, query: Command) -> bytes:
-        return limit_response(self._machine.query(method, query.arguments, self._raft.applied_index), "query")
+        return limit_response(self.machine.query(method, query.arguments, self._raft.applied_index), "query")
 
     async def watch(self, request: bytes, context: object) -> AsyncIterator[bytes]:
         watch: Watch = _decode(request, Watch)

@@ -44,17 +44,17 @@ _PAUSE = 0.5
 
 async def run(kind: type[Base], options: NodeOptions, inspector: Inspector | None = None) -> None:
     """Runs a node of the object until it stops."""
-    machine = ObjectMachine(kind, ClusterVersion.FIRST)
-    machine.runner.inspector = inspector or machine.runner.inspector
-    async with serving(kind, options, machine) as (node, _):
+    async with serving(kind, options, inspector) as (node, _):
         await node.run()
 
 
 @asynccontextmanager
 async def serving(
-    kind: type[Base], options: NodeOptions, machine: ObjectMachine
+    kind: type[Base], options: NodeOptions, inspector: Inspector | None = None
 ) -> AsyncIterator[tuple[Node, ObjectService]]:
     """Starts a node of the object, whose :meth:`Node.run` then serves it."""
+    machine = ObjectMachine(kind, ClusterVersion.FIRST)
+    machine.runner.inspector = inspector or machine.runner.inspector
     node = Node(options, machine)
     comparison = Comparison(machine, options.state_checks, lambda: node.raft.last_index)  # Before the log is replayed.
     async with _with_way_out(options), machine.runner.watching(options.max_command_time), node:
