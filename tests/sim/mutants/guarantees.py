@@ -17,7 +17,7 @@ from pyraft_lite.objects.leader_work import LeaderWork
 from pyraft_lite.objects.replicated import Log
 from pyraft_lite.objects.server.idempotency import IdempotencyKeys, StoredKeys
 from pyraft_lite.objects.server.machine import ObjectMachine
-from pyraft_lite.objects.server.timers import Timers
+from pyraft_lite.objects.server.versions import Versions
 from pyraft_lite.objects.server.watching import WatchedQueries
 from pyraft_lite.pb.raft_admin_pb2 import AppliedIndexRequest, VerifyLeaderRequest
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
@@ -161,10 +161,10 @@ def a_watch_continues_on_a_lagging_node(patch: pytest.MonkeyPatch) -> None:
 def a_silent_member_stops_the_timers(patch: pytest.MonkeyPatch) -> None:
     """No timed command runs while a member has never started."""
 
-    def older_members(timers: Timers, command: str) -> set[str]:
-        return {server.id for server in timers._raft.configuration} - timers._machine.members.keys()
+    def lacking_timer(versions: Versions, command: str) -> set[str]:
+        return {server.id for server in versions._raft.configuration} - versions._machine.members.keys()
 
-    patch.setattr(Timers, "_older_members", older_members)
+    patch.setattr(Versions, "lacking_timer", lacking_timer)
 
 
 @shop_mutant("G7")

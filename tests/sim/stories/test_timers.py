@@ -13,7 +13,7 @@ from grpc_lite.client.channel import Channel
 from pyraft_lite import Replicated, command, query
 from pyraft_lite.locks import Locks
 from pyraft_lite.objects.server import serving
-from pyraft_lite.objects.server.timers import Timers
+from pyraft_lite.objects.server.versions import Versions
 from pyraft_lite.pb.raft_status_pb2 import ClusterRequest, ClusterResponse
 from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.testing.simulation import play
@@ -165,6 +165,6 @@ def test_a_node_stops_if_its_timers_die() -> None:
         world.start((), 0.0)
         await world.wait_for(lambda: world.loop.errors)
 
-    with patch.object(Timers, "notice", side_effect=KeyError("defect")):
+    with patch.object(Versions, "timer_notice", side_effect=KeyError("defect")):
         (error,) = play(story, [NEW], 1).loop.errors
     assert str(error["exception"]) == "unexpected error in running timed commands: KeyError('defect')"

@@ -75,6 +75,7 @@ class ObjectMachine:
 
     Attributes:
         methods: The commands and queries of this version, by name.
+        timed: The timed commands.
         nesting: The names of the commands that call others.
         members: The latest announcement of each node, by id.
         keys: The idempotency keys.
@@ -98,6 +99,7 @@ class ObjectMachine:
         self.methods = methods_of(kind)
         for problem in (each for method in self.methods.values() for each in method.problems):
             logger.warning("%s", problem)
+        self.timed = [each for each in self.methods.values() if each.every]
         self.nesting = find_nesting(kind, self.methods)
         self.members: dict[str, Member] = {}
         self._timers: dict[str, int] = {}  # The number of each timed command that ran last.
@@ -222,9 +224,8 @@ class ObjectMachine:
 
         Their numbers are the beginnings of the periods in milliseconds, which other versions of the class understand.
         """
-        timed = [each for each in self.methods.values() if each.every]
-        begins = {each: int(time // each.every * each.every * 1000) for each in timed}
-        due = [each for each in timed if begins[each] > self._timers.get(each.name, 0)]
+        begins = {each: int(time // each.every * each.every * 1000) for each in self.timed}
+        due = [each for each in self.timed if begins[each] > self._timers.get(each.name, 0)]
         due = [each for each in due if self._locked(self._has_work, each, time)]
         return [Command(0, begins[each], 0, each.name, NO_ARGUMENTS) for each in due]
 

@@ -26,7 +26,7 @@ from pyraft_lite.objects.server.json_service import add_json_service
 from pyraft_lite.objects.server.legacy import to_announcement
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.objects.server.service import ObjectService, add_to_server
-from pyraft_lite.objects.server.timers import Timers
+from pyraft_lite.objects.server.timers import run_timers
 from pyraft_lite.runtime import State
 from pyraft_lite.runtime.api import Application
 
@@ -65,8 +65,6 @@ async def serving(
         known = [*others, me.local_address] if node.raft.configuration else []  # This node may have moved.
         if not (known or listed):
             raise RaftError(f"{options.directory} has no data: use --peers with all nodes, --bootstrap or --join")
-        announced = asyncio.Event()
-        node.raft.before_join = announced.wait  # The leader refuses commands that a member does not know.
         guard = node.raft.guard = StateGuard(node, machine, comparison, options)
         service = ObjectService(node.raft, machine, guard)
         name, *aliases = service_names(kind)
@@ -80,15 +78,13 @@ async def serving(
         commands = [each for each in machine.methods.values() if each.is_command]
         parameters, shapes = {x.name: x.parameters for x in commands}, {x.name: x.shape for x in commands}
         member = Member(node.raft.id, max(ClusterVersion), parameters, shapes)
-
-        async def announce() -> None:
-            await _announce(Routes(service_names(kind)), options, member, known or listed)
-            announced.set()
-
-        timers = Timers(node.raft, machine, service.versions, guard.leadership)
-        node.raft.notice = lambda: "; ".join(filter(None, (timers.notice(), service.versions.notice())))
-        node.raft.supervise("announcing this node's version", announce())
-        node.raft.supervise("running timed commands", timers.run())
+        announce = _announce(Routes(service_names(kind)), options, member, known or listed)
+        announcing = node.raft.supervise("announcing this node's version", announce)
+        # The leader must know the commands of a new member, so that it can reject the others.
+        node.raft.before_join = partial(asyncio.wait, [announcing])
+        versions = service.versions
+        node.raft.notice = lambda: "; ".join(filter(None, (versions.timer_notice(), versions.call_notice())))
+        node.raft.supervise("running timed commands", run_timers(node.raft, machine, versions, guard.leadership))
         yield node, service
 
 

@@ -90,7 +90,7 @@ class Versions:
             self._waiting.add(command)
             raise UpgradeNeededError(f"{WAITS}: {command} needs {self._need()}")
 
-    def notice(self) -> str:
+    def call_notice(self) -> str:
         """Returns a sentence that names the members for which calls have waited; "" if there are none."""
         if not (self._waiting and self.missing()):
             return ""
@@ -98,6 +98,21 @@ class Versions:
 
     def _need(self) -> str:
         return f"pyraft-lite 0.12 on all members: start, upgrade or remove {', '.join(sorted(self.missing()))}"
+
+    def lacking_timer(self, command: str) -> set[str]:
+        """Returns the members that lack a command without parameters, timed commands, or the version it needs."""
+        missing = self.missing() if command in self._machine.nesting else set()
+        return missing | {
+            each.node
+            for each in self.announced
+            if each.commands.get(command) != 0 or each.version < ClusterVersion.TIMERS
+        }
+
+    def timer_notice(self) -> str:
+        """Returns a sentence that names the members for which timed commands wait; "" if there are none."""
+        waiting = {each.name: older for each in self._machine.timed if (older := self.lacking_timer(each.name))}
+        members = ", ".join(sorted(set().union(*waiting.values())))
+        return members and f"timed commands ({', '.join(waiting)}) wait for a newer version on {members}"
 
     async def adopt(self, *, for_timers: bool = False) -> None:
         """Moves the cluster to the newest version that all members have announced.
