@@ -101,19 +101,10 @@ class ObjectMachine:
             logger.warning("%s", problem)
         self.timed = [each for each in self.methods.values() if each.every]
         self.nesting = find_nesting(kind, self.methods)
-        self.members: dict[str, Member] = {}
-        self._timers: dict[str, int] = {}  # The number of each timed command that ran last.
         self._kind = kind
         get_type_hints(kind)  # Fails if an annotation is invalid.
-        self.state = kind()
-        self.version = version
-        self.codec = StateCodec(self.state)
-        self.state.log = _log(0, 0.0)
         self._is_interrupted = False
-        self._time, self._time_from = 0.0, 0.0  # The time of the last entry, and when it ran.
         self._index = self._term = 0  # Of the last entry that this process has applied.
-        self._sessions = Sessions()
-        self.keys = IdempotencyKeys()
         self.runner = Runner(self.methods, lambda command: self.on_interrupt(self._index, command))
         self.lock = threading.RLock()  # Unlike a plain lock, it knows its owner.
         self.is_busy = False
@@ -121,6 +112,9 @@ class ObjectMachine:
         self.on_check: Callable[[Entry, CheckEntry], None] = lambda entry, check: None
         self.on_interrupt: Callable[[int, str], None] = lambda index, command: None
         self.on_restore: Callable[[], None] = lambda: None
+        state = kind()
+        self._install(Contents(version, 0.0, {}, {}, {}, None, state), StateCodec(state))
+        state.log = _log(0, 0.0)
 
     def check(self, name: str, arguments: msgspec.Raw, *, is_command: bool) -> Method:
         """Checks a call before it runs or enters the log, and returns its method.
@@ -277,8 +271,8 @@ class ObjectMachine:
     def _install(self, found: Contents, codec: StateCodec) -> None:
         self.codec = codec
         self.version, self.members, self._timers = found.version, found.members, found.timers
-        self._time, self._time_from = found.time, system.monotonic()
-        self.state = found.state
+        self._time, self._time_from = found.time, system.monotonic()  # The time of the last entry, and when it ran.
+        self.state: Base = found.state
         self._sessions = Sessions(found.sessions)
         self.keys = IdempotencyKeys(found.keys)
         self.on_restore()

@@ -1,7 +1,5 @@
 """Sessions of clients, in the replicated state: they keep the responses to commands that a client may send again."""
 
-from dataclasses import dataclass, field
-
 import msgspec
 
 from pyraft_lite.objects.messages import MAX_UNCONFIRMED, SESSION_TIMEOUT
@@ -30,13 +28,11 @@ class Session(msgspec.Struct):
     opened: int = 0
 
 
-@dataclass
 class Sessions:
     """All sessions, by the token of the client. The one that has been idle the longest comes first."""
 
-    by_token: dict[int, Session] = field(default_factory=dict)
-
-    def __post_init__(self) -> None:
+    def __init__(self, by_token: dict[int, Session]) -> None:
+        self.by_token = by_token
         self._size = sum(len(each) for session in self.by_token.values() for each in session.responses.values())
 
     def open(self, token: int, index: int, time: float) -> int:

@@ -29,7 +29,11 @@ _decode = msgspec.msgpack.decode
 
 
 class Contents(NamedTuple):
-    """All that the state machine replicates; see ``ObjectMachine``."""
+    """All that the state machine replicates; see ``ObjectMachine``.
+
+    Attributes:
+        timers: The number of the last run of each timed command.
+    """
 
     version: ClusterVersion
     time: float
