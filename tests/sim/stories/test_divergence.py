@@ -61,10 +61,10 @@ async def test_followers_take_the_result_that_the_client_got(world, depot):
 
 def test_digests_count_only_in_the_term_of_their_check():
     leader, follower = (Comparison(ObjectMachine(Depot), "repair", lambda: 0) for _ in range(2))
-    leader._machine.state.vault.append("damage")
+    leader.machine.state.vault.append("damage")
 
     def apply(node, index, term, entry):
-        node._machine.apply(Entry(index, term, EntryType.COMMAND, msgspec.msgpack.encode(entry)))
+        node.machine.apply(Entry(index, term, EntryType.COMMAND, msgspec.msgpack.encode(entry)))
 
     for check, term in ((1, 2), (3, 1)):
         assert follower.difference is None

@@ -65,7 +65,7 @@ async def serving(
         known = [*others, me.local_address] if node.raft.configuration else []  # This node may have moved.
         if not (known or listed):
             raise RaftError(f"{options.directory} has no data: use --peers with all nodes, --bootstrap or --join")
-        guard = node.raft.guard = StateGuard(node, machine, comparison, options)
+        guard = node.raft.guard = StateGuard(node, comparison, options)
         service = ObjectService(node.raft, machine, guard)
         name, *aliases = service_names(kind)
         add, internal = partial(add_to_server, kind), ["Announce", "Compare", "State"]

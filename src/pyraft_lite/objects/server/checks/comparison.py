@@ -79,7 +79,7 @@ class Comparison:
     """
 
     def __init__(self, machine: ObjectMachine, mode: str, last_index: Callable[[], int]) -> None:
-        self._machine = machine
+        self.machine = machine
         self._last_index = last_index
         self.mode = mode
         self.release = release_of(type(machine.state))
@@ -118,20 +118,20 @@ class Comparison:
     @property
     def needs_repair(self) -> bool:
         """An interruption is repaired in every mode, since the nodes themselves have caused the difference."""
-        is_possible = self.difference is not None and self._machine.version is ClusterVersion.EXACT_CALLS
+        is_possible = self.difference is not None and self.machine.version is ClusterVersion.EXACT_CALLS
         return is_possible and (self.mode == "repair" or self.interrupted is not None)
 
     @property
     def is_unchanged(self) -> bool:
         """No command has run since the last round started."""
-        return self.finished is not None and max(self._machine.last_runs.values(), default=0) < self.finished.index
+        return self.finished is not None and max(self.machine.last_runs.values(), default=0) < self.finished.index
 
     def has_just_matched(self, term: int) -> bool:
         """Returns whether this node has matched a spot check of this term, within a second and after all commands."""
         latest = self._latest
         if latest is None or latest.walk is self.walk or latest.walk is self.finished:
             return False
-        is_current = latest.last_runs == self._machine.last_runs and system.monotonic() < self.checked_at + 1
+        is_current = latest.last_runs == self.machine.last_runs and system.monotonic() < self.checked_at + 1
         return is_current and (latest.term, latest.index) == (term, self.matched)
 
     def slice_at(self, index: int) -> Slice | None:
@@ -140,7 +140,7 @@ class Comparison:
 
     def differing(self, first: Slice | None, second: Slice | None) -> list[str]:
         """Returns the fields in which two slices are known to differ."""
-        return compare(first, second, type(self._machine.state))[0] if first and second else []
+        return compare(first, second, type(self.machine.state))[0] if first and second else []
 
     def is_logged(self, found: Slice | None, fields: Sequence[str]) -> bool:
         """Returns whether these fields are still as the last digests in the log say."""
@@ -158,7 +158,7 @@ class Comparison:
 
     def diverge(self, fields: Sequence[str], index: int, cause: str, *, is_rollout: bool = False) -> None:
         """Records that these fields differ at the entry ``index``, though no digests in the log show it."""
-        self._diverge(fields, index, self._machine.last_runs, cause, is_rollout=is_rollout)
+        self._diverge(fields, index, self.machine.last_runs, cause, is_rollout=is_rollout)
 
     # -- entries ------------------------------------------------------------------------------------------------------
 
@@ -174,7 +174,7 @@ class Comparison:
             self._compute(entry, check)
 
     def _compute(self, entry: Entry, check: Check) -> None:
-        now, state = system.monotonic(), self._machine.state
+        now, state = system.monotonic(), self.machine.state
         self._credit, self.checked_at = min(self._credit + (now - self.checked_at) * LAGGING_RATE, 10 * BUDGET), now
         walk = self.walk if check.round else Walk(entry.index, state, Round(state, is_spot=check.round is None))
         may_skip = not check.is_urgent and self._last_index() - entry.index > CURRENT
@@ -188,7 +188,7 @@ class Comparison:
         walk.slices.append((check.share, walk.round.advance(check.share)))
         walk.is_waiting = True
         self._credit = max(self._credit - (sum(walk.round.costs.values()) - spent), -10 * BUDGET)
-        self._latest = _Latest(entry.index, entry.term, walk, {**self._machine.last_runs})
+        self._latest = _Latest(entry.index, entry.term, walk, {**self.machine.last_runs})
 
     def _compare(self, entry: Entry, logged: Digests) -> None:
         if self._latest is None or (self._latest.index, self._latest.term) != (logged.check, entry.term):

@@ -19,7 +19,6 @@ from pyraft_lite.objects.server.checks.leadership import Leadership
 from pyraft_lite.objects.server.checks.peers import Fetch, Peers, Question, Report
 from pyraft_lite.objects.server.checks.repair import Repair, send_state
 from pyraft_lite.objects.server.checks.rounds import Rounds
-from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.runtime import State
 from pyraft_lite.runtime.guard import DivergedError, Findings, Guard, Outcome
 
@@ -32,14 +31,13 @@ logger = logging.getLogger("node")
 class StateGuard(Guard):
     """Runs the checks and repairs of a node until it stops."""
 
-    def __init__(self, node: Node, machine: ObjectMachine, comparison: Comparison, options: NodeOptions) -> None:
+    def __init__(self, node: Node, comparison: Comparison, options: NodeOptions) -> None:
         raft = self._raft = node.raft
-        self._machine = machine
         self.comparison = comparison
-        peers = Peers(Routes(service_names(type(machine.state))), raft, node.channel)
-        self._rounds = Rounds(raft, machine, comparison, peers)
-        self._repair = Repair(raft, machine, comparison, peers, options)
-        self.leadership = Leadership(raft, machine, comparison, peers, self._rounds)
+        peers = Peers(Routes(service_names(type(comparison.machine.state))), raft, node.channel)
+        self._rounds = Rounds(raft, comparison, peers)
+        self._repair = Repair(raft, comparison, peers, options)
+        self.leadership = Leadership(raft, comparison, peers, self._rounds)
         raft.supervise("comparing states", self._check())
         raft.supervise("repairing the state", self._repair.run())
 
@@ -61,7 +59,7 @@ class StateGuard(Guard):
     @property
     def _obstacle(self) -> str:
         """Why this node runs no checks; "" if it does."""
-        if self._machine.version is not ClusterVersion.EXACT_CALLS:
+        if self.comparison.machine.version is not ClusterVersion.EXACT_CALLS:
             return "checks and repairs need pyraft-lite 0.12 on all members"
         return "--state_checks is off" if self.comparison.mode == "off" else ""
 
@@ -97,7 +95,7 @@ class StateGuard(Guard):
     @property
     def snapshots_at_stop(self) -> bool:
         """Snapshots of older cluster versions mark no defaults, so they would prevent a rollback of the class."""
-        return self._machine.version is ClusterVersion.EXACT_CALLS
+        return self.comparison.machine.version is ClusterVersion.EXACT_CALLS
 
     def stepping_down(self, successor: str) -> AbstractAsyncContextManager[str]:
         return self.leadership.stepping_down(successor)

@@ -13,7 +13,6 @@ from pyraft_lite.objects.messages import ClusterVersion
 from pyraft_lite.objects.server.checks.comparison import INTERRUPTION, Comparison
 from pyraft_lite.objects.server.checks.peers import Peers, Question, Report
 from pyraft_lite.objects.server.checks.rounds import WITHOUT_COMMAND, Rounds
-from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.runtime import Raft, State
 
 ANSWER_TIMEOUT = 1.0
@@ -32,13 +31,12 @@ logger = logging.getLogger("node")
 class Leadership:
     """Holds calls until a new leader knows that its state wins, and while a leader steps down."""
 
-    def __init__(self, raft: Raft, machine: ObjectMachine, comparison: Comparison, peers: Peers, rounds: Rounds):
+    def __init__(self, raft: Raft, comparison: Comparison, peers: Peers, rounds: Rounds):
         self._raft = raft
-        self._machine = machine
         self._comparison = comparison
         self._peers = peers
         self._rounds = rounds
-        self._confirmed = 0, machine.version  # The first check is due again when the cluster version permits one.
+        self._confirmed = 0, comparison.machine.version  # A new cluster version may permit the first check.
         self._confirming: asyncio.Task[None] | None = None
         self._error: RaftError | None = None
         self._stepping_down = asyncio.Lock()
@@ -47,7 +45,7 @@ class Leadership:
     @property
     def is_confirmed(self) -> bool:
         """This node leads, and its state is the one that counts."""
-        is_current = self._confirmed == (self._raft.term, self._machine.version)
+        is_current = self._confirmed == (self._raft.term, self._comparison.machine.version)
         return is_current and self._raft.state is State.LEADER and not self._comparison.needs_repair
 
     @property
@@ -57,7 +55,7 @@ class Leadership:
 
     @property
     def _is_checked(self) -> bool:
-        return self._comparison.mode == "repair" and self._machine.version is ClusterVersion.EXACT_CALLS
+        return self._comparison.mode == "repair" and self._comparison.machine.version is ClusterVersion.EXACT_CALLS
 
     def confirm(self) -> asyncio.Task[None]:
         """Returns the task that confirms this leader, or replaces it. Starts it if necessary."""
@@ -109,7 +107,7 @@ class Leadership:
         raft, comparison = self._raft, self._comparison
         if not self._is_checked or comparison.has_just_matched(term - 1):
             await raft.read_index()  # Applies the entries of previous leaders, which may change both conditions.
-        version = self._machine.version
+        version = comparison.machine.version
         # After a transfer, the previous leader has just checked this node.
         if (self._is_checked and not comparison.has_just_matched(term - 1)) or comparison.needs_repair:
             index = await self._rounds.spot_check()

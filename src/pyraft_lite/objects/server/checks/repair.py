@@ -21,7 +21,6 @@ from pyraft_lite.core.messages import SnapshotMeta
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.server.checks.comparison import Comparison
 from pyraft_lite.objects.server.checks.peers import Fetch, Peers, Question
-from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.runtime import Raft, State
 from pyraft_lite.runtime.fsm import FSMSnapshot, Sink
 from pyraft_lite.runtime.guard import Difference, Replacement
@@ -59,9 +58,8 @@ class Repair:
         is_tried: A repair has succeeded since the start, or has failed only because the releases differ.
     """
 
-    def __init__(self, raft: Raft, machine: ObjectMachine, comparison: Comparison, peers: Peers, options: NodeOptions):
+    def __init__(self, raft: Raft, comparison: Comparison, peers: Peers, options: NodeOptions):
         self._raft = raft
-        self._machine = machine
         self._comparison = comparison
         self._peers = peers
         self._options = options
@@ -149,13 +147,13 @@ class Repair:
         index, data = msgspec.msgpack.decode(parts[0]), b"".join(parts[1:])
         parts.clear()
         try:
-            loaded = await asyncio.to_thread(self._machine.load, data)
+            loaded = await asyncio.to_thread(self._comparison.machine.load, data)
         except Exception as error:  # The application's code runs, such as ``__post_init__``.
             raise RaftError(f"cannot restore the state of {name}: {error}") from error
 
         def install() -> None:
             self._comparison.resolve(f"repaired with the state of {name}")
-            self._machine.install(*loaded)
+            self._comparison.machine.install(*loaded)
             self._comparison.reset("", index)
             self.is_tried = True
 

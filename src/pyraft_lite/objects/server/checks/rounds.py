@@ -13,7 +13,6 @@ from pyraft_lite.objects.codec.digests import Round, choose_share
 from pyraft_lite.objects.messages import Check, Digests
 from pyraft_lite.objects.server.checks.comparison import Comparison
 from pyraft_lite.objects.server.checks.peers import Peers, Question
-from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.runtime import Raft
 
 SLICE_INTERVAL = 0.25
@@ -39,9 +38,8 @@ class Rounds:
         lock: Held from a check until its digests are in the log.
     """
 
-    def __init__(self, raft: Raft, machine: ObjectMachine, comparison: Comparison, peers: Peers) -> None:
+    def __init__(self, raft: Raft, comparison: Comparison, peers: Peers) -> None:
         self._raft = raft
-        self._machine = machine
         self._comparison = comparison
         self._peers = peers
         self.is_wanted = self.is_urgent = False
@@ -130,7 +128,7 @@ class Rounds:
 
     def _first_share(self) -> int:
         walk = self._comparison.walk  # Even an unfinished round shows which fields are large.
-        return choose_share(Round(self._machine.state), self._costs or (walk.round.costs if walk else {}))
+        return choose_share(Round(self._comparison.machine.state), self._costs or (walk.round.costs if walk else {}))
 
     async def _append(self, entry: Check | Digests) -> int:
         return (await self._raft.apply(msgspec.msgpack.encode(entry))).index
