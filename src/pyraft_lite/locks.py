@@ -6,13 +6,14 @@ Run a node with ``python -m pyraft_lite.locks ADDRESS --data DIR --peers HOST:PO
 import asyncio
 import logging
 import os
-from contextlib import aclosing, suppress
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import lru_cache, partial
 from typing import Any, Protocol
 
 from grpc_lite import system
 from pyraft_lite.objects.client.threads import BlockingCalls
+from pyraft_lite.objects.client.waiting import wait_until
 from pyraft_lite.objects.errors import OutcomeUnknownError, UpgradeNeededError
 from pyraft_lite.objects.inheritance import hidden_methods
 from pyraft_lite.objects.replicated import Replicated, command, idempotency_key, query
@@ -176,10 +177,7 @@ class Hold:
         """Returns when the others that came first have had the lock."""
         watch: Any = Replicated.watch  # A class that inherits from Locks may have its own member of this name.
         try:
-            async with aclosing(watch(self._locks, Locks.token, self._name, self._client)) as tokens:
-                async for token in tokens:
-                    if token is not None:
-                        return
+            await wait_until(watch(self._locks, Locks.token, self._name, self._client), lambda token: token is not None)
         except UpgradeNeededError:
             await asyncio.sleep(POLL_INTERVAL)
 

@@ -127,7 +127,7 @@ async def test_a_node_waits_for_names_that_are_not_known_yet(tmp_path, monkeypat
 def test_a_wrong_command_line_is_explained(arguments, error, monkeypatch, capsys):
     monkeypatch.setattr("sys.argv", ["jobs.py", *arguments])
     with pytest.raises(SystemExit):
-        run_program(JobQueue)
+        run_program(JobQueue, serving.run, "")
     assert error in " ".join(capsys.readouterr().err.replace("│", " ").split())
 
 

@@ -69,7 +69,6 @@ class SharedStream(Generic[T]):
         seen = None
         try:
             while True:
-                change = self._change
                 if self._latest is not None and self._latest is not seen:
                     seen = self._latest
                     yield seen[0]
@@ -78,7 +77,7 @@ class SharedStream(Generic[T]):
                         self._reading.result()
                     return
                 else:
-                    await change.wait()
+                    await self._change.wait()
         finally:
             self._followers -= 1
             if not self._followers:

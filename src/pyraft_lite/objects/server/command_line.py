@@ -10,13 +10,10 @@ import click
 from pyraft_lite.node.options import STATE_CHECKS, NodeOptions
 from pyraft_lite.node.program import node_flags, options_flags
 from pyraft_lite.objects.base import Base
-from pyraft_lite.objects.server import serving
 from pyraft_lite.program.flags import Address, Duration, NodeId, Program, UserPath, add_flags
 
 
-def run_program(
-    kind: type[Base], run: Callable[[type[Base], NodeOptions], Awaitable[None]] = serving.run, version: str = ""
-) -> None:
+def run_program(kind: type[Base], run: Callable[[type[Base], NodeOptions], Awaitable[None]], version: str) -> None:
     """See :func:`~pyraft_lite.objects.start.serve`."""
 
     async def main(options: NodeOptions) -> None:
