@@ -89,10 +89,10 @@ class Hold:
 
     def _begin(self, *, is_blocking: bool) -> None:
         if self._is_entered:
-            raise RuntimeError("a hold is for one block: call hold() again")
+            raise RuntimeError("a Hold can be entered only once: call hold() again")
         if isinstance(self._locks._client, BlockingCalls) is not is_blocking:
             right = "async with" if is_blocking else "with"
-            raise TypeError(f"the connection was opened by `{right}`: hold its locks by `{right}`, too")
+            raise TypeError(f"the connection was opened using `{right}`, so hold() needs `{right}` too")
         if hidden := _hidden_commands(type(self._locks).__bases__[-1]):
             raise TypeError(f"cannot hold a lock, since another base hides Locks.{hidden[0]}: rename that method")
         self._is_entered = True
@@ -221,7 +221,7 @@ class Hold:
             try:
                 self._is_lost = not await self._call("release", self._token)
             except Exception as error:
-                logger.warning("could not release the lock %r, which expires by itself: %r", self._name, error)
+                logger.warning("could not release the lock %r, so its lease will expire: %r", self._name, error)
                 self._is_lost, self._cause = has_expired, error
         if self._is_lost:
             raise LockLostError(f"the lock {self._name} was lost while the block ran") from self._cause

@@ -130,7 +130,7 @@ def test_work_that_suppresses_cancellation_is_reported_and_never_runs_twice(capl
 
     host = ""
     play_work(story, work)
-    assert "on_leader still runs after its term" in caplog.text
+    assert "on_leader is still running after its term" in caplog.text
 
 
 # -- real nodes --------------------------------------------------------------------------------------------------------
@@ -202,7 +202,7 @@ def test_work_that_blocks_holds_up_neither_the_node_nor_its_exit(node, caplog, m
     assert thread.is_alive()
     release.set()
     thread.join()
-    assert "the node stops without it" in caplog.text
+    assert "after it was cancelled; stopping anyway" in caplog.text
     assert not [each for each in caplog.records if each.exc_info]
 
 

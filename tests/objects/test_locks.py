@@ -176,15 +176,15 @@ async def test_a_hold_that_is_used_wrongly_says_how() -> None:
         hold = locks.hold("job")
         with hold:
             pass
-        with pytest.raises(RuntimeError, match="for one block"), hold:
+        with pytest.raises(RuntimeError, match="only once"), hold:
             pass
-        with pytest.raises(TypeError, match="hold its locks by `with`"):
+        with pytest.raises(TypeError, match="needs `with` too"):
             async with locks.hold("job"):
                 pass
         with pytest.raises(ValueError, match="0 seconds"):
             locks.hold("job", seconds=0)
     async with Locks.in_memory() as locks:
-        with pytest.raises(TypeError, match="hold its locks by `async with`"), locks.hold("job"):
+        with pytest.raises(TypeError, match="needs `async with` too"), locks.hold("job"):
             pass
 
 

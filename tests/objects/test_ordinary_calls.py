@@ -128,7 +128,7 @@ def test_a_module_opens_a_connection_that_begins_with_the_first_call(
             seats.guests()
     is_up.set()
     assert seats.take(400, "Ada")
-    with pytest.raises(TypeError, match="a node needs a context"):
+    with pytest.raises(TypeError, match="cannot stop an embedded node"):
         Seats.node("127.0.0.1:1", data=tmp_path).open()
     assert Seats.in_memory().open().take(1, "Ada") == 1
 
@@ -198,12 +198,12 @@ def test_a_call_works_again_once_threads_can_start(monkeypatch: pytest.MonkeyPat
 
 def test_a_connection_that_is_used_wrongly_says_how() -> None:
     connection = Seats.in_memory()
-    with pytest.raises(AttributeError, match="take belongs to the object, which `with` and `async with` return"):
+    with pytest.raises(AttributeError, match="take is not an attribute of the connection: use the proxy"):
         connection.take(1, "Ada")  # type: ignore[attr-defined]
     with pytest.raises(RuntimeError, match="`async with` needs asyncio"):  # For example in trio.
         connection.__aenter__().send(None)
     with connection as seats:
-        with pytest.raises(RuntimeError, match="this connection is already open: share its object"), connection:
+        with pytest.raises(RuntimeError, match="this connection is already open: share its proxy"), connection:
             pass
         assert seats.take(1, "Ada") == 1
         for wrong in ("guests", seats.guests(), Seats.take):

@@ -97,8 +97,8 @@ async def test_a_client_belongs_to_its_event_loop_and_its_context(cluster):
         thread.start()
         await asyncio.to_thread(thread.join)
         await tally.add()
-    assert errors == ["Tally was connected on another event loop: connect on this one"]
-    with pytest.raises(RuntimeError, match="the connection to Tally is closed: call it within its context"):
+    assert errors == ["Tally was connected on a different event loop: connect on this one"]
+    with pytest.raises(RuntimeError, match="the connection to Tally is closed: make calls inside its block"):
         await tally.add()
 
 
@@ -168,7 +168,7 @@ async def test_a_command_that_never_ran_is_sent_again_in_a_new_session(details, 
     if is_certain:
         assert await account.deposit(5) == 10
     else:  # The node may have run it before the connection broke.
-        with pytest.raises(OutcomeUnknownError, match="deposit may have taken effect: the session has ended"):
+        with pytest.raises(OutcomeUnknownError, match="deposit may have taken effect: its session has expired"):
             await account.deposit(5)
 
 

@@ -55,7 +55,7 @@ async def test_a_thread_cannot_take_a_client_from_another_one(tmp_path: Path) ->
             process.start()
             await asyncio.to_thread(process.join)
             assert results.get() == 2
-            assert results.get() == "Counter was connected on another event loop: connect on this one"
+            assert results.get() == "Counter was connected on a different event loop: connect on this one"
             assert results.get() == 3 + 4
 
 

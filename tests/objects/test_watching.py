@@ -54,7 +54,7 @@ async def test_a_watch_that_no_node_answers_fails_for_all_its_watchers() -> None
         for _ in range(2):
             watchers = [asyncio.create_task(wait_for(counter, 1)) for _ in range(3)]
             for watcher in watchers:
-                with pytest.raises(TimeoutError, match=r"no node answers within 0\.2 s"):
+                with pytest.raises(TimeoutError, match=r"no node answered within 0\.2 s"):
                     await watcher
 
 

@@ -51,12 +51,12 @@ class Connection(Generic[S]):
     if not TYPE_CHECKING:
 
         def __getattr__(self, name):
-            text = "belongs to the object, which `with` and `async with` return when they open the connection"
+            text = "is not an attribute of the connection: use the proxy that `with` or `async with` returns"
             raise AttributeError(f"{name} {text}", name=name, obj=self)
 
     async def __aenter__(self) -> S:
         if asyncio._get_running_loop() is None:
-            raise RuntimeError("`async with` needs asyncio: in trio, use `with`, and call the object from threads")
+            raise RuntimeError("`async with` needs asyncio: in trio, use `with`, and call the proxy from threads")
         async with AsyncExitStack() as stack:
             self._open(self._new_async_client, stack)
             if self._thread is not None:
@@ -98,7 +98,7 @@ class Connection(Generic[S]):
             TypeError: The connection comes from :meth:`.Replicated.node`. A node needs a ``with`` block to stop it.
         """
         if self._thread is not None:
-            raise TypeError("a node needs a context: use with")
+            raise TypeError("open() cannot stop an embedded node: use `with` or `async with`")
         return cast(type[S], make_proxy(self._kind, BlockingCalls(self._new_client(), _shared)))
 
     async def ready(self, timeout: float) -> None:
@@ -130,7 +130,7 @@ class Connection(Generic[S]):
 
     def _open(self, new_client: Callable[[], Client], stack: ExitStack | AsyncExitStack) -> None:
         if not self._is_open.acquire(blocking=False):
-            raise RuntimeError("this connection is already open: share its object, or make another connection")
+            raise RuntimeError("this connection is already open: share its proxy, or create a new connection")
         stack.callback(self._is_open.release)
         self._client = new_client()
 

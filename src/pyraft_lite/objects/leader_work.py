@@ -62,7 +62,7 @@ class LeaderWork:
         with suppress(TimeoutError):
             await asyncio.wait_for(self._supervisor, GRACE_PERIOD)
         if self._run is not None and self._run.cancel():
-            logger.error("on_leader still runs %g s after it was cancelled; the node stops without it", GRACE_PERIOD)
+            logger.error("on_leader is still running %g s after it was cancelled; stopping anyway", GRACE_PERIOD)
         if self._owns_thread:
             with suppress(TimeoutError):
                 async with asyncio.timeout_at(deadline):
@@ -104,7 +104,7 @@ class LeaderWork:
         while self._run is not None and not self._run.done():
             self._thread.submit(self._cancel())
             if not (await asyncio.wait([self._run], timeout=GRACE_PERIOD))[0]:
-                logger.error("on_leader still runs after its term: it must not block, or suppress CancelledError")
+                logger.error("on_leader is still running after its term: it must not block or suppress CancelledError")
 
     # -- on the event loop of the work --------------------------------------------------------------------------------
 

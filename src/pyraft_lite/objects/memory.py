@@ -92,7 +92,7 @@ class MemoryClient:
                 yield method.result_of(self._kind, decode_response(response))
             else:
                 await self._changed.wait()
-        raise RuntimeError(f"the connection to {self._kind.__name__} is closed: call it within its context")
+        raise RuntimeError(f"the connection to {self._kind.__name__} is closed: make calls inside its block")
 
     async def call(self, method: Method, arguments: bytes, key: Key | None = None) -> Any:
         encoded = self._checked(method, arguments)

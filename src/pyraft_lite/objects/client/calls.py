@@ -115,14 +115,14 @@ class ObjectClient:
         """Refuses a call on another event loop, which would hang; connects in a process that is not connected."""
         loop = asyncio.get_running_loop()
         if self._is_closed:
-            raise RuntimeError(f"the connection to {self._kind.__name__} is closed: call it within its context")
+            raise RuntimeError(f"the connection to {self._kind.__name__} is closed: make calls inside its block")
         if loop is self._loop and os.getpid() == self._process:
             return
         if loop is self._loop:
             raise RuntimeError("a forked process must not use the event loop of its parent: run a new one")
         is_in_use = os.getpid() == self._process and self._loop is not None and self._loop.is_running()  # By a thread.
         if os.getpid() == self._connected_in or is_in_use:
-            raise RuntimeError(f"{self._kind.__name__} was connected on another event loop: connect on this one")
+            raise RuntimeError(f"{self._kind.__name__} was connected on a different event loop: connect on this one")
         self._process = os.getpid()
         self._use_loop()
         try:
@@ -240,7 +240,7 @@ class ObjectClient:
                 except CallError:
                     if clock() < deadline or channel is not nodes:
                         continue
-                    raise TimeoutError(f"no node answers within {self.time_limit:g} s: {nodes.diagnosis}") from None
+                    raise TimeoutError(f"no node answered within {self.time_limit:g} s: {nodes.diagnosis}") from None
                 request = msgspec.msgpack.encode(Watch(after, method.name, msgspec.Raw(sent)))
                 try:
                     async with aclosing(self._routes.stream(node, "Watch", request)) as stream:
@@ -284,7 +284,7 @@ class ObjectClient:
             if self._session is session:
                 self._session = None
             if attempts > 1:
-                raise OutcomeUnknownError(f"{name} may have taken effect: the session has ended")
+                raise OutcomeUnknownError(f"{name} may have taken effect: its session has expired")
             # It was sent once, and refused. So it has not run.
 
     async def _settle(self, session: ClientSession, query: str, deadline: float) -> None:

@@ -246,7 +246,7 @@ class ObjectMachine:
     def _check_interrupted(self) -> None:
         if self._is_interrupted:
             self._is_interrupted = False
-            raise RaftError("interrupted, since this node may lead")
+            raise RaftError("interrupted, since this node may become the leader")
 
     def snapshot(self) -> ObjectSnapshot:
         sessions, keys = self._sessions.by_token, self.keys.stored

@@ -115,6 +115,6 @@ async def _announce(routes: Routes, options: NodeOptions, member: Member, nodes:
         except ValueError as error:  # No name can be resolved yet.
             reason = str(error)
         if reason != reported:
-            logger.warning("could not reach the leader: %s; trying again", reason)
+            logger.warning("could not reach the leader: %s; retrying", reason)
             reported = reason
         await asyncio.sleep(_PAUSE)

@@ -102,7 +102,7 @@ def read_snapshot(snapshot: bytes, kind: type, codec: StateCodec) -> Contents:
     try:
         head, time, sessions, cluster, *parts = legacy.add_announcements(_decode(snapshot, type=list[msgspec.Raw]))
     except msgspec.MsgspecError as error:
-        text = "the snapshot is not of a replicated class: start the program that wrote it, or use another directory"
+        text = "the snapshot is not of a replicated class: start the program that wrote it, or use a new directory"
         raise StorageError(text) from error
     version = next((each for each in _HEADS if _HEADS[each] == _decode(head)), ClusterVersion.FIRST)
     is_first, is_legacy = version is ClusterVersion.FIRST, version < ClusterVersion.EXACT_CALLS

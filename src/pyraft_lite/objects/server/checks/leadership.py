@@ -176,7 +176,7 @@ class Leadership:
             if report.wrong < comparison.wrong or (comparison.is_outrun and INTERRUPTION not in report.wrong)
         ]
         if better:
-            logger.warning("this leader transfers leadership to %s, which has a better state", better[0].id)
+            logger.warning("transferring leadership to %s, which has a better state", better[0].id)
             with suppress(TransferError):  # The core has logged it.
                 await self._raft.leadership_transfer(better[0].id)
             return False

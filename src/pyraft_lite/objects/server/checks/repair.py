@@ -81,9 +81,9 @@ class Repair:
         try:
             if self._follows and self._comparison.difference is None:
                 await self._raft.replace_state(partial(self._fetch, from_leader=True))
-                logger.info("took the state of the leader, whose release cannot be compared with this one")
+                logger.info("copied the leader's state, since different releases cannot be compared")
         except (RaftError, CallError) as error:
-            logger.warning("could not take the state of the leader, whose release is different: %s", error)
+            logger.warning("could not copy the state of the leader, which runs a different release: %s", error)
 
     async def run(self) -> None:
         raft, backoff, resumed_at = self._raft, 0.0, 0.0

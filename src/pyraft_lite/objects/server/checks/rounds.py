@@ -74,7 +74,7 @@ class Rounds:
             check = Check(choose_share(walk.round, self._costs), walk.index, self._is_hurried)
         elif comparison.is_unchanged and not (walk or self.is_wanted or self.is_urgent):
             if fields := self._look():
-                logger.warning("%s, in %s; the other nodes will take it", WITHOUT_COMMAND, ", ".join(fields))
+                logger.warning("%s, in %s; the other nodes will copy this state", WITHOUT_COMMAND, ", ".join(fields))
                 comparison.finished = None
             return
         elif self.is_urgent or system.monotonic() >= self._started_at + ROUND_INTERVAL:
