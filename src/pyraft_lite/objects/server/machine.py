@@ -271,10 +271,11 @@ class ObjectMachine:
     def _install(self, found: Contents, codec: StateCodec) -> None:
         self.codec = codec
         self.version, self.members, self._timers = found.version, found.members, found.timers
-        self._time, self._time_from = found.time, system.monotonic()  # The time of the last entry, and when it ran.
+        self._time: float = found.time  # Of the last entry.
+        self._time_from: float = system.monotonic()  # When that entry ran.
         self.state: Base = found.state
-        self._sessions = Sessions(found.sessions)
-        self.keys = IdempotencyKeys(found.keys)
+        self._sessions: Sessions = Sessions(found.sessions)
+        self.keys: IdempotencyKeys = IdempotencyKeys(found.keys)
         self.on_restore()
 
     def run_keyed(self, command: KeyedCommand, index: int, time: float) -> bytes:

@@ -81,7 +81,7 @@ async def serving(
         announce = _announce(Routes(service_names(kind)), options, member, known or listed)
         announcing = node.raft.supervise("announcing this node's version", announce)
         # The leader must know the commands of a new member, so that it can reject the others.
-        node.raft.before_join = partial(asyncio.wait, [announcing])
+        node.raft.before_join = partial(asyncio.shield, announcing)
         versions = service.versions
         node.raft.notice = lambda: "; ".join(filter(None, (versions.timer_notice(), versions.call_notice())))
         node.raft.supervise("running timed commands", run_timers(node.raft, machine, versions, guard.leadership))
