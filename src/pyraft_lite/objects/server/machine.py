@@ -94,6 +94,8 @@ class ObjectMachine:
         TypeError: The class is declared wrongly, or a field of the object cannot be stored.
     """
 
+    _time: float  # Of the last entry, which ran at ``_time_from``.
+
     def __init__(self, kind: type[Base], version: ClusterVersion = ClusterVersion.EXACT_CALLS) -> None:
         check_declaration(kind)
         self.methods = methods_of(kind)
@@ -271,8 +273,7 @@ class ObjectMachine:
     def _install(self, found: Contents, codec: StateCodec) -> None:
         self.codec = codec
         self.version, self.members, self._timers = found.version, found.members, found.timers
-        self._time: float = found.time  # Of the last entry.
-        self._time_from: float = system.monotonic()  # When that entry ran.
+        self._time, self._time_from = found.time, system.monotonic()
         self.state: Base = found.state
         self._sessions: Sessions = Sessions(found.sessions)
         self.keys: IdempotencyKeys = IdempotencyKeys(found.keys)
