@@ -6,13 +6,14 @@ Run a node with ``python -m pyraft_lite.locks ADDRESS --data DIR --peers HOST:PO
 import asyncio
 import logging
 import os
-from contextlib import aclosing, suppress
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import lru_cache, partial
 from typing import Any, Protocol
 
 from grpc_lite import system
 from pyraft_lite.objects.client.threads import BlockingCalls
+from pyraft_lite.objects.client.waiting import wait_until
 from pyraft_lite.objects.errors import OutcomeUnknownError, UpgradeNeededError
 from pyraft_lite.objects.inheritance import hidden_methods
 from pyraft_lite.objects.replicated import Replicated, command, idempotency_key, query
@@ -88,10 +89,10 @@ class Hold:
 
     def _begin(self, *, is_blocking: bool) -> None:
         if self._is_entered:
-            raise RuntimeError("a hold is for one block: call hold() again")
+            raise RuntimeError("a Hold can be entered only once: call hold() again")
         if isinstance(self._locks._client, BlockingCalls) is not is_blocking:
             right = "async with" if is_blocking else "with"
-            raise TypeError(f"the connection was opened by `{right}`: hold its locks by `{right}`, too")
+            raise TypeError(f"the connection was opened using `{right}`, so hold() needs `{right}` too")
         if hidden := _hidden_commands(type(self._locks).__bases__[-1]):
             raise TypeError(f"cannot hold a lock, since another base hides Locks.{hidden[0]}: rename that method")
         self._is_entered = True
@@ -176,10 +177,7 @@ class Hold:
         """Returns when the others that came first have had the lock."""
         watch: Any = Replicated.watch  # A class that inherits from Locks may have its own member of this name.
         try:
-            async with aclosing(watch(self._locks, Locks.token, self._name, self._client)) as tokens:
-                async for token in tokens:
-                    if token is not None:
-                        return
+            await wait_until(watch(self._locks, Locks.token, self._name, self._client), lambda token: token is not None)
         except UpgradeNeededError:
             await asyncio.sleep(POLL_INTERVAL)
 
@@ -223,7 +221,7 @@ class Hold:
             try:
                 self._is_lost = not await self._call("release", self._token)
             except Exception as error:
-                logger.warning("could not release the lock %r, which expires by itself: %r", self._name, error)
+                logger.warning("could not release the lock %r, so its lease will expire: %r", self._name, error)
                 self._is_lost, self._cause = has_expired, error
         if self._is_lost:
             raise LockLostError(f"the lock {self._name} was lost while the block ran") from self._cause

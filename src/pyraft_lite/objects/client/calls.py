@@ -58,19 +58,15 @@ class ObjectClient:
     """A client of a replicated object, connected within its context; see :meth:`Replicated.connect`.
 
     A forked process gets connections and a session of its own with its first call.
-
-    Args:
-        node: The id of the node in this process; see :class:`Sender`.
     """
 
-    def __init__(
-        self, kind: type[Any], nodes: str | Sequence[str], timeout: float, tls: Tls | None, node: str = ""
-    ) -> None:
+    _node_id = ""  # Of the node in this process; see Sender.
+
+    def __init__(self, kind: type[Any], nodes: str | Sequence[str], timeout: float, tls: Tls | None) -> None:
         self.nodes = ",".join(parse_target(nodes))
         self._kind = kind
         self._timeout = timeout
         self._tls = tls or tls_from_environment()
-        self._node = node
         self._fallback = Fallback()
         hidden = {name: hidden_methods(kind, bases) for name, bases in service_names(kind).items()}
         self._hidden = set[Method]().union(*hidden.values())
@@ -81,10 +77,10 @@ class ObjectClient:
         self._use_loop()
 
     def _use_loop(self) -> None:
-        """Begins anew on the event loop that runs, if any."""
+        """Creates a new channel and session state, for the running event loop if there is one."""
         self._loop = asyncio._get_running_loop()
         self._channel = LeaderChannel(self.nodes, tls=self._tls)
-        self._commands = Sender(self._attempt, "Command", "Commands", self._node)
+        self._commands = Sender(self._attempt, "Command", "Commands", self._node_id)
         self._queries = Sender(self._attempt, "Query", "Queries")
         self._local_queries = Sender(self._attempt, "Query", "Queries")  # They must not wait for a quorum.
         self._session: ClientSession | None = None
@@ -119,14 +115,14 @@ class ObjectClient:
         """Refuses a call on another event loop, which would hang; connects in a process that is not connected."""
         loop = asyncio.get_running_loop()
         if self._is_closed:
-            raise RuntimeError(f"the connection to {self._kind.__name__} is closed: call it within its context")
+            raise RuntimeError(f"the connection to {self._kind.__name__} is closed: make calls inside its block")
         if loop is self._loop and os.getpid() == self._process:
             return
         if loop is self._loop:
             raise RuntimeError("a forked process must not use the event loop of its parent: run a new one")
         is_in_use = os.getpid() == self._process and self._loop is not None and self._loop.is_running()  # By a thread.
         if os.getpid() == self._connected_in or is_in_use:
-            raise RuntimeError(f"{self._kind.__name__} was connected on another event loop: connect on this one")
+            raise RuntimeError(f"{self._kind.__name__} was connected on a different event loop: connect on this one")
         self._process = os.getpid()
         self._use_loop()
         try:
@@ -147,11 +143,6 @@ class ObjectClient:
     def time_limit(self) -> float:
         """Seconds until a call that starts now fails."""
         return CALL_TIMEOUT.get() or self._timeout
-
-    @property
-    def index(self) -> int:
-        """The greatest index of a command that has ended."""
-        return self._commands.index
 
     async def ready(self, timeout: float) -> None:
         """Waits for a leader.
@@ -249,7 +240,7 @@ class ObjectClient:
                 except CallError:
                     if clock() < deadline or channel is not nodes:
                         continue
-                    raise TimeoutError(f"no node answers within {self.time_limit:g} s: {nodes.diagnosis}") from None
+                    raise TimeoutError(f"no node answered within {self.time_limit:g} s: {nodes.diagnosis}") from None
                 request = msgspec.msgpack.encode(Watch(after, method.name, msgspec.Raw(sent)))
                 try:
                     async with aclosing(self._routes.stream(node, "Watch", request)) as stream:
@@ -293,7 +284,7 @@ class ObjectClient:
             if self._session is session:
                 self._session = None
             if attempts > 1:
-                raise OutcomeUnknownError(f"{name} may have taken effect: the session has ended")
+                raise OutcomeUnknownError(f"{name} may have taken effect: its session has expired")
             # It was sent once, and refused. So it has not run.
 
     async def _settle(self, session: ClientSession, query: str, deadline: float) -> None:

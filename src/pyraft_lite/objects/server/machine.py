@@ -75,6 +75,7 @@ class ObjectMachine:
 
     Attributes:
         methods: The commands and queries of this version, by name.
+        timed: The timed commands.
         nesting: The names of the commands that call others.
         members: The latest announcement of each node, by id.
         keys: The idempotency keys.
@@ -93,25 +94,19 @@ class ObjectMachine:
         TypeError: The class is declared wrongly, or a field of the object cannot be stored.
     """
 
+    _time: float  # Of the last entry, which ran at ``_time_from``.
+
     def __init__(self, kind: type[Base], version: ClusterVersion = ClusterVersion.EXACT_CALLS) -> None:
         check_declaration(kind)
         self.methods = methods_of(kind)
         for problem in (each for method in self.methods.values() for each in method.problems):
             logger.warning("%s", problem)
+        self.timed = [each for each in self.methods.values() if each.every]
         self.nesting = find_nesting(kind, self.methods)
-        self.members: dict[str, Member] = {}
-        self._timers: dict[str, int] = {}  # The number of each timed command that ran last.
         self._kind = kind
         get_type_hints(kind)  # Fails if an annotation is invalid.
-        self.state = kind()
-        self.version = version
-        self.codec = StateCodec(self.state)
-        self.state.log = _log(0, 0.0)
         self._is_interrupted = False
-        self._time, self._time_from = 0.0, 0.0  # The time of the last entry, and when it ran.
         self._index = self._term = 0  # Of the last entry that this process has applied.
-        self._sessions = Sessions()
-        self.keys = IdempotencyKeys()
         self.runner = Runner(self.methods, lambda command: self.on_interrupt(self._index, command))
         self.lock = threading.RLock()  # Unlike a plain lock, it knows its owner.
         self.is_busy = False
@@ -119,6 +114,9 @@ class ObjectMachine:
         self.on_check: Callable[[Entry, CheckEntry], None] = lambda entry, check: None
         self.on_interrupt: Callable[[int, str], None] = lambda index, command: None
         self.on_restore: Callable[[], None] = lambda: None
+        state = kind()
+        self._install(Contents(version, 0.0, {}, {}, {}, None, state), StateCodec(state))
+        state.log = _log(0, 0.0)
 
     def check(self, name: str, arguments: msgspec.Raw, *, is_command: bool) -> Method:
         """Checks a call before it runs or enters the log, and returns its method.
@@ -222,9 +220,8 @@ class ObjectMachine:
 
         Their numbers are the beginnings of the periods in milliseconds, which other versions of the class understand.
         """
-        timed = [each for each in self.methods.values() if each.every]
-        begins = {each: int(time // each.every * each.every * 1000) for each in timed}
-        due = [each for each in timed if begins[each] > self._timers.get(each.name, 0)]
+        begins = {each: int(time // each.every * each.every * 1000) for each in self.timed}
+        due = [each for each in self.timed if begins[each] > self._timers.get(each.name, 0)]
         due = [each for each in due if self._locked(self._has_work, each, time)]
         return [Command(0, begins[each], 0, each.name, NO_ARGUMENTS) for each in due]
 
@@ -251,7 +248,7 @@ class ObjectMachine:
     def _check_interrupted(self) -> None:
         if self._is_interrupted:
             self._is_interrupted = False
-            raise RaftError("interrupted, since this node may lead")
+            raise RaftError("interrupted, since this node may become the leader")
 
     def snapshot(self) -> ObjectSnapshot:
         sessions, keys = self._sessions.by_token, self.keys.stored
@@ -277,9 +274,9 @@ class ObjectMachine:
         self.codec = codec
         self.version, self.members, self._timers = found.version, found.members, found.timers
         self._time, self._time_from = found.time, system.monotonic()
-        self.state = found.state
-        self._sessions = Sessions(found.sessions)
-        self.keys = IdempotencyKeys(found.keys)
+        self.state: Base = found.state
+        self._sessions: Sessions = Sessions(found.sessions)
+        self.keys: IdempotencyKeys = IdempotencyKeys(found.keys)
         self.on_restore()
 
     def run_keyed(self, command: KeyedCommand, index: int, time: float) -> bytes:
