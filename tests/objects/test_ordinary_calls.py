@@ -196,8 +196,19 @@ def test_a_call_works_again_once_threads_can_start(monkeypatch: pytest.MonkeyPat
     thread.stop()
 
 
+def test_a_connection_without_a_block_can_wait_for_a_leader(cluster: LocalCluster) -> None:
+    connection = Seats.connect(cluster.addresses)
+    with pytest.raises(RuntimeError, match="the connection is not open"):
+        connection.wait_ready(30)
+    seats = connection.open()
+    connection.wait_ready(30)
+    assert seats.take(500, "Ada")
+
+
 def test_a_connection_that_is_used_wrongly_says_how() -> None:
     connection = Seats.in_memory()
+    with pytest.raises(RuntimeError, match="the connection is not open"):
+        _ = connection.state
     with pytest.raises(AttributeError, match="take is not an attribute of the connection: use the proxy"):
         connection.take(1, "Ada")  # type: ignore[attr-defined]
     with pytest.raises(RuntimeError, match="`async with` needs asyncio"):  # For example in trio.

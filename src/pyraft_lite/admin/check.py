@@ -81,7 +81,7 @@ def _check_unused(directory: Path) -> None:
 
 
 def _describe(meta: SnapshotMeta) -> str:
-    taken = datetime.fromtimestamp(int(meta.id.rpartition("-")[2]) / 1000)
+    taken = datetime.fromtimestamp(meta.taken_at)
     return f"the state after entry {meta.index} of term {meta.term}, {meta.size:,} bytes, of {taken:%Y-%m-%d %H:%M:%S}"
 
 

@@ -8,6 +8,8 @@ from msgspec import Struct
 from pyraft_lite.core.configuration import Configuration
 from pyraft_lite.core.entry import Entry
 
+PROTOCOL_VERSION = 3
+
 
 class Peer(NamedTuple):
     """The identity of a node, such as the leader or the sender of a message. Unknown fields are empty.
@@ -164,6 +166,12 @@ class SnapshotMeta:
     configuration: Configuration
     configuration_index: int
     size: int
+
+    @property
+    def taken_at(self) -> float:
+        """The Unix time that ends ``id``, in seconds; 0 if it has none."""
+        milliseconds = self.id.rpartition("-")[2]
+        return int(milliseconds) / 1000 if milliseconds.isdecimal() else 0
 
 
 class InstallSnapshotRequest(Message):

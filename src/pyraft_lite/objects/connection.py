@@ -47,6 +47,7 @@ class Connection(Generic[S]):
         self._new_async_client = async_client or client
         self._thread = thread
         self._is_open = Lock()
+        self._client: Client | None = None
 
     if not TYPE_CHECKING:
 
@@ -58,13 +59,13 @@ class Connection(Generic[S]):
         if asyncio._get_running_loop() is None:
             raise RuntimeError("`async with` needs asyncio: in trio, use `with`, and call the proxy from threads")
         async with AsyncExitStack() as stack:
-            self._open(self._new_async_client, stack)
+            client = self._open(self._new_async_client, stack)
             if self._thread is not None:
                 stack.push_async_callback(self._thread.aclose)
-            await self._wait(self._client.__aenter__())
-            stack.push_async_callback(lambda: self._wait(self._client.__aexit__()))
+            await self._wait(client.__aenter__())
+            stack.push_async_callback(lambda: self._wait(client.__aexit__()))
             self._async_exit = stack.pop_all()
-        calls = AwaitedCalls(self._client, self._thread) if self._thread else self._client
+        calls = AwaitedCalls(client, self._thread) if self._thread else client
         return cast(S, make_proxy(self._kind, calls))
 
     async def __aexit__(self, *reason: Any) -> None:
@@ -73,12 +74,12 @@ class Connection(Generic[S]):
     def __enter__(self) -> type[S]:  # So type checkers know that calls return no coroutines. It is an object.
         thread = self._thread or _shared
         with ExitStack() as stack:
-            self._open(self._new_client, stack)
+            client = self._open(self._new_client, stack)
             if self._thread is not None:
                 stack.callback(self._thread.stop)
-            thread.run(self._client.__aenter__())
-            stack.callback(lambda: thread.run(self._client.__aexit__()))
-            calls = BlockingCalls(self._client, thread)
+            thread.run(client.__aenter__())
+            stack.callback(lambda: thread.run(client.__aexit__()))
+            calls = BlockingCalls(client, thread)
             stack.callback(calls.disconnected.set_result, None)
             self._exit = stack.pop_all()
         return cast(type[S], make_proxy(self._kind, calls))
@@ -99,7 +100,8 @@ class Connection(Generic[S]):
         """
         if self._thread is not None:
             raise TypeError("open() cannot stop an embedded node: use `with` or `async with`")
-        return cast(type[S], make_proxy(self._kind, BlockingCalls(self._new_client(), _shared)))
+        client = self._client = self._new_client()
+        return cast(type[S], make_proxy(self._kind, BlockingCalls(client, _shared)))
 
     async def ready(self, timeout: float) -> None:
         """Waits until the cluster has a leader. Call it inside the ``async with`` block.
@@ -111,10 +113,10 @@ class Connection(Generic[S]):
             TimeoutError: No leader was found in time.
             RuntimeError: The connection is closed, or its embedded node has stopped.
         """
-        await self._wait(self._client.ready(timeout))
+        await self._wait(self._opened().ready(timeout))
 
     def wait_ready(self, timeout: float) -> None:
-        """Blocks until the cluster has a leader. Call it inside the ``with`` block.
+        """Blocks until the cluster has a leader. Call it inside the ``with`` block, or after :meth:`open`.
 
         Args:
             timeout: How long to wait, in seconds.
@@ -123,16 +125,22 @@ class Connection(Generic[S]):
             TimeoutError: No leader was found in time.
             RuntimeError: The connection is closed, or its embedded node has stopped.
         """
-        (self._thread or _shared).run(self._client.ready(timeout))
+        (self._thread or _shared).run(self._opened().ready(timeout))
+
+    def _opened(self) -> Client:
+        if self._client is None:
+            raise RuntimeError("the connection is not open: enter it using `with` or `async with`, or call open()")
+        return self._client
 
     async def _wait(self, work: Any) -> Any:
         return await (self._thread.wait(work) if self._thread else work)
 
-    def _open(self, new_client: Callable[[], Client], stack: ExitStack | AsyncExitStack) -> None:
+    def _open(self, new_client: Callable[[], Client], stack: ExitStack | AsyncExitStack) -> Client:
         if not self._is_open.acquire(blocking=False):
             raise RuntimeError("this connection is already open: share its proxy, or create a new connection")
         stack.callback(self._is_open.release)
-        self._client = new_client()
+        client = self._client = new_client()
+        return client
 
 
 class InMemory(Connection[S]):
@@ -144,4 +152,4 @@ class InMemory(Connection[S]):
 
         Each ``with`` block creates a new instance, which remains available after the block.
         """
-        return cast(S, cast(Any, self._client).state)
+        return cast(S, cast(Any, self._opened()).state)

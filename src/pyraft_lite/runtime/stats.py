@@ -2,8 +2,7 @@
 
 from pyraft_lite.core import RawNode, State
 from pyraft_lite.core.entry import NANOSECONDS
-
-PROTOCOL_VERSION = 3
+from pyraft_lite.core.messages import PROTOCOL_VERSION
 
 
 def collect_stats(core: RawNode, now: float, applied_index: int, fsm_pending: int) -> dict[str, str]:

@@ -36,7 +36,7 @@ def backup_parts(meta: SnapshotMeta, description: bytes, state: BinaryIO) -> Ite
     """
     for name, size, file in (("meta.json", len(description), BytesIO(description)), ("state.bin", meta.size, state)):
         member = tarfile.TarInfo(f"{meta.id}/{name}")
-        member.size, member.mode, member.mtime = size, 0o600, int(meta.id.rpartition("-")[2]) // 1000
+        member.size, member.mode, member.mtime = size, 0o600, int(meta.taken_at)
         yield member.tobuf()
         while data := file.read(CHUNK_BYTES):
             yield data

@@ -14,11 +14,9 @@ from google.protobuf.message import Message
 from pyraft_lite.core import messages as core
 from pyraft_lite.core.configuration import Configuration
 from pyraft_lite.core.entry import NANOSECONDS, ZERO_TIME, Entry, EntryType
-from pyraft_lite.core.messages import Peer
+from pyraft_lite.core.messages import PROTOCOL_VERSION, Peer
 from pyraft_lite.core.settings import MAX_APPEND_ENTRIES
 from pyraft_lite.pb import raft_transport_pb2 as pb
-
-PROTOCOL_VERSION = 3
 
 OLDEST_PROTOCOL_VERSION = 2
 """Requests of the previous version are accepted, as by hashicorp/raft."""

@@ -19,9 +19,7 @@ from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.codec.forms import MAX_DEPTH
 from pyraft_lite.objects.codec.json_values import canonical, parse
 from pyraft_lite.objects.messages import KEY_REUSED, KEYS_FULL, KeyedCommand, decode_response
-from pyraft_lite.objects.server.checks.guard import StateGuard
 from pyraft_lite.objects.server.json_methods import JsonMethod
-from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.objects.server.service import ObjectService
 from pyraft_lite.pb import raft_calls_pb2 as pb
 from pyraft_lite.pb.raft_calls_pb2_grpc import CallsStub, add_CallsServicer_to_server
@@ -43,9 +41,8 @@ T = TypeVar("T")
 class JsonService:
     """Translates JSON calls for the service of a replicated class."""
 
-    def __init__(self, raft: Raft, kind: type[Base], machine: ObjectMachine, service: ObjectService) -> None:
-        self._raft, self._kind, self._machine, self._service = raft, kind, machine, service
-        self._leadership = cast(StateGuard, raft.guard).leadership
+    def __init__(self, raft: Raft, kind: type[Base], service: ObjectService) -> None:
+        self._raft, self._kind, self._machine, self._service = raft, kind, service.machine, service
         self._threads = asyncio.Semaphore(MAX_THREADS)
 
     @cached_property
@@ -98,7 +95,7 @@ class JsonService:
                 fingerprint = messages.fingerprint_of(name, await _convert(lambda x: canonical(parse(x)), text or "{}"))
             key = messages.digest_of_key(request.idempotency_key)
             command = KeyedCommand(0, 0, 0, name, key=key, json_fingerprint=fingerprint)
-            await self._leadership.admit_query()
+            await self._service.leadership.admit_query()
             # A validator may depend on the time, and reject the retry of a call that ran.
             stored = self._machine.keys.response_to(command, self._machine.time)
             # Different JSON may still mean the same arguments, which only the validated call shows.
@@ -107,7 +104,7 @@ class JsonService:
         arguments = await self._validate(method, text)
         fingerprint = await self._on_thread(method.method.fingerprint, bytes(arguments)) if command.key else 0
         command = msgspec.structs.replace(command, arguments=arguments, fingerprint=fingerprint)
-        await self._leadership.admit_command()
+        await self._service.leadership.admit_command()
         return cast(bytes, (await self._raft.apply(encode(self._service.admit(command)))).response)
 
     async def _validate(self, method: JsonMethod, text: str) -> msgspec.Raw:
@@ -142,9 +139,9 @@ def _rejecting(name: str) -> Iterator[None]:
         raise CallError(StatusCode.INVALID_ARGUMENT, start + reason[:2000]) from None
 
 
-def add_json_service(node: Node, kind: type[Base], machine: ObjectMachine, service: ObjectService) -> None:
+def add_json_service(node: Node, kind: type[Base], service: ObjectService) -> None:
     """Adds the service to a node."""
-    servicer: Any = JsonService(node.raft, kind, machine, service)
+    servicer: Any = JsonService(node.raft, kind, service)
     node.add_service(
         "pyraft_lite.Calls",
         servicer,

@@ -70,7 +70,7 @@ async def serving(
         name, *aliases = service_names(kind)
         add, internal = partial(add_to_server, kind), ["Announce", "Compare", "State"]
         node.add_service(name, service, add, streams=MAX_WATCHERS, peers_only=internal, aliases=aliases)
-        add_json_service(node, kind, machine, service)
+        add_json_service(node, kind, service)
         add_inspect_service(node, kind, machine)
         node.raft.application = Application(
             kind.__name__, options.version, machine.runner.calls, lambda: (len(machine.keys), machine.keys.limit)
