@@ -213,7 +213,7 @@ def test_a_backup_that_is_interrupted_leaves_no_file(cluster, tmp_path, monkeypa
 
 def test_a_node_that_others_could_join_elsewhere_restores_nothing(cluster, saved, addresses, tmp_path):
     restored = node(addresses[0], data=tmp_path / "a", peers=f"{addresses[0]},{cluster.addresses}", restore=saved[0])
-    reason = r"cannot begin a cluster with .*counter\.backup: 127.* has one; to replace"
+    reason = r"cannot bootstrap a cluster with .*counter\.backup: 127.* has one; to replace"
     with pytest.raises(RaftError, match=reason), restored as counter, pytest.raises(RuntimeError, match=reason):
         deque(iter(counter.read, None), maxlen=0)  # Until the node has met the others.
     assert not [*(tmp_path / "a/snapshots").iterdir()]

@@ -92,7 +92,7 @@ def test_a_node_of_a_different_cluster_joins_with_an_empty_directory(caplog):
 @pytest.mark.parametrize(
     ("join", "pattern"),
     [
-        (True, r"all listed nodes are empty: begin a cluster with --(\w+)"),
+        (True, r"all listed nodes are empty: bootstrap a cluster with --(\w+)"),
         (True, r"all listed nodes are empty: .* or --(\w+)"),
         (False, r"has no data: use --(\w+) with all nodes"),
     ],

@@ -91,7 +91,7 @@ def test_a_listed_node_that_begins_a_cluster_alone_is_waited_for(may_begin: bool
         for send, _ in node.sent(IntroduceRequest):
             node.answer(send, IntroduceResponse(Peer("B", "b:1", disk_id="b"), ("b:1",), quiet_for=2.0))
             lines += [(note.level, note.message) for note in node.of(LogMessage)]
-    assert lines == [(Level.INFO, "waiting until b:1 begins the cluster")]
+    assert lines == [(Level.INFO, "waiting until b:1 bootstraps the cluster")]
     assert node.core.log.last_index == 0
 
 
@@ -174,7 +174,11 @@ TWIN = introduction("C")
             "disks: A lost their disks: recover with peers.json",
         ),
         ((member("B", leader=""), TWIN), {}, "waiting for a leader: b:1 has data; c:1 is empty"),
-        ((introduction("B"), TWIN), {"may_begin": False}, "all listed nodes are empty: begin a cluster with --peers"),
+        (
+            (introduction("B"), TWIN),
+            {"may_begin": False},
+            "all listed nodes are empty: bootstrap a cluster with --peers",
+        ),
         (
             (structs.replace(introduction("B"), nodes=("all:1",), sender=Peer("C", "c:1", disk_id="disk C")),),
             {"may_begin": False, "nodes": ("all:1",)},
@@ -183,7 +187,7 @@ TWIN = introduction("C")
         (
             (structs.replace(introduction("B"), nodes=("b:1", "x:1")), TWIN),
             {},
-            "b:1 was started with another list: b:1, x:1",
+            "b:1 was started with a different list: b:1, x:1",
         ),
         (
             (introduction("B"), structs.replace(TWIN, sender=TWIN.sender._replace(id="B"))),
@@ -199,11 +203,11 @@ TWIN = introduction("C")
         (
             tuple(structs.replace(introduction(name), nodes=("b:1", "c:1")) for name in "BC"),
             {"nodes": ("b:1", "c:1")},
-            "the listed nodes lack this one, a:1",
+            "the list of nodes does not include this node, a:1",
         ),
-        ((introduction("B"), introduction("C", backup="x")), {}, "waiting until c:1 begins the cluster"),
-        ((introduction("B", backup=MISSING), TWIN), {}, "waiting until b:1 begins the cluster"),
-        ((introduction("B", backup="x"), TWIN), {"backup": MISSING}, "waiting until b:1 begins the cluster"),
+        ((introduction("B"), introduction("C", backup="x")), {}, "waiting until c:1 bootstraps the cluster"),
+        ((introduction("B", backup=MISSING), TWIN), {}, "waiting until b:1 bootstraps the cluster"),
+        ((introduction("B", backup="x"), TWIN), {"backup": MISSING}, "waiting until b:1 bootstraps the cluster"),
         ((introduction("B", backup="y"), TWIN), {"backup": "x"}, "backups, restoring none: a:1 has x, b:1 has y"),
         ((introduction("B", backup="x"), introduction("C", backup="y")), {}, "different backups"),
         ((structs.replace(introduction("B"), quiet_for=0.1), TWIN), {"backup": "x"}, "listening for members"),
@@ -237,7 +241,7 @@ def test_only_the_first_node_begins_a_cluster_of_all() -> None:
     later.tick(after=QUIET)
     finish_round(later, first)
     assert later.core.own_membership.formation is not None
-    assert later.core.own_membership.formation.state == "waiting until a:1 begins the cluster"
+    assert later.core.own_membership.formation.state == "waiting until a:1 bootstraps the cluster"
 
 
 def test_a_new_node_asks_the_leader_until_it_is_a_member() -> None:
@@ -325,7 +329,7 @@ def test_a_node_with_a_backup_joins_no_other_cluster(cluster_id: str) -> None:
     called.receive(AppendEntriesRequest(3, peer("B")._replace(cluster_id=cluster_id)))
     for node in (asking, called):
         (stopped,) = node.of(Stopped)
-        assert stopped.reason.startswith("cannot begin a cluster with saved: b:1 has one; to replace its data")
+        assert stopped.reason.startswith("cannot bootstrap a cluster with saved: b:1 has one; to replace its data")
 
 
 def test_a_missing_backup_that_no_node_has_stops_the_node() -> None:

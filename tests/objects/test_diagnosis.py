@@ -52,7 +52,7 @@ def test_different_lists_of_peers_are_named(addresses: list[str], tmp_path: Path
     with Counter.node(a, data=tmp_path / "a", peers=[b]) as counter:
         fails_with(f"{b} refuses connections", lambda _: counter.add())
         with Counter.node(b, data=tmp_path / "b", peers=addresses):
-            fails_with(f"2 of 2 nodes answer; .*{b} was started with another list", lambda _: counter.add())
+            fails_with(f"2 of 2 nodes answer; .*{b} was started with a different list", lambda _: counter.add())
 
 
 def test_a_lost_quorum_names_members_that_the_client_was_not_given(tmp_path: Path) -> None:

@@ -50,8 +50,7 @@ class Candidate(Role):
             self._request_votes()
             return
         request = RequestPreVoteRequest(node.term + 1, node.me, node.log.last_index, node.log.last_term)
-        for server in self._other_voters():
-            self._asked[node.send(server, request)] = server
+        self._asked = node.ask_voters(request)
         self._count_vote(node.me.id)
 
     def deadline(self) -> float:
@@ -89,10 +88,10 @@ class Candidate(Role):
         if response.granted:
             self._count_vote(server.id)
             return
-        if isinstance(response, RequestPreVoteResponse) and response.lost_disk:
-            self._lost_disks.add(server.id)
         self._count_refusal(server.id)
         if isinstance(response, RequestPreVoteResponse):
+            if response.lost_disk:
+                self._lost_disks.add(server.id)
             self.node.own_membership.removed_by(response.removed_at)
 
     def rpc_failed(self, event: RpcFailed) -> None:
@@ -113,17 +112,12 @@ class Candidate(Role):
 
     def _request_votes(self) -> None:
         node = self.node
-        for votes in (self._asked, self._granted, self._refused, self._unreachable):
+        for votes in (self._granted, self._refused, self._unreachable):
             votes.clear()
         self._is_pre_vote = False
         node.set_hard_state(node.term + 1, node.me.vote)
         request = RequestVoteRequest(node.term, node.me, node.log.last_index, node.log.last_term, self._transfer)
-        for server in self._other_voters():
-            self._asked[node.send(server, request)] = server
-
-    def _other_voters(self) -> list[Server]:
-        node = self.node
-        return [node.locator.locate(server) for server in node.configurations.latest.voters if server.id != node.me.id]
+        self._asked = node.ask_voters(request)
 
     def _count_vote(self, server_id: str) -> None:
         """Counts a vote or pre-vote. With a majority, moves on to the election or becomes leader."""

@@ -106,7 +106,7 @@ class OtherNodeError(StorageError):
 
 START_OVER = (
     "if a quorum of the other members is alive, move this node's directory away and start the node: "
-    "the leader replaces the member; if they are lost for good, restore the newest snapshot like a backup"
+    "the leader replaces the member; if they are lost for good, restore the newest snapshot as a backup"
 )
 
 

@@ -92,10 +92,7 @@ class Follower(Role):
                 command = f"raftadmin --leader TARGET add_voter {shlex.join([node.me.id, node.me.address])} 0"
                 node.log_message(Level.INFO, "waiting until a leader adds this node", command=command)
         # We do not stand, but the answers tell whether we were removed while we were down (R12).
-        question = RequestPreVoteRequest(node.term + 1, node.me, node.log.last_index, node.log.last_term)
-        for voter in node.configurations.latest.voters:
-            if voter.id != node.me.id:
-                node.send(node.locator.locate(voter), question)
+        node.ask_voters(RequestPreVoteRequest(node.term + 1, node.me, node.log.last_index, node.log.last_term))
         if node.configurations.latest:
             node.locator.search()
 
@@ -118,7 +115,20 @@ class Follower(Role):
         return node.own_membership.may_vote_in(configurations.previous)
 
 
-def follow(node: RawNode, request: AppendEntriesRequest | InstallSnapshotRequest) -> None:
+def _admit(node: RawNode, rpc: Token, request: AppendEntriesRequest | InstallSnapshotRequest, violation: str) -> bool:
+    """Follows the sender of ``request``. If the request violates the protocol, rejects it and returns False."""
+    if node.state is State.LEADER and request.term == node.term:
+        violation = f"{request.sender.address} claims to lead term {request.term}, which we lead"
+    if violation:
+        name = "appendEntries" if isinstance(request, AppendEntriesRequest) else "installSnapshot"
+        node.log_message(Level.ERROR, f"refusing {name}", leader=request.sender.address, error=violation)
+        node.refuse(rpc, RaftError(violation))
+        return False
+    _follow(node, request)
+    return True
+
+
+def _follow(node: RawNode, request: AppendEntriesRequest | InstallSnapshotRequest) -> None:
     """Accepts the sender of ``request`` as leader. The request's term must not be older than ours."""
     if isinstance(node.role, Follower) and node.role.gone_term == request.term:
         return  # The leader sent it before its process ended.
@@ -137,12 +147,8 @@ def handle_append_entries(node: RawNode, rpc: Token, request: AppendEntriesReque
     if request.term < max(node.term, 1):  # No term 0 has a leader: the sender asks who we are (R21).
         node.respond(rpc, _response(node, success=False), after_log=False)
         return
-    violation = _protocol_violation(node, request)
-    if violation:
-        node.log_message(Level.ERROR, "refusing appendEntries", leader=request.sender.address, error=violation)
-        node.refuse(rpc, RaftError(violation))
+    if not _admit(node, rpc, request, _protocol_violation(node, request)):
         return
-    follow(node, request)
     node.leader_commit = max(node.leader_commit, request.leader_commit)
     if request.is_heartbeat:
         # A restarted node does not know the commit index. An idle leader sends it only on request.
@@ -160,8 +166,6 @@ def handle_append_entries(node: RawNode, rpc: Token, request: AppendEntriesReque
 
 def _protocol_violation(node: RawNode, request: AppendEntriesRequest) -> str:
     """Returns how the request violates the protocol, or "". Called before the request has changed anything."""
-    if node.state is State.LEADER and request.term == node.term:
-        return f"{request.sender.address} claims to lead term {request.term}, which we lead"
     index, term = request.prev_index, request.prev_term
     for entry in request.entries:
         index += 1
@@ -231,12 +235,8 @@ def handle_install_snapshot(node: RawNode, rpc: Token, request: InstallSnapshotR
     if request.term < node.term:
         node.respond(rpc, InstallSnapshotResponse(node.term, False), after_log=False)
         return
-    violation = _snapshot_violation(node, request)
-    if violation:
-        node.log_message(Level.ERROR, "refusing installSnapshot", leader=request.sender.address, error=violation)
-        node.refuse(rpc, RaftError(violation))
+    if not _admit(node, rpc, request, _snapshot_violation(request)):
         return
-    follow(node, request)
     node.leader_commit = max(node.leader_commit, request.snapshot.index)
     if request.snapshot.index <= node.commit_index:
         node.respond(rpc, InstallSnapshotResponse(node.term, True))
@@ -274,10 +274,8 @@ def snapshot_receive_failed(node: RawNode, event: SnapshotReceiveFailed) -> None
     node.refuse(event.rpc, RaftError(event.reason))
 
 
-def _snapshot_violation(node: RawNode, request: InstallSnapshotRequest) -> str:
+def _snapshot_violation(request: InstallSnapshotRequest) -> str:
     """Returns how the request violates the protocol, or ""."""
-    if node.state is State.LEADER and request.term == node.term:
-        return f"{request.sender.address} claims to lead term {request.term}, which we lead"
     meta = request.snapshot
     if not (0 < meta.term <= request.term and meta.configuration_index <= meta.index):
         position = f"{meta.term}-{meta.index} with the configuration of index {meta.configuration_index}"

@@ -33,6 +33,7 @@ class Formation:
 
     Attributes:
         nodes: The addresses of the listed nodes.
+        asked: The addresses whose answers the current round awaits, by rpc id.
         state: What this node waits for; "" until it has asked all of them.
         leader: The address of the leader that this node waits for; "" if the listed nodes know none.
         backup: The backup that this node has staged, or None.
@@ -47,7 +48,7 @@ class Formation:
         self._others = [address for address in self.nodes if address != node.me.address]
         self._is_alone = start.may_begin and not self._others
         self._next_round = node.now
-        self._asked: dict[int, str] = {}  # rpc id -> address
+        self.asked: dict[int, str] = {}
         self._answers: dict[str, IntroduceResponse] = {}
         self._failures: dict[str, str] = {}
         self._earlier_versions: list[str] = []  # The addresses of nodes that cannot introduce themselves.
@@ -59,7 +60,7 @@ class Formation:
 
     def deadline(self) -> float:
         """Returns when to call :meth:`tick`; ``inf`` while answers are missing."""
-        return inf if self._asked or self.is_restoring else self._next_round
+        return inf if self.asked or self.is_restoring else self._next_round
 
     def tick(self) -> None:
         if self._node.now < self.deadline():
@@ -69,15 +70,13 @@ class Formation:
             known.clear()
         request = IntroduceRequest(self._node.me, self.nodes)
         for address in self._others:
-            self._asked[self._node.send(Server("", address), request)] = address
-        if not self._asked:
+            self.asked[self._node.send(Server("", address), request)] = address
+        if not self.asked:
             self._decide()
 
-    def rpc_ended(self, event: RpcResponse | RpcFailed) -> bool:
-        """Receives the outcome of a question, and decides after the last one. Returns False for other requests."""
-        address = self._asked.pop(event.rpc_id, None)
-        if address is None:
-            return False
+    def rpc_ended(self, event: RpcResponse | RpcFailed) -> None:
+        """Receives the outcome of a question, and decides after the last one."""
+        address = self.asked.pop(event.rpc_id)
         if isinstance(event, RpcFailed):
             *_, cause = event.reason.split(": ", 2)  # Without the names of the request and of the status.
             self._failures[address] = f"does not answer: {cause}"
@@ -85,9 +84,8 @@ class Formation:
                 self._earlier_versions.append(address)
         elif isinstance(event.response, IntroduceResponse):
             self._answers[address] = event.response
-        if not self._asked:
+        if not self.asked:
             self._decide()
-        return True
 
     def called_by(self, member: Peer) -> None:
         """A member of a cluster has called this node. A node that was told to begin a cluster alone stops: it has
@@ -95,7 +93,7 @@ class Formation:
         if self._is_alone and not self._node.log.last_index:
             cluster = f" of cluster {member.cluster_id}" if member.cluster_id else ""
             self._node.stop(
-                f"did not begin a cluster: {member.address}{cluster} calls this node as a member; "
+                f"did not bootstrap a cluster: {member.address}{cluster} calls this node as a member; "
                 f"use --join {member.address} instead of {'--restore' if self.backup else '--bootstrap'}"
             )
         elif not self._may_join(member):
@@ -126,16 +124,16 @@ class Formation:
         elif self._earlier_versions:
             self._ask_to_join(self._earlier_versions[0], 0)
         elif self._is_copy():
-            text = "begin a cluster with it by a peers.json that lists only this node, or empty its directory"
+            text = "recover its data with a peers.json that lists only this node, or empty its directory"
             self._report(Level.WARNING, "only this node has data, and no cluster knows it", text)
         elif node.log.last_index or self._failures or any(answer.last_index for answer in self._answers.values()):
             self._report(Level.INFO, "waiting for the listed nodes", self._describe_nodes())
         elif alone := [x.sender.address for x in self._answers.values() if x.nodes == (x.sender.address,)]:
-            self._report(Level.INFO, f"waiting until {alone[0]} begins the cluster")
+            self._report(Level.INFO, f"waiting until {alone[0]} bootstraps the cluster")
         elif not self._may_begin:
             found = {address: answer.sender.address for address, answer in self._answers.items()}
             aliases = ", ".join(f"{address} leads to {own}" for address, own in found.items() if address != own)
-            text = "all listed nodes are empty: begin a cluster with --peers or --bootstrap"
+            text = "all listed nodes are empty: bootstrap a cluster with --peers or --bootstrap"
             self._report(Level.INFO, text, aliases and f"{aliases}: list each node")
         else:
             self._decide_among_empty_nodes()
@@ -147,7 +145,7 @@ class Formation:
         staged |= {node.me.address: self.backup.id} if self.backup else {}
         backups = {address: id for address, id in sorted(staged.items()) if id != MISSING}
         if mistake := self._find_mistake():
-            self._report(Level.WARNING, "cannot begin a cluster", mistake)
+            self._report(Level.WARNING, "cannot bootstrap a cluster", mistake)
         elif len(set(backups.values())) > 1:
             found = ", ".join(f"{address} has {id}" for address, id in backups.items())
             text = f"{found}; restart them with copies of one backup, or without --restore"
@@ -159,7 +157,7 @@ class Formation:
             reason = f"{caller} has called this node" if caller else ""
             self._report(Level.INFO, "no cluster yet: listening for members of an existing one", reason)
         elif node.me.address != (first := min(backups or staged or self.nodes)):
-            self._report(Level.INFO, f"waiting until {first} begins the cluster")
+            self._report(Level.INFO, f"waiting until {first} bootstraps the cluster")
         else:
             self._begin()
 
@@ -171,7 +169,7 @@ class Formation:
         """Stops the node. If it joined, its operator would believe that the backup was restored."""
         assert self.backup is not None
         step = "to replace its data, stop all nodes, and empty their directories; to join it, leave out --restore"
-        self._node.stop(f"cannot begin a cluster with {self.backup.path}: {address} has one; {step}")
+        self._node.stop(f"cannot bootstrap a cluster with {self.backup.path}: {address} has one; {step}")
 
     def _join(self, member: IntroduceResponse) -> None:
         """Asks to become a member, unless the leader gives our vote to this disk by itself (R23)."""
@@ -234,11 +232,11 @@ class Formation:
         node, nodes, answers = self._node, self.nodes, self._answers.values()
         for address, answer in sorted(self._answers.items()):
             if set(answer.nodes) != set(nodes):
-                return f"{address} was started with another list: {', '.join(answer.nodes) or 'none'}"
+                return f"{address} was started with a different list: {', '.join(answer.nodes) or 'none'}"
             if answer.sender.address != address:  # The other members may not reach it there.
                 return f"{address} was started with the address {answer.sender.address}, which the list lacks"
         if node.me.address not in nodes:
-            return f"the listed nodes lack this one, {node.me.address}"
+            return f"the list of nodes does not include this node, {node.me.address}"
         everybody = [node.me, *(answer.sender for answer in answers)]
         ids = [peer.id for peer in everybody]
         if len(set(ids)) < len(ids):
@@ -261,7 +259,7 @@ class Formation:
             node.own_membership.begin_cluster(servers)
             return
         self.is_restoring, self.state = True, f"restoring {self.backup.path}"
-        node.log_message(Level.WARNING, f"beginning a new cluster with the state in {self.backup.path}")
+        node.log_message(Level.WARNING, f"bootstrapping a new cluster with the state in {self.backup.path}")
         node.emit(RestoreBackup(self.backup, Configuration(servers, f"{self.backup.id}-{node.new_cluster_id()[:8]}")))
 
     # -- logs -----------------------------------------------------------------------------------------------------

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from pyraft_lite.core.configuration import Server
 from pyraft_lite.core.effects import Cause, Complete, Fail, Level
-from pyraft_lite.core.errors import LeadershipLostError, RaftError, TransferError, TransferInProgressError
+from pyraft_lite.core.errors import LeadershipLostError, RaftError, TransferError
 from pyraft_lite.core.events import Token, TransferLeadership
 from pyraft_lite.core.follower import Follower
 from pyraft_lite.core.messages import Peer, TimeoutNowRequest, TimeoutNowResponse
@@ -41,13 +41,12 @@ class Transfer:
         return self.target is not None or self._has_sent_timeout_now
 
     def start(self, event: TransferLeadership) -> None:
-        node = self._leader.node
         try:
             target = self._choose_target(event)
-        except RaftError as error:
-            node.emit(Fail(event.token, error))
-            return
-        self._begin(event.token, target)
+        except TransferError as error:
+            self._leader.node.fail(event.token, error)
+        else:
+            self._begin(event.token, target)
 
     def start_for_full_disk(self) -> None:
         """Starts a transfer because our own disk is full, if an up-to-date voter has room on its disk (R18). Waits for
@@ -101,19 +100,13 @@ class Transfer:
         leader = self._leader
         alive_since = leader.node.now - leader.node.settings.leader_lease_timeout
         full = leader.replication.full_disks
-        candidates = [
-            leader.replication.members[voter.id]
-            for voter in leader.node.configurations.latest.voters
-            if voter.id != leader.node.me.id and leader.replication.members[voter.id].contact >= alive_since
-        ]
+        candidates = [peer for peer in leader.other_voters() if peer.contact >= alive_since]
         best = max(candidates, key=lambda peer: (peer.match, peer.server.id not in full, peer.contact), default=None)
         return best.server if best else None
 
     def _choose_target(self, event: TransferLeadership) -> Server:
-        """Returns the requested target, or the best one. Raises a RaftError that says why there is none."""
+        """Returns the requested target, or the best one. Raises a TransferError that says why there is none."""
         node = self._leader.node
-        if self.target:
-            raise TransferInProgressError
         if not event.server_id:
             target = self.best_target()
             if target is None:

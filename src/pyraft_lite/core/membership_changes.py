@@ -16,9 +16,9 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from pyraft_lite.core.configuration import Change, ChangeCommand, Configuration, Server, Suffrage, next_configuration
-from pyraft_lite.core.effects import Complete, Fail, Level
+from pyraft_lite.core.effects import Complete, Level
 from pyraft_lite.core.errors import CatchUpError, ConfigurationError, RaftError
-from pyraft_lite.core.events import ChangeMembership, Token
+from pyraft_lite.core.events import ChangeMembership
 from pyraft_lite.core.replication import LOST, Mode, Progress
 
 if TYPE_CHECKING:
@@ -85,16 +85,16 @@ class MembershipChanges:
         latest, latest_index = self._node.configurations.latest, self._node.configurations.latest_index
         if change.previous_index and change.previous_index != latest_index:
             text = f"configuration changed since {change.previous_index} (latest is {latest_index})"
-            self._fail(token, ConfigurationError(text))
+            self._node.fail(token, ConfigurationError(text))
             return
         try:
             following = next_configuration(latest, change)
         except ConfigurationError as error:
-            self._fail(token, error)
+            self._node.fail(token, error)
             return
         loses_voter = len(following.voters) < len(latest.voters)
         if (loses_voter or not change.address) and not self._leader.is_alive(following):
-            self._fail(token, ConfigurationError(f"no quorum of the remaining voters is alive: {following}"))
+            self._node.fail(token, ConfigurationError(f"no quorum of the remaining voters is alive: {following}"))
             return
         if latest.get(change.server_id) is None and following == latest:
             self._node.emit(Complete(token, latest_index))  # The server to demote or remove is not a member.
@@ -118,11 +118,6 @@ class MembershipChanges:
         command, servers = change.command.value, configuration.describe()
         self._node.log_message(Level.INFO, "updating configuration", command=command, servers=servers)
         self._leader.append_configuration(token, configuration.encode())
-
-    def _fail(self, token: Token | None, error: RaftError) -> None:
-        """Fails a requested change. One that the leader makes by itself has no token, and is tried again later."""
-        if token is not None:
-            self._node.emit(Fail(token, error))
 
     # -- changes that the leader makes by itself ------------------------------------------------------------------
 
@@ -221,7 +216,7 @@ class MembershipChanges:
         if server_id in [each.server_id for each in changes if each.command is ChangeCommand.REMOVE_SERVER]:
             self._give_up(learner, "it is being removed")
         elif self._leader.replication.peers.get(server_id) is not learner.peer:
-            self._give_up(learner, "another disk answers at its address")
+            self._give_up(learner, "a different disk answers at its address")
         elif learner.peer.match >= learner.target:
             if node.now - learner.round_began <= timeout or learner.peer.match == node.log.last_index:
                 self._promote(learner)
@@ -251,7 +246,7 @@ class MembershipChanges:
         outcome = "it remains a nonvoter" if is_member else "the configuration is unchanged"
         text = f"cannot add voter {change.server_id} at {change.address}: {why}; {outcome}"
         self._node.log_message(Level.WARNING, "giving up on new voter", server_id=change.server_id, error=why)
-        self._fail(learner.event.token, CatchUpError(text))
+        self._node.fail(learner.event.token, CatchUpError(text))
         self._leader.replication.remove_peer(change.server_id)
         self._leader.replication.update_peers()  # A nonvoter that was not promoted is still a member.
         self.proceed()
@@ -259,7 +254,7 @@ class MembershipChanges:
     def fail(self, error: RaftError) -> None:
         """Fails all changes that are not in the log yet."""
         if self.learner is not None:
-            self._fail(self.learner.event.token, error)
+            self._node.fail(self.learner.event.token, error)
             self.learner = None
         while self.queue:
-            self._fail(self.queue.popleft().token, error)
+            self._node.fail(self.queue.popleft().token, error)

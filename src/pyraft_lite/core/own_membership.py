@@ -64,7 +64,9 @@ class OwnMembership:
         """Writes the first configuration of a new cluster, and asks its voters for their votes (R24)."""
         node = self._node
         members = Configuration(servers, node.new_cluster_id())
-        node.log_message(Level.WARNING, "beginning a new cluster", id=members.cluster_id, servers=members.describe())
+        node.log_message(
+            Level.WARNING, "bootstrapping a new cluster", id=members.cluster_id, servers=members.describe()
+        )
         if not node.term:
             node.set_hard_state(1)
         node.append([Entry(1, 1, EntryType.CONFIGURATION, members.encode(), appended_at=ZERO_TIME)])

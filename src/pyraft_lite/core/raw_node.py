@@ -216,6 +216,11 @@ class RawNode:
         self._sends.append(effects.Send(rpc_id, to, request, on_stream))
         return rpc_id
 
+    def ask_voters(self, request: Request) -> dict[int, Server]:
+        """Sends a request to all other voters. Returns them by rpc id."""
+        others = [self.locator.locate(voter) for voter in self.configurations.latest.voters if voter.id != self.me.id]
+        return {self.send(voter, request): voter for voter in others}
+
     def respond(self, rpc: events.Token, response: Response, *, after_log: bool = True) -> None:
         """Responds to a peer when the hard state is durable. With ``after_log``, the log must be durable, too."""
         required_seq = self._seq if after_log else self._hard_state_seq
@@ -227,6 +232,16 @@ class RawNode:
 
     def refuse(self, rpc: events.Token, error: RaftError) -> None:
         self.emit(effects.Respond(rpc, error))
+
+    def fail(self, token: events.Token | None, error: RaftError) -> None:
+        """Fails an operation. One that the leader started by itself has no token, so nobody is told."""
+        if token is not None:
+            self.emit(effects.Fail(token, error))
+
+    def reject(self, operation: events.Operation, error: RaftError) -> None:
+        """Fails an operation that has not started, or each of its proposals."""
+        for each in operation.proposals if isinstance(operation, events.Propose) else (operation,):
+            self.fail(each.token, error)
 
     # -- durable state -----------------------------------------------------------------------------------------------
 
@@ -387,8 +402,8 @@ class RawNode:
     def _dispatch(self, event: events.Event) -> None:
         role, formation = self.role, self.own_membership.formation
         match event:
-            case events.RpcResponse() | events.RpcFailed() if formation and formation.rpc_ended(event):
-                pass
+            case events.RpcResponse() | events.RpcFailed() if formation and event.rpc_id in formation.asked:
+                formation.rpc_ended(event)
             case events.RpcResponse() | events.RpcFailed() if event.rpc_id in self.locator.asked:
                 self.locator.rpc_ended(event)
             case events.RpcResponse():
@@ -401,12 +416,12 @@ class RawNode:
             case events.Written():
                 self._written(event.seq)
             case events.TransferLeadership(server_id=self.me.id):
-                self.emit(effects.Fail(event.token, TransferError("cannot transfer leadership to itself")))
+                self.reject(event, TransferError("cannot transfer leadership to itself"))
             case events.Propose() | events.ReadIndex() | events.ChangeMembership() | events.TransferLeadership():
                 if isinstance(role, Leader):
                     role.operate(event)
                 else:
-                    self._refuse_operation(event)
+                    self.reject(event, ShutdownError() if isinstance(role, StoppedRole) else NotLeaderError())
             case events.Receive():
                 self._receive(event)
             case events.Tick():
@@ -419,9 +434,8 @@ class RawNode:
                 self.locator.start(event.nodes)
             case events.BackupRestored():
                 self.own_membership.start_from_backup(event.meta)
-            case events.JoinEnded():
-                if formation:
-                    formation.join_ended(event)
+            case events.JoinEnded() if formation:
+                formation.join_ended(event)
             case events.RpcFailed():
                 role.rpc_failed(event)
             case events.SnapshotTaken():
@@ -430,12 +444,10 @@ class RawNode:
                 snapshot_received(self, event)
             case events.SnapshotReceiveFailed():
                 snapshot_receive_failed(self, event)
-            case events.LeaderGone():
-                if isinstance(role, Follower):
-                    role.leader_gone(event.address)
-            case events.TellCommit():
-                if isinstance(role, Leader):
-                    role.replication.tell_commit(event.server_id)
+            case events.LeaderGone() if isinstance(role, Follower):
+                role.leader_gone(event.address)
+            case events.TellCommit() if isinstance(role, Leader):
+                role.replication.tell_commit(event.server_id)
             case events.KnownCommit():
                 index, term = event.position
                 if index > self.commit_index and self.log.term(index) == term:
@@ -444,11 +456,6 @@ class RawNode:
                 self.disk_full = event.is_full
             case events.Stop():
                 self.stop(event.reason)
-
-    def _refuse_operation(self, event: events.Operation) -> None:
-        error = ShutdownError() if isinstance(self.role, StoppedRole) else NotLeaderError()
-        for each in event.proposals if isinstance(event, events.Propose) else (event,):
-            self.emit(effects.Fail(each.token, error))
 
     def _receive(self, event: events.Receive) -> None:
         sender, formation = event.request.sender, self.own_membership.formation

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING
 
-from pyraft_lite.core.configuration import majority_reached
-from pyraft_lite.core.effects import Fail, ReadReady
+from pyraft_lite.core.effects import ReadReady
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.core.events import Token
 
@@ -37,10 +36,7 @@ class Reads:
         """Releases the confirmed reads, and sends heartbeats for the others. There must be some."""
         leader = self._leader
         newest = self.tokens[-1][0]
-        confirmed = majority_reached(
-            newest if voter.id == leader.node.me.id else leader.replication.members[voter.id].confirmed
-            for voter in leader.node.configurations.latest.voters
-        )
+        confirmed = leader.quorum_value(newest, lambda peer: peer.confirmed)
         while self.tokens and self.tokens[0][0] <= confirmed:
             _, token, index = self.tokens.popleft()
             leader.node.reads["quorum"] += 1
@@ -50,4 +46,4 @@ class Reads:
 
     def fail(self, error: RaftError) -> None:
         while self.tokens:
-            self._leader.node.emit(Fail(self.tokens.popleft()[1], error))
+            self._leader.node.fail(self.tokens.popleft()[1], error)

@@ -345,7 +345,7 @@ class Replication:
             return False
         self._node.log_message(
             Level.WARNING,
-            "member answers with another disk, replacing the lost one",
+            "member answers with a different disk, replacing the lost one",
             peer=str(server),
             disk=sender.disk_id,
         )

@@ -26,7 +26,7 @@ def handle_vote(node: RawNode, rpc: Token, request: RequestVoteRequest, *, names
     Args:
         names_disk: The request names the disk of this node (R22).
     """
-    refusal = _refusal_of_election(node, request, names_disk, is_transfer=request.leadership_transfer)
+    refusal = _refusal_of_election(node, request, names_disk)
     if not refusal:
         if request.term > node.term:
             node.become_follower(request.term)
@@ -45,8 +45,7 @@ def handle_vote(node: RawNode, rpc: Token, request: RequestVoteRequest, *, names
 
 def handle_pre_vote(node: RawNode, rpc: Token, request: RequestPreVoteRequest, *, names_disk: bool) -> None:
     """Says whether we would grant a vote. This changes neither term nor vote nor timer (R2)."""
-    refusal = _refusal_of_election(node, request, names_disk, is_transfer=False)
-    refusal = refusal or _refusal_of_candidate(node, request)
+    refusal = _refusal_of_election(node, request, names_disk) or _refusal_of_candidate(node, request)
     if refusal:
         _log_refusal(node, "pre-vote", request.sender, refusal)
     response = RequestPreVoteResponse(node.term, not refusal, removed_at=_removal_of(node, request.sender))
@@ -60,9 +59,7 @@ def _removal_of(node: RawNode, candidate: Peer) -> int:
     return index if is_removed and index <= node.commit_index else 0
 
 
-def _refusal_of_election(
-    node: RawNode, request: RequestVoteRequest | RequestPreVoteRequest, names_disk: bool, *, is_transfer: bool
-) -> str:
+def _refusal_of_election(node: RawNode, request: RequestVoteRequest | RequestPreVoteRequest, names_disk: bool) -> str:
     """Returns why we ignore the whole election, including its newer term; "" if we take part."""
     candidate = request.sender
     refusal = _term_refusal(node, request.term, candidate)
@@ -71,14 +68,14 @@ def _refusal_of_election(
     if candidate.id == node.me.id:
         return "it is our own request"  # We run at the address of another voter, and have voted for ourselves already.
     if not names_disk and not _may_have_kept_disk(node):
-        return (
-            "our disk may be new"  # If the old one was lost, the candidate may lack entries that we had acknowledged.
-        )
+        # If the old one was lost, the candidate may lack entries that we had acknowledged.
+        return "our disk may be new"
     if [voter.id for voter in node.configurations.latest.voters] == [node.me.id]:
         return "we are the only voter"  # We may have been bootstrapped again after our disk was lost.
     is_outdated = _may_lack_configuration(node, request)
     if not is_outdated and node.configurations.latest and _find_member(node, candidate) is None:
         return "candidate is not in the configuration"
+    is_transfer = isinstance(request, RequestVoteRequest) and request.leadership_transfer
     if not is_transfer and (node.state is State.LEADER or node.now < node.no_votes_until):
         return "there may be a live leader"
     return ""

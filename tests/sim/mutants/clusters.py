@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from pyraft_lite.core import RawNode, recovery, voting
-from pyraft_lite.core.configuration import Change, Configuration, Server, majority_reached
+from pyraft_lite.core.configuration import Change, Server, majority_reached
 from pyraft_lite.core.events import Receive
 from pyraft_lite.core.follower import handle_append_entries
 from pyraft_lite.core.formation import Formation
@@ -100,11 +100,9 @@ def a_lost_disk_is_replaced_in_one_change(patch: pytest.MonkeyPatch) -> None:
 def a_lost_disk_is_demoted_without_a_quorum(patch: pytest.MonkeyPatch) -> None:
     """The answers of a new disk keep a leader without a quorum in office, so that it appends the demotion."""
 
-    def quorum_contact(leader: Leader, configuration: Configuration) -> float:
-        me, peers = leader.node.me.id, leader.replication.peers
-        return majority_reached(
-            [leader.node.now if voter.id == me else peers[voter.id].contact for voter in configuration.voters]
-        )
+    def quorum_contact(leader: Leader) -> float:
+        me, peers, voters = leader.node.me.id, leader.replication.peers, leader.node.configurations.latest.voters
+        return majority_reached([leader.node.now if voter.id == me else peers[voter.id].contact for voter in voters])
 
     patch.setattr(Leader, "_quorum_contact", quorum_contact)
     patch.setattr(Leader, "is_alive", lambda leader, configuration, without="": True)
