@@ -73,8 +73,7 @@ def test_writes_go_on_after_the_leaders_disk_is_full(seed: int) -> None:
 
 def test_a_compaction_deletes_no_entry_that_an_earlier_write_replaces() -> None:
     clock = VirtualClock(Random(1))
-    disk = Disk(clock, Random(1))
-    disk.on_written = lambda _: None
+    disk = Disk(clock, Random(1), lambda _: None)
     disk.commit(StoreWrite(entries=(Entry(1, 1, EntryType.NOOP), Entry(2, 1, EntryType.COMMAND))))
     disk.write(StoreWrite(truncate_from=2, entries=(Entry(2, 2, EntryType.NOOP),)))
     disk.compact(2)

@@ -1,9 +1,19 @@
-"""The virtual clock of a simulation."""
+"""The virtual clock of a simulation, and the lifetimes that limit its callbacks."""
 
 import heapq
 from collections.abc import Callable
 from random import Random
 from typing import Any
+
+
+class Lifetime:
+    """A period to which callbacks belong, such as the time from the start of a node to its crash."""
+
+    is_over = False
+
+    def bind(self, callback: Callable[..., None]) -> Callable[..., None]:
+        """Returns a version of ``callback`` that does nothing once this lifetime is over."""
+        return lambda *arguments: None if self.is_over else callback(*arguments)
 
 
 class VirtualClock:

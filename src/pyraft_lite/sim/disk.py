@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from copy import copy
 from dataclasses import replace
 from random import Random
-from typing import Any
 
 from pyraft_lite.core import HardState
 from pyraft_lite.core.effects import StoreWrite
 from pyraft_lite.core.entry import Entry, EntryType, Position, fitting
+from pyraft_lite.core.events import Event, Stop, Written
 from pyraft_lite.core.log import LogReader
 from pyraft_lite.core.messages import SnapshotMeta
-from pyraft_lite.sim.clock import VirtualClock
+from pyraft_lite.sim.clock import Lifetime, VirtualClock
 from pyraft_lite.sim.violation import Violation
 
 COMMIT_TIME = 0.002
@@ -21,12 +22,16 @@ COMMIT_TIME = 0.002
 KEPT_SNAPSHOTS = 2
 """Few, so that a node sometimes deletes a snapshot while it sends it."""
 
+FAILED_WRITE = "simulated write error"
 
 _CONTENTS = ("disk_id", "has_joined", "_start", "_entries", "hard_state", "snapshots")
 
 
 class Disk(LogReader):
     """Commits writes in order, several at a time. Each write is atomic.
+
+    Args:
+        report: Receives the outcome of each commit: Written, or Stop.
 
     Attributes:
         disk_id: Names the disk. An empty disk has a new one (R22).
@@ -37,17 +42,13 @@ class Disk(LogReader):
         slowness: Factor on the time of a commit.
         is_full: Whether the disk has no room for commands.
         fails: Whether the next commit fails.
-        on_written: Called with the ``seq`` of the last durable write.
-        on_failed: Called when a commit fails.
     """
 
-    on_written: Callable[[int], None]
-    on_failed: Callable[[], None]
-
-    def __init__(self, clock: VirtualClock, random: Random) -> None:
+    def __init__(self, clock: VirtualClock, random: Random, report: Callable[[Event], None]) -> None:
         self._clock = clock
         self._random = random
-        self._disks: dict[str, dict[str, Any]] = {}
+        self._report = report
+        self._previous: dict[str, Disk] = {}  # The contents of replaced disks, by id.
         self.unmounted = self.disk_id = ""
         self.wipe()
         self.slowness = 1.0
@@ -56,7 +57,7 @@ class Disk(LogReader):
         self._queue: list[StoreWrite] = []
         self._compact_to = 0
         self._is_busy = False
-        self._epoch = 0
+        self._lifetime = Lifetime()
 
     def replace(self) -> None:
         """Replaces the disk by that of another server, while the node is down."""
@@ -65,7 +66,7 @@ class Disk(LogReader):
 
     def wipe(self) -> None:
         """Replaces the disk by an empty one, while the node is down."""
-        self._keep()
+        self._previous[self.disk_id] = copy(self)
         self.disk_id = f"{self._random.getrandbits(64):016x}"
         self.has_joined = False
         self._start = Position()
@@ -81,18 +82,13 @@ class Disk(LogReader):
     def mount(self) -> None:
         """Brings the disk back that :meth:`unmount` replaced, if there is one."""
         if self.unmounted:
-            self._keep()
-            for name, value in self._disks[self.unmounted].items():
-                setattr(self, name, value)
+            self._previous[self.disk_id] = copy(self)
+            self.copy_from(self._previous[self.unmounted])
             self.unmounted = ""
 
     def copy_from(self, other: Disk) -> None:
         for name in _CONTENTS:
             setattr(self, name, getattr(other, name))
-
-    def _keep(self) -> None:
-        if self.disk_id:
-            self._disks[self.disk_id] = {name: getattr(self, name) for name in _CONTENTS}
 
     def crash(self) -> None:
         """Completes a random number of the queued writes, and drops the others."""
@@ -101,7 +97,8 @@ class Disk(LogReader):
         self._queue.clear()
         self._compact_to = 0
         self._is_busy = False
-        self._epoch += 1
+        self._lifetime.is_over = True
+        self._lifetime = Lifetime()
 
     def log_start(self) -> Position:
         return self._start
@@ -123,13 +120,8 @@ class Disk(LogReader):
     def holds(self, index: int, term: int | None, disk_id: str = "") -> bool:
         """Returns whether this entry is durable, in the log or in a snapshot, now or when the node last had the disk
         ``disk_id``."""
-        if disk_id in ("", self.disk_id):
-            return self.term(index) == term or any(meta.index >= index for meta in self.snapshots)
-        disk = self._disks[disk_id]
-        at = index - disk["_start"].index - 1
-        return (0 <= at < len(disk["_entries"]) and disk["_entries"][at].term == term) or any(
-            meta.index >= index for meta in disk["snapshots"]
-        )
+        disk = self if disk_id in ("", self.disk_id) else self._previous[disk_id]
+        return disk.term(index) == term or any(meta.index >= index for meta in disk.snapshots)
 
     def write(self, write: StoreWrite) -> None:
         self._queue.append(write)
@@ -163,20 +155,18 @@ class Disk(LogReader):
         if self._queue and not self._is_busy:
             self._is_busy = True
             count = self._random.randint(1, len(self._queue))
-            self._clock.call_soon(COMMIT_TIME * self.slowness, self._end_commit, self._epoch, count)
+            self._clock.call_soon(COMMIT_TIME * self.slowness, self._lifetime.bind(self._end_commit), count)
 
-    def _end_commit(self, epoch: int, count: int) -> None:
-        if epoch != self._epoch:
-            return
+    def _end_commit(self, count: int) -> None:
         if self.fails:
             self.fails = False
             self._queue.clear()
-            self.on_failed()
+            self._report(Stop(FAILED_WRITE))
             return
         written, self._queue = self._queue[:count], self._queue[count:]
         for write in written:
             self.commit(write)
         self._is_busy = False
         self.compact(self._compact_to)
-        self.on_written(written[-1].seq)
+        self._report(Written(written[-1].seq))
         self._start_commit()

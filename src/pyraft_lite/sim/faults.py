@@ -1,7 +1,9 @@
 """The faults that both simulators inject."""
 
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from enum import Enum
+from itertools import permutations
 
 
 class Kind(Enum):
@@ -59,3 +61,11 @@ class Fault:
     def __str__(self) -> str:
         nodes = ", ".join(f"n{node}" for node in self.nodes)
         return f"#{self.number} at {self.at:.3f} s: {self.kind.label} of {nodes} for {self.lasts:.3f} s"
+
+
+def cut_links(partition: Kind, affected: Sequence[str], hosts: Iterable[str]) -> list[tuple[str, str]]:
+    """Returns the links that a partition of the ``affected`` hosts cuts, each as a sender and a receiver."""
+    if partition is Kind.PARTIAL_PARTITION:
+        return list(permutations(affected, 2))
+    boundary = [link for link in permutations(hosts, 2) if (link[0] in affected) != (link[1] in affected)]
+    return [link for link in boundary if partition is Kind.PARTITION or link[0] in affected]

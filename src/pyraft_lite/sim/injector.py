@@ -2,11 +2,12 @@
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
-from itertools import combinations, permutations
+from itertools import combinations
 from typing import Any
 
+from pyraft_lite.sim.clock import Lifetime
 from pyraft_lite.sim.disk import Disk
-from pyraft_lite.sim.faults import Fault, Kind
+from pyraft_lite.sim.faults import Fault, Kind, cut_links
 from pyraft_lite.sim.machine import Machine
 from pyraft_lite.sim.network import Link
 from pyraft_lite.sim.node import Cluster, SimulatedNode
@@ -28,7 +29,7 @@ class Injector:
 
     def __init__(self, simulation: Cluster) -> None:
         self._simulation = simulation
-        self._is_repaired = False
+        self._until_repair = Lifetime()
         self.counts: Counter[str] = Counter()
 
     def schedule(self, plan: Iterable[Fault]) -> None:
@@ -37,7 +38,7 @@ class Injector:
 
     def repair(self) -> None:
         """Ends all faults and starts all nodes."""
-        self._is_repaired = True
+        self._until_repair.is_over = True
         self._simulation.network.repair()
         for node in self._simulation.nodes:
             node.disk.slowness = node.machine.slowness = 1.0
@@ -54,19 +55,14 @@ class Injector:
         simulation, network = self._simulation, self._simulation.network
         nodes = [simulation.nodes[number] for number in fault.nodes]
         addresses = [node.address for node in nodes]
-        boundary = [link for link in permutations(network.nodes, 2) if (link[0] in addresses) != (link[1] in addresses)]
         match fault.kind:
             case Kind.CRASH | Kind.RESTART | Kind.BLACKOUT:
                 for node in nodes:
                     node.crash_in_next_step(host_up=fault.refuses, restart_after=fault.lasts)
-            case Kind.PARTITION:
-                self._cut(boundary, fault)
-            case Kind.PARTIAL_PARTITION:
-                self._cut(permutations(addresses, 2), fault)
+            case Kind.PARTITION | Kind.PARTIAL_PARTITION | Kind.ONE_WAY_PARTITION:
+                self._cut(cut_links(fault.kind, addresses, network.nodes), fault)
             case Kind.SLOW_LINK:
-                self._disturb(network.slow, combinations(addresses, 2), fault.lasts)
-            case Kind.ONE_WAY_PARTITION:
-                self._cut([link for link in boundary if link[0] in addresses], fault)
+                self._disturb(network.slow, list(combinations(addresses, 2)), fault.lasts)
             case Kind.BROKEN_CONNECTIONS:
                 network.break_connections(nodes[0])
             case Kind.STALLED_DISK:
@@ -143,16 +139,15 @@ class Injector:
                 return False
         return True
 
-    def _cut(self, links: Iterable[Link], fault: Fault) -> None:
-        links, network = list(links), self._simulation.network
+    def _cut(self, links: list[Link], fault: Fault) -> None:
+        network = self._simulation.network
         self._disturb(network.cut, links, fault.lasts)
         if fault.refuses:
             for sender, receiver in links:
                 network.nodes[sender].connection_refused(receiver)
 
-    def _disturb(self, faults: Counter[Link], links: Iterable[Link], lasts: float) -> None:
+    def _disturb(self, faults: Counter[Link], links: list[Link], lasts: float) -> None:
         """Adds a fault to each of these links for a while."""
-        links = list(links)
         faults.update(links)
         self._call_later(lasts, faults.subtract, links)
 
@@ -163,9 +158,4 @@ class Injector:
 
     def _call_later(self, delay: float, callback: Callable[..., None], *arguments: Any) -> None:
         """Schedules a callback that does nothing after ``repair``."""
-
-        def call() -> None:
-            if not self._is_repaired:
-                callback(*arguments)
-
-        self._simulation.clock.call_later(delay, call)
+        self._simulation.clock.call_later(delay, self._until_repair.bind(callback), *arguments)

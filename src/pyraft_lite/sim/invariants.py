@@ -31,6 +31,7 @@ from pyraft_lite.core.messages import (
     SnapshotMeta,
 )
 from pyraft_lite.core.replication import Progress
+from pyraft_lite.sim.clock import Lifetime
 from pyraft_lite.sim.linearizability import check
 from pyraft_lite.sim.machine import frozen
 from pyraft_lite.sim.network import SentRequest
@@ -299,13 +300,13 @@ class FullDisk(Invariant):
 
     def __init__(self, simulation: Cluster) -> None:
         super().__init__(simulation)
-        self._full: set[tuple[str, int]] = set()  # name and epoch of the nodes that know that their disk is full
+        self._full: set[Lifetime] = set()  # of the nodes that know that their disk is full
 
     def on_step(self, step: Step) -> None:
-        node = (step.node.name, step.node.epoch)
+        lifetime = step.node.lifetime
         if isinstance(step.event, DiskSpace):
-            (self._full.add if step.event.is_full else self._full.discard)(node)
-        if node in self._full and any(entry.type is EntryType.COMMAND for entry in step.new_entries):
+            (self._full.add if step.event.is_full else self._full.discard)(lifetime)
+        if lifetime in self._full and any(entry.type is EntryType.COMMAND for entry in step.new_entries):
             raise self.violation(f"{step.node.name} writes commands to a full disk")
 
 

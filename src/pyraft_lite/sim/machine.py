@@ -3,14 +3,13 @@
 import io
 from collections.abc import Callable, Iterable
 from heapq import heappop, heappush
-from typing import Protocol
 
-from pyraft_lite.core import RawNode
 from pyraft_lite.core.entry import Entry, EntryType
 from pyraft_lite.core.errors import LeadershipLostError
 from pyraft_lite.core.events import Token
+from pyraft_lite.core.log import RaftLog
 from pyraft_lite.runtime.fsm import FSM
-from pyraft_lite.sim.clock import VirtualClock
+from pyraft_lite.sim.clock import Lifetime, VirtualClock
 from pyraft_lite.sim.oracle import Oracle
 
 BATCH_BYTES = 4096
@@ -25,34 +24,28 @@ def frozen(fsm: FSM) -> bytes:
     return sink.getvalue()
 
 
-class Owner(Protocol):
-    """A node, as its state machine sees it. ``SimulatedNode`` documents the members."""
-
-    epoch: int
-    core: RawNode
-
-    @property
-    def oracle(self) -> Oracle: ...
-    def before_apply(self, entry: Entry) -> bool: ...
-
-
 class Machine:
     """Applies committed entries and restores snapshots.
+
+    Args:
+        before_apply: Called with each entry before it is applied.
 
     Attributes:
         applied: Index of the last applied entry.
         slowness: Factor on the time of a batch.
     """
 
-    def __init__(self, node: Owner, clock: VirtualClock, new_fsm: Callable[[], FSM]) -> None:
-        self._node = node
+    def __init__(self, clock: VirtualClock, before_apply: Callable[[Entry], None]) -> None:
         self._clock = clock
-        self._new_fsm = new_fsm
+        self._before_apply = before_apply
         self.slowness = 1.0
-        self.start()
 
-    def start(self) -> None:
-        self.fsm = self._new_fsm()
+    def start(self, fsm: FSM, log: RaftLog, oracle: Oracle, lifetime: Lifetime) -> None:
+        """Starts with an empty ``fsm``, and applies entries of ``log`` until ``lifetime`` is over."""
+        self.fsm = fsm
+        self._log = log
+        self._oracle = oracle
+        self._lifetime = lifetime
         self.applied = self._committed = 0
         self._to_restore: tuple[int, bytes] | None = None
         self._tokens: dict[int, Token] = {}
@@ -81,17 +74,15 @@ class Machine:
     def _start_batch(self) -> None:
         if not self._is_busy and (self._to_restore or self.applied < self._committed):
             self._is_busy = True
-            self._clock.call_soon(BATCH_TIME * self.slowness, self._end_batch, self._node.epoch)
+            self._clock.call_soon(BATCH_TIME * self.slowness, self._lifetime.bind(self._end_batch))
 
-    def _end_batch(self, epoch: int) -> None:
-        if epoch != self._node.epoch:
-            return
+    def _end_batch(self) -> None:
         self._is_busy = False
         if self._to_restore is not None:
             self.load(*self._to_restore)
             self._to_restore = None
         else:
-            for entry in self._node.core.log.entries(self.applied + 1, self._committed, BATCH_BYTES):
+            for entry in self._log.entries(self.applied + 1, self._committed, BATCH_BYTES):
                 self._apply(entry)
         while self._readers and self._readers[0][0] <= self.applied:
             _, _, reader = heappop(self._readers)
@@ -99,17 +90,16 @@ class Machine:
         self._start_batch()
 
     def _apply(self, entry: Entry) -> None:
-        is_first = self._node.before_apply(entry)
+        self._before_apply(entry)
         output = self.fsm.apply(entry) if entry.type is EntryType.COMMAND else None
         self.applied = entry.index
-        if is_first:
-            self._node.oracle.first_applied(entry, output)
+        self._oracle.entry_applied(entry, output)
         if entry.index in self._tokens:
-            self._node.oracle.applied(self._tokens.pop(entry.index), entry.index, output)
+            self._oracle.applied(self._tokens.pop(entry.index), entry.index, output)
 
     def load(self, index: int, state: bytes) -> None:
         self.fsm.restore(io.BytesIO(state))
         for replaced in [each for each in self._tokens if each <= index]:
-            self._node.oracle.failed(self._tokens.pop(replaced), LeadershipLostError())
+            self._oracle.failed(self._tokens.pop(replaced), LeadershipLostError())
         self.applied = max(self.applied, index)
         self._committed = max(self._committed, self.applied)

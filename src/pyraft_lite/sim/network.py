@@ -1,6 +1,7 @@
 """The simulated network. It delays, loses, duplicates and reorders messages."""
 
 from collections import Counter
+from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import count
 from random import Random
@@ -10,7 +11,7 @@ from pyraft_lite.core.configuration import Server
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.core.events import Event, Receive, RpcFailed, RpcResponse
 from pyraft_lite.core.messages import Request, Response
-from pyraft_lite.sim.clock import VirtualClock
+from pyraft_lite.sim.clock import Lifetime, VirtualClock
 from pyraft_lite.sim.earlier_version import UNSUPPORTED
 from pyraft_lite.sim.profile import Profile
 
@@ -31,12 +32,11 @@ class Endpoint(Protocol):
 
     name: str
     address: str
-    epoch: int
+    lifetime: Lifetime
     is_running: bool
     host_up: bool
 
     def step(self, event: Event) -> None: ...
-    def deliver(self, epoch: int, event: Event) -> None: ...
 
 
 E = TypeVar("E", bound=Endpoint)
@@ -44,10 +44,14 @@ E = TypeVar("E", bound=Endpoint)
 
 @dataclass(frozen=True, eq=False, slots=True)
 class SentRequest:
-    """A request, and the receiver's token for it. ``epoch`` is the sender's, ``state`` the content of a snapshot."""
+    """A request, and the receiver's token for it.
 
-    sender: Endpoint
-    epoch: int
+    Attributes:
+        report: Gives the outcome to the sender, unless it has crashed since.
+        state: The content of a snapshot.
+    """
+
+    report: Callable[[Event], None]
     rpc_id: int
     link: Link
     request: Request
@@ -91,7 +95,7 @@ class Network(Generic[E]):
         """Sends a request. An InstallSnapshot request carries the ``state`` of the snapshot."""
         address = to.address
         receiver = self.nodes.get(address)
-        call = SentRequest(sender, sender.epoch, rpc_id, (sender.address, address), request, state)
+        call = SentRequest(sender.lifetime.bind(sender.step), rpc_id, (sender.address, address), request, state)
         self._open[call] = None
         self._clock.call_later(RPC_TIMEOUT, self._end, call, "deadline exceeded")
         if receiver is not None and not receiver.is_running and receiver.host_up:
@@ -119,9 +123,9 @@ class Network(Generic[E]):
         if call in self._open:
             del self._open[call]
             if isinstance(response, str):
-                call.sender.deliver(call.epoch, RpcFailed(call.rpc_id, response, response == UNSUPPORTED))
+                call.report(RpcFailed(call.rpc_id, response, response == UNSUPPORTED))
             else:
-                call.sender.deliver(call.epoch, RpcResponse(call.rpc_id, response))
+                call.report(RpcResponse(call.rpc_id, response))
 
     def _is_lost(self, sender: str, receiver: str) -> bool:
         return self.cut[sender, receiver] > 0 or (self.loss > 0 and self._random.random() < self.loss)

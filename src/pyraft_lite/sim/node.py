@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-from itertools import count
+from collections.abc import Callable
 from random import Random
 from typing import Protocol
 
@@ -13,8 +12,8 @@ from pyraft_lite.core.entry import Entry
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.core.leader import Leader
 from pyraft_lite.core.messages import Peer, SnapshotMeta
-from pyraft_lite.sim.clock import VirtualClock
-from pyraft_lite.sim.disk import Disk
+from pyraft_lite.sim.clock import Lifetime, VirtualClock
+from pyraft_lite.sim.disk import FAILED_WRITE, Disk
 from pyraft_lite.sim.earlier_version import EarlierVersion
 from pyraft_lite.sim.machine import Machine, frozen
 from pyraft_lite.sim.network import Network
@@ -32,10 +31,6 @@ JOIN_TIME = 0.5
 
 NOTICED_AFTER = 0.01
 """Mean time in seconds until a node notices that a peer refuses connections (R19)."""
-
-FAILED_WRITE = "simulated write error"
-
-CLIENT_REQUESTS = (events.Propose, events.ReadIndex, events.ChangeMembership, events.TransferLeadership)
 
 
 class Cluster(Protocol):
@@ -60,7 +55,7 @@ class SimulatedNode:
     """A node that can crash, and restart with the contents of its disk.
 
     Attributes:
-        epoch: Grows with every start and crash. Callbacks of an earlier epoch have no effect.
+        lifetime: The time from the latest start to the next crash.
         core: The protocol; while the node is down, that of its last start.
         host_up: While the node is down: whether its host is up, and refuses connections.
         first_start: How the node becomes a member (R24); None: operators add it.
@@ -68,6 +63,7 @@ class SimulatedNode:
     """
 
     core: RawNode
+    lifetime: Lifetime
 
     def __init__(self, simulation: Cluster, name: str, address: str, clock_rate: float) -> None:
         self.simulation = simulation
@@ -77,33 +73,23 @@ class SimulatedNode:
         self.host_up = True
         self.first_start: events.Form | None = None
         self.is_earlier = False
-        self.epoch = 0
-        self.disk = Disk(simulation.clock, simulation.random(f"disk of {name}"))
-        self.disk.on_written = lambda seq: self.step(events.Written(seq))
-        self.disk.on_failed = lambda: self.step(events.Stop(FAILED_WRITE))
-        self.machine = Machine(self, simulation.clock, simulation.workload.fsm)
+        self.disk = Disk(simulation.clock, simulation.random(f"disk of {name}"), self.step)
+        self.machine = Machine(simulation.clock, lambda entry: self.simulation.on_apply(self, entry))
         self._random = simulation.random(f"node {name}")
         self._clock_rate = clock_rate
-        self._copies = count(1)
         self._local_time = 0.0
         self._tick_at: float | None = None
         self._planned_crash: tuple[bool, float] | None = None
         self._delayed: list[events.Event] | None = None  # events that arrive during a pause
 
-    @property
-    def oracle(self) -> Oracle:
-        return self.simulation.oracle
-
-    def before_apply(self, entry: Entry) -> bool:
-        """Checks the invariants for an entry. Returns whether this node is the first to apply it."""
-        is_first = entry.index not in self.simulation.committed
-        self.simulation.on_apply(self, entry)
-        return is_first
-
     def local_time(self) -> float:
         """Returns the time of the node's own clock, which is too fast or too slow."""
         self._local_time = max(self._local_time, self.simulation.clock.now * self._clock_rate)
         return self._local_time
+
+    def _call_soon(self, mean: float, callback: Callable[..., None], *arguments: object) -> None:
+        """Schedules a callback after a random delay with this mean. It does not run if the node crashes first."""
+        self.simulation.clock.call_soon(mean, self.lifetime.bind(callback), *arguments)
 
     # -- start, crash and pause ----------------------------------------------------------------------------------------
 
@@ -112,11 +98,8 @@ class SimulatedNode:
         if self.is_running:
             return
         self.is_running = True
-        self.epoch += 1
+        self.lifetime = Lifetime()
         snapshot = next(iter(self.disk.snapshots), None)
-        self.machine.start()
-        if snapshot is not None:
-            self.machine.load(snapshot.index, self.disk.snapshots[snapshot])
         try:
             self.core = (EarlierVersion if self.is_earlier else RawNode)(
                 Peer(self.name, self.address, disk_id=self.disk.disk_id),
@@ -131,6 +114,9 @@ class SimulatedNode:
             )
         except StorageError as error:
             raise Violation("Storage", f"{self.name} does not start: {error}") from error
+        self.machine.start(self.simulation.workload.fsm(), self.core.log, self.simulation.oracle, self.lifetime)
+        if snapshot is not None:
+            self.machine.load(snapshot.index, self.disk.snapshots[snapshot])
         self._tick_at = None
         self._schedule_tick()
         if self.disk.is_full:
@@ -142,7 +128,7 @@ class SimulatedNode:
             return
         self.is_running = False
         self.host_up = host_up
-        self.epoch += 1
+        self.lifetime.is_over = True
         self._planned_crash = None
         self._delayed = None
         self.disk.crash()
@@ -160,17 +146,17 @@ class SimulatedNode:
         """Stops the process for a while, as SIGSTOP does. Events wait until it continues."""
         if self.is_running and self._delayed is None:
             self._delayed = []
-            self.simulation.clock.call_later(duration, self._end_pause, self.epoch)
+            self.simulation.clock.call_later(duration, self.lifetime.bind(self._end_pause))
 
-    def _end_pause(self, epoch: int) -> None:
-        if epoch == self.epoch and self._delayed is not None:
+    def _end_pause(self) -> None:
+        if self._delayed is not None:
             self.resume()
 
     def resume(self) -> None:
         """Ends a pause. The node processes the delayed events before it checks its timers."""
         delayed, self._delayed = self._delayed or [], None
         if self._random.random() < 0.5:  # clients and peers use different connections, so their order can change
-            delayed.sort(key=lambda event: not isinstance(event, CLIENT_REQUESTS))
+            delayed.sort(key=lambda event: not isinstance(event, events.Operation))
         for event in delayed:
             self.step(event)
         if self.is_running:
@@ -188,7 +174,6 @@ class SimulatedNode:
         network = self.simulation.network
         copy = SimulatedNode(self.simulation, self.name, network.new_address(), self._clock_rate)
         copy.disk.copy_from(self.disk)
-        copy.epoch = -next(self._copies) * 1000  # Invariants tell the lives of a name apart by their epochs.
         copy.list_all()
         network.nodes[copy.address] = copy
         return copy
@@ -211,18 +196,13 @@ class SimulatedNode:
 
     def connection_refused(self, address: str) -> None:
         """The connection to ``address`` broke, and a new one is refused. The node notices it soon."""
-        self.simulation.clock.call_soon(NOTICED_AFTER, self.deliver, self.epoch, events.LeaderGone(address))
+        self._call_soon(NOTICED_AFTER, self.step, events.LeaderGone(address))
 
     def set_disk_full(self, is_full: bool) -> None:
         self.disk.is_full = is_full
         self.step(events.DiskSpace(is_full))
 
     # -- events --------------------------------------------------------------------------------------------------------
-
-    def deliver(self, epoch: int, event: events.Event) -> None:
-        """Processes an event, unless the node has crashed since ``epoch``."""
-        if epoch == self.epoch:
-            self.step(event)
 
     def step(self, event: events.Event) -> None:
         """Lets the core process an event, and carries out the effects. Does nothing while the node is down."""
@@ -250,10 +230,10 @@ class SimulatedNode:
         if deadline is not None and (self._tick_at is None or deadline < self._tick_at):
             self._tick_at = deadline
             clock = self.simulation.clock
-            clock.call_at(max(clock.now, deadline / self._clock_rate), self._tick, self.epoch, deadline)
+            clock.call_at(max(clock.now, deadline / self._clock_rate), self.lifetime.bind(self._tick), deadline)
 
-    def _tick(self, epoch: int, time: float) -> None:
-        if epoch != self.epoch or time != self._tick_at:
+    def _tick(self, time: float) -> None:
+        if time != self._tick_at:
             return
         self._tick_at = None
         if self._delayed is not None:
@@ -268,7 +248,7 @@ class SimulatedNode:
     # -- effects -------------------------------------------------------------------------------------------------------
 
     def _carry_out(self, effect: effects.Effect) -> None:
-        simulation, network, oracle = self.simulation, self.simulation.network, self.oracle
+        simulation, network, oracle = self.simulation, self.simulation.network, self.simulation.oracle
         match effect:
             case effects.StoreWrite():
                 self.disk.write(effect)
@@ -281,11 +261,11 @@ class SimulatedNode:
             case effects.SendSnapshot():
                 self._send_snapshot(effect)
             case effects.ReceiveSnapshot():
-                simulation.clock.call_soon(0.05, self._receive_snapshot, self.epoch, effect, effect.rpc.state)
+                self._call_soon(0.05, self._receive_snapshot, effect)
             case effects.RestoreSnapshot():
                 self.machine.restore(effect.meta.index, self.disk.snapshots[effect.meta])
             case effects.CompactLog():
-                simulation.clock.call_soon(0.05, self._compact, self.epoch, effect.to_index)
+                self._call_soon(0.05, self.disk.compact, effect.to_index)
             case effects.Complete():
                 oracle.end(effect.token)
             case effects.ReadReady():
@@ -293,7 +273,7 @@ class SimulatedNode:
             case effects.Fail():
                 oracle.failed(effect.token, effect.error)
             case effects.Join():
-                simulation.clock.call_soon(0.05, self._join, self.epoch, effect)
+                self._call_soon(0.05, self._join, effect)
             case effects.RoleChanged():
                 if effect.state is State.LEADER:
                     simulation.on_elected(self, effect.term)
@@ -304,20 +284,14 @@ class SimulatedNode:
                 if self in simulation.nodes:
                     simulation.clock.call_later(RESTART_AFTER, self.start)
 
-    def _compact(self, epoch: int, to_index: int) -> None:
-        if epoch == self.epoch:
-            self.disk.compact(to_index)
-
-    def _join(self, epoch: int, effect: effects.Join) -> None:
+    def _join(self, effect: effects.Join) -> None:
         """Asks the leader for a vote, as an operator does."""
-        if epoch != self.epoch:
-            return
         leader = self.simulation.network.nodes.get(effect.address)
-        change = Change(ChangeCommand.ADD_VOTER, self.name, self.address, effect.previous_index)
-        change = replace(change, has_data=self.disk.last_index() > 0, disk_id=self.disk.disk_id)
+        has_data, disk_id = self.disk.last_index() > 0, self.disk.disk_id
+        change = Change(ChangeCommand.ADD_VOTER, self.name, self.address, effect.previous_index, has_data, disk_id)
         if leader is not None and leader.is_running and not _is_queued(leader, self.name):
-            leader.step(events.ChangeMembership(self.oracle.begin(leader), change))
-        self.simulation.clock.call_soon(JOIN_TIME, self.deliver, epoch, events.JoinEnded())
+            leader.step(events.ChangeMembership(self.simulation.oracle.begin(leader), change))
+        self._call_soon(JOIN_TIME, self.step, events.JoinEnded())
 
     # -- snapshots -----------------------------------------------------------------------------------------------------
 
@@ -325,27 +299,24 @@ class SimulatedNode:
         """Takes a snapshot of the state machine, if it has applied entries since the last one."""
         if self.is_running and self.machine.applied > self.core.log.snapshot_index:
             meta = self.core.snapshot_point(self.machine.applied)
-            self.simulation.clock.call_soon(0.1, self._end_snapshot, self.epoch, meta, frozen(self.machine.fsm))
+            self._call_soon(0.1, self._end_snapshot, meta, frozen(self.machine.fsm))
 
-    def _end_snapshot(self, epoch: int, meta: SnapshotMeta, state: bytes) -> None:
-        if epoch == self.epoch:
-            self.step(events.SnapshotTaken(self.disk.store_snapshot(meta, state)))
+    def _end_snapshot(self, meta: SnapshotMeta, state: bytes) -> None:
+        self.step(events.SnapshotTaken(self.disk.store_snapshot(meta, state)))
 
     def _send_snapshot(self, effect: effects.SendSnapshot) -> None:
         state = self.disk.snapshots.get(effect.request.snapshot)
         if state is None:
             failed = events.RpcFailed(effect.rpc_id, "newer snapshots have replaced this one")
-            self.simulation.clock.call_later(0.0, self.deliver, self.epoch, failed)
+            self.simulation.clock.call_later(0.0, self.lifetime.bind(self.step), failed)
         else:
             self.simulation.network.send(self, effect.rpc_id, effect.to, effect.request, state)
 
-    def _receive_snapshot(self, epoch: int, effect: effects.ReceiveSnapshot, state: bytes) -> None:
-        if epoch != self.epoch:
-            return
+    def _receive_snapshot(self, effect: effects.ReceiveSnapshot) -> None:
         if self._random.random() < SNAPSHOT_FAILURES:
             self.step(events.SnapshotReceiveFailed(effect.rpc, "the stream broke"))
         else:
-            self.step(events.SnapshotReceived(effect.rpc, self.disk.store_snapshot(effect.snapshot, state)))
+            self.step(events.SnapshotReceived(effect.rpc, self.disk.store_snapshot(effect.snapshot, effect.rpc.state)))
 
 
 def _is_queued(leader: SimulatedNode, name: str) -> bool:

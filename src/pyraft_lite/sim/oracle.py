@@ -4,22 +4,13 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from pyraft_lite.core.entry import Entry
-from pyraft_lite.core.errors import (
-    CommandTooLargeError,
-    DiskFullError,
-    NotLeaderError,
-    RaftError,
-    TransferInProgressError,
-)
+from pyraft_lite.core.errors import RaftError
 from pyraft_lite.core.events import Token
-from pyraft_lite.sim.clock import VirtualClock
+from pyraft_lite.sim.clock import Lifetime, VirtualClock
 from pyraft_lite.sim.linearizability import Operation
 from pyraft_lite.sim.network import Endpoint
 from pyraft_lite.sim.violation import Violation
 from pyraft_lite.sim.workload import Read, Write
-
-REFUSALS = (NotLeaderError, TransferInProgressError, CommandTooLargeError, DiskFullError)
-"""Errors that mean that a request had no effect. After any other error, its outcome is unknown."""
 
 
 @dataclass(eq=False, slots=True)
@@ -27,14 +18,14 @@ class Request:
     """A request to a node; it is the core's token for it.
 
     Attributes:
-        epoch: Of the node. If it crashes, the outcome of the request is unknown.
+        lifetime: Of the node. If it crashes, the outcome of the request is unknown.
         called: Logical timestamp, which also identifies the request.
         operation: A read or a write; None for requests of operators.
         min_index: For a read: the highest index that was acknowledged before it.
     """
 
     node: Endpoint
-    epoch: int
+    lifetime: Lifetime
     called: int
     operation: Read | Write | None
     min_index: int
@@ -66,7 +57,7 @@ class Oracle:
 
     def begin(self, node: Endpoint, operation: Read | Write | None = None) -> Request:
         """Registers a request, which the caller then sends to the node."""
-        request = Request(node, node.epoch, self._clock.timestamp(), operation, self.acknowledged_index)
+        request = Request(node, node.lifetime, self._clock.timestamp(), operation, self.acknowledged_index)
         self._open[request] = None
         if isinstance(operation, Write):
             self._unsure[request.extensions] = request
@@ -87,7 +78,7 @@ class Oracle:
 
     def failed(self, token: Token, error: RaftError) -> None:
         request = self.end(token)
-        if isinstance(error, REFUSALS):
+        if error.had_no_effect:
             self._refused.add(request.extensions)
             self._unsure.pop(request.extensions, None)
 
@@ -105,20 +96,20 @@ class Oracle:
 
         return answer
 
-    def first_applied(self, entry: Entry, output: object) -> None:
-        """The first node has applied an entry."""
+    def entry_applied(self, entry: Entry, output: object) -> None:
+        """A node has applied an entry. The first node to do so determines the time and the output of its write."""
         if not entry.extensions:
             return
         if entry.extensions in self._refused:
             raise Violation("RefusedWrites", f"{entry} is committed, though the write was refused")
-        if entry.extensions in self._applied:
-            index, *_ = self._applied[entry.extensions]
+        if entry.extensions not in self._applied:
+            self._applied[entry.extensions] = (entry.index, self._clock.timestamp(), output)
+        elif (index := self._applied[entry.extensions][0]) != entry.index:
             raise Violation("NoWriteTwice", f"{entry} was applied before at {index}")
-        self._applied[entry.extensions] = (entry.index, self._clock.timestamp(), output)
 
     def unanswered(self) -> list[Request]:
         """Returns the open requests whose node has not crashed since."""
-        return [request for request in self._open if request.epoch == request.node.epoch]
+        return [request for request in self._open if not request.lifetime.is_over]
 
     def whole_history(self) -> list[Operation]:
         """Returns all reads and writes that took effect.
@@ -135,6 +126,6 @@ class Oracle:
         """Removes a request that has its result, and returns it."""
         assert isinstance(token, Request)
         if token not in self._open:
-            raise Violation("OneResult", f"a request to {token.node.name} ended twice")
+            raise Violation("OneResult", f"a request to {token.node.name} got two results")
         del self._open[token]
         return token

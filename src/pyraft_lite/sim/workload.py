@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from copy import deepcopy
 from dataclasses import dataclass
 from random import Random
 from typing import Any, BinaryIO, Protocol
@@ -78,6 +79,8 @@ class AppendLists:
 
 
 class _Lists:
+    """The state machine. A copy of it is its snapshot."""
+
     def __init__(self) -> None:
         self.lists: dict[str, list[int]] = {}
 
@@ -87,16 +90,11 @@ class _Lists:
         elements.append(value)
         return len(elements)
 
-    def snapshot(self) -> _Snapshot:
-        return _Snapshot(json.dumps(self.lists, sort_keys=True).encode())
+    def snapshot(self) -> _Lists:
+        return deepcopy(self)
+
+    def persist(self, sink: Sink, /) -> None:
+        sink.write(json.dumps(self.lists, sort_keys=True).encode())
 
     def restore(self, source: BinaryIO, /) -> None:
         self.lists = json.load(source)
-
-
-@dataclass(frozen=True, slots=True)
-class _Snapshot:
-    state: bytes
-
-    def persist(self, sink: Sink, /) -> None:
-        sink.write(self.state)
