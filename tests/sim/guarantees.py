@@ -77,7 +77,7 @@ class ShopSimulation:
                     await self._serve(seconds)
             except TimeoutError:
                 if limit.expired():
-                    raise Violation("Liveness", f"a call does not end; {world.describe()}") from None
+                    raise Violation("Liveness", f"a call never finished; {world.describe()}") from None
                 raise
 
     def _lose_cluster(self) -> None:

@@ -71,7 +71,7 @@ def test_nodes_are_upgraded_one_after_the_other(seed: int) -> None:
 def test_an_earlier_version_with_another_name_is_refused() -> None:
     class Total(Replicated): ...
 
-    with pytest.raises(ValueError, match="Total cannot be an earlier version of Tally: it has another name"):
+    with pytest.raises(ValueError, match="Total cannot be an earlier version of Tally: it has a different name"):
         simulate(Tally, Tally.add, 0, earlier=Total)
 
 

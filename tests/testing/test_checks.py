@@ -36,6 +36,5 @@ def test_a_state_is_described_with_each_object_once() -> None:
     commands = [Command(1), *(Command(1, number, 0, "join", name) for number, name in enumerate(names, 1))]
     log = [Entry(n, 1, EntryType.COMMAND, msgspec.msgpack.encode(each)) for n, each in enumerate(commands, 1)]
     _, second, *_, last = replay(Party, log)
-    one = "Guest(name='1', party=Party(…), friends=list(Guest(name='2', party=Party(…), friends=list(Guest(…)))))"
-    assert second.text == f"join(name='2'): 2; state: Party(guests={{'1': {one}, '2': Guest(…)}})"
-    assert len(last.text) < 1000
+    assert second.text.startswith("""join(name='2'): 2; state: {"guests": {"1": {"$class": "Guest", "name": "1", """)
+    assert last.text.count('"$class": "Guest"') == 7

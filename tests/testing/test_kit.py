@@ -76,7 +76,7 @@ def test_a_simulation_finds_commands_that_use_a_clock() -> None:
     with pytest.raises(Violation, match=r"the state of n. differs") as found:
         simulate(Club, note_time, 7)
     note, _ = found.value.__notes__
-    assert note.startswith("To repeat seed 7: pytest 'tests/testing/test_kit.py::test_a_simulation_finds_")
+    assert note.startswith("To reproduce seed 7: pytest 'tests/testing/test_kit.py::test_a_simulation_finds_")
 
 
 def test_a_restored_state_is_equal() -> None:

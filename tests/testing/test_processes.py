@@ -13,6 +13,6 @@ def test_a_node_that_is_ending_can_not_be_paused(tmp_path) -> None:
     with LocalCluster(Counter, tmp_path, size=1) as cluster:
         ((name, node),) = cluster.nodes.items()
         node.process.kill()
-        with pytest.raises(LocalClusterError, match=f"{name} does not run"):
+        with pytest.raises(LocalClusterError, match=f"{name} is not running"):
             cluster.pause(name)
         assert node.process.returncode == -signal.SIGKILL

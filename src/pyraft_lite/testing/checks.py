@@ -1,10 +1,10 @@
 """Checks whether the commands of a replicated object are deterministic, and whether its calls are linearizable."""
 
 import os
-from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import is_dataclass, replace
+from dataclasses import replace
 from itertools import count
 from multiprocessing import get_context
 from typing import Any, NamedTuple, TypeVar
@@ -15,6 +15,7 @@ import msgspec
 from pyraft_lite.core.entry import Entry
 from pyraft_lite.objects.client.calls import ObjectClient
 from pyraft_lite.objects.client.contexts import Key
+from pyraft_lite.objects.codec.display import JsonWriter
 from pyraft_lite.objects.codec.exceptions import unpack_exception
 from pyraft_lite.objects.codec.records import attributes_of
 from pyraft_lite.objects.errors import OutcomeUnknownError
@@ -99,26 +100,10 @@ def replay(kind: type[Replicated], log: Sequence[Entry]) -> list[ReplayedStep]:
             call = Call(machine.methods[command.method], command.arguments)
             outcome = call.outcome(kind, response)
             encoded = machine.codec.encode_value(outcome) + machine.codec.encode(machine.state)
-            outcomes.append(ReplayedStep(f"{call}: {outcome!r}; state: {describe(machine.state, set())}", encoded))
+            fields = {name: value for name, value in attributes_of(machine.state).items() if name != "log"}
+            state = "".join(JsonWriter().write(fields))
+            outcomes.append(ReplayedStep(f"{call}: {outcome!r}; state: {state}", encoded))
     return outcomes
-
-
-def describe(value: Any, described: set[int], levels: int = 20) -> str:
-    """Returns the text of a value. Has each object once, since objects that refer to each other have long texts."""
-    is_object = is_dataclass(value) or isinstance(value, Replicated)
-    if not is_object and (not value or isinstance(value, str | bytes) or not isinstance(value, Collection)):
-        return repr(value)
-    name = type(value).__name__
-    if id(value) in described or not levels:
-        return f"{name}(…)"
-    described.add(id(value))
-    if is_object:
-        attributes = [(key, each) for key, each in attributes_of(value).items() if key != "log"]
-        return f"{name}({', '.join(f'{key}={describe(each, described, levels - 1)}' for key, each in attributes)})"
-    if isinstance(value, Mapping):
-        text = ", ".join(f"{key!r}: {describe(each, described, levels - 1)}" for key, each in value.items())
-        return f"{{{text}}}"
-    return f"{name}({', '.join(describe(each, described, levels - 1) for each in value)})"
 
 
 @contextmanager
@@ -149,9 +134,8 @@ def check_linearizability(kind: type[Replicated]) -> Iterator[None]:
             raise TypeError(f"{method.name} uses self.log, so its calls cannot be checked")
         called, outcome = next(ticks), UNKNOWN
         try:
-            result = await make_call(client, method, arguments)
-            outcome = result
-            return result
+            outcome = await make_call(client, method, arguments)
+            return outcome
         except Exception as error:
             if not isinstance(error, OutcomeUnknownError | TimeoutError):
                 outcome = repr(error)

@@ -157,7 +157,7 @@ class ProcessCluster(ABC):
         _, status = os.waitpid(process.pid, os.WUNTRACED)
         if not os.WIFSTOPPED(status):
             process.returncode = os.waitstatus_to_exitcode(status)
-            raise LocalClusterError(f"{name} does not run")
+            raise LocalClusterError(f"{name} is not running")
 
     def resume(self, name: str) -> None:
         """Resumes the paused node ``name`` with SIGCONT.
@@ -258,7 +258,7 @@ class ProcessCluster(ABC):
             indexes = {self.applied_index(name) for name in self.nodes}
             return indexes.pop() if len(indexes) == 1 else None
 
-        return self.wait_for(agreed, "all nodes have applied the same")
+        return self.wait_for(agreed, "all nodes have applied the same entries")
 
     def wait_for(self, condition: Callable[[], T | None], what: str) -> T:
         """Polls a condition until it holds.
@@ -276,7 +276,8 @@ class ProcessCluster(ABC):
         give_up = system.monotonic() + WAIT_TIMEOUT
         while not (value := condition()):
             if system.monotonic() > give_up:
-                raise LocalClusterError(f"waited {WAIT_TIMEOUT:g} s in vain until {what}; see {self.directory}/*.log")
+                logs = self.directory / "*.log"
+                raise LocalClusterError(f"timed out after {WAIT_TIMEOUT:g} s waiting until {what}; see {logs}")
             time.sleep(POLL)
         return value
 
@@ -286,13 +287,13 @@ class ProcessCluster(ABC):
 
     def _serves(self, node: LocalNode) -> bool:
         if not node.is_running:
-            raise LocalClusterError(f"{node.name} ended at once:\n{node.log.read_text()}")
+            raise LocalClusterError(f"{node.name} exited during startup:\n{node.log.read_text()}")
         return self.state(node.name) is not None
 
     def _running(self, name: str) -> "subprocess.Popen[bytes]":
         process = self.nodes[name].process
         if process is None or process.poll() is not None:
-            raise LocalClusterError(f"{name} does not run")
+            raise LocalClusterError(f"{name} is not running")
         return process
 
 

@@ -80,7 +80,7 @@ def simulate(kind: type[T], client: Client[T], seed: int, earlier: type[Replicat
         run()
     except Exception as error:
         if test := os.environ.get("PYTEST_CURRENT_TEST"):
-            error.add_note(f"To repeat seed {seed}: pytest '{test.removesuffix(' (call)')}'")
+            error.add_note(f"To reproduce seed {seed}: pytest '{test.removesuffix(' (call)')}'")
         error.add_note(explain(run.plan, lambda only: run_object(kind, client, seed, only, earlier)(), error))
         raise
     return cast(T, run.world.machines[0].fsm.state)
@@ -101,7 +101,7 @@ def run_object(
         return serving.run(version, replace(options, state_checks=state_checks), inspector)
 
     if earlier is not None and earlier.__name__ not in service_names(kind):
-        text = f"{earlier.__name__} cannot be an earlier version of {kind.__name__}: it has another name"
+        text = f"{earlier.__name__} cannot be an earlier version of {kind.__name__}: it has a different name"
         raise ValueError(f"{text}; make it a base, or add the alias {earlier.__name__} = {kind.__name__}")
     versions: list[type[Replicated]] = [earlier, kind] if earlier else [kind]
     programs = [partial(serve, each) for each in versions]
@@ -161,14 +161,14 @@ class Run(Generic[C]):
                 await asyncio.gather(*map(call, range(CLIENTS)))
         except TimeoutError:
             if limit.expired():
-                raise TimeoutError(f"a call does not end; {world.describe()}") from None
+                raise TimeoutError(f"a call never finished; {world.describe()}") from None
             raise
         states = await _settle(world)
         for machine in world.machines:
             machine.kill()
             machine.start()
         if await _settle(world) != states and not world.machines[0].runs_by_itself:
-            raise Violation("StateMachineSafety", "the state is another one after a restart")
+            raise Violation("StateMachineSafety", "the state is different after a restart")
         if loop.errors:
             raise Violation("NoException", str(loop.errors[0])) from loop.errors[0].get("exception")
 
@@ -183,7 +183,7 @@ def play(
         size: The number of nodes, which the story starts.
     """
     if asyncio._get_running_loop() is not None:
-        raise RuntimeError("a simulation has an event loop of its own: call it from a function without async")
+        raise RuntimeError("a simulation runs its own event loop: call it from a synchronous function")
     # Nothing of a crashed node may run any more, not even a destructor. So its memory is never freed.
     was_enabled = gc.isenabled()
     gc.disable()

@@ -9,9 +9,11 @@ from itertools import permutations
 from pathlib import Path
 
 from pyraft_lite.core import State
+from pyraft_lite.core.configuration import Server
 from pyraft_lite.core.entry import Entry
+from pyraft_lite.runtime import Raft
 from pyraft_lite.sim import Violation
-from pyraft_lite.sim.faults import Fault, Kind
+from pyraft_lite.sim.faults import Fault, Kind, cut_links
 from pyraft_lite.testing.world.machines import PORT, Machine, Program
 from pyraft_lite.testing.world.network import NetworkedLoop
 from pyraft_lite.testing.world.operator import Operator
@@ -49,9 +51,6 @@ class World:
 
     Args:
         programs: What the nodes run at first, and after an upgrade.
-
-    Attributes:
-        log: The entries that the state machines have applied, by index.
     """
 
     def __init__(self, loop: NetworkedLoop, programs: Sequence[Program], directory: Path, size: int) -> None:
@@ -59,12 +58,16 @@ class World:
         peers = [f"{host}:{PORT}" for host in hosts]
         self.loop = loop
         self.target = ",".join(peers)
-        self.log: dict[int, Entry] = {}
-        self.machines = [Machine(loop, programs, directory / host, host, peers, self.log) for host in hosts]
+        self.machines = [Machine(loop, programs, directory / host, host, peers) for host in hosts]
         self.operator = Operator(loop, self.target)
         self.counts: Counter[str] = Counter()
         self._spare_host = f"10.0.0.{size + 1}"
         self._repairs: dict[Callable[[], None], None] = {}
+
+    @property
+    def log(self) -> dict[int, Entry]:
+        """The entries that the state machines have applied so far, by index."""
+        return {entry.index: entry for each in self.machines for run in each.processes for entry in run.applied}
 
     @property
     def leader(self) -> Machine:
@@ -82,11 +85,7 @@ class World:
         rafts = [machine.raft for machine in self.machines]
         last = {raft and (raft.last_index, raft.applied_index, raft.term) for raft in rafts}
         return len(last) == 1 and all(
-            raft
-            and raft.leader.address
-            and raft.applied_index == raft.last_index
-            and (server := raft.configuration.names(raft.id, raft.me.disk_id))
-            and server.address == raft.me.address
+            raft and raft.leader.address and raft.applied_index == raft.last_index and _member(raft, seen_by=raft)
             for raft in rafts
         )
 
@@ -151,8 +150,6 @@ class World:
     def _inject(self, fault: Fault) -> None:
         network, machines = self.loop.network, [self.machines[number] for number in fault.nodes]
         hosts = [machine.host for machine in machines]
-        links = [*permutations([each.host for each in self.machines], 2)]
-        boundary = [link for link in links if (link[0] in hosts) != (link[1] in hosts)]
         self.counts[fault.kind.label] += 1
         match fault.kind:
             case Kind.CRASH if writing := machines[0].process.parts.get("writing"):
@@ -161,16 +158,11 @@ class World:
             case Kind.CRASH | Kind.RESTART | Kind.BLACKOUT:
                 for machine in machines:
                     self._crash(machine, fault)
-            case Kind.LOST_DISK:
-                if self._is_complete() and not self.operator.removed:
-                    self._crash(machines[0], fault)
-                    shutil.rmtree(machines[0].directory)
-            case Kind.PARTITION:
-                self._later(fault, network.disturb(network.cut, boundary))
-            case Kind.PARTIAL_PARTITION:
-                self._later(fault, network.disturb(network.cut, permutations(hosts, 2)))
-            case Kind.ONE_WAY_PARTITION:
-                self._later(fault, network.disturb(network.cut, [link for link in boundary if link[0] in hosts]))
+            case Kind.LOST_DISK if self._can_spare_node():
+                self._crash(machines[0], fault)
+                shutil.rmtree(machines[0].directory)
+            case Kind.PARTITION | Kind.PARTIAL_PARTITION | Kind.ONE_WAY_PARTITION:
+                self._cut(fault, fault.kind, hosts)
             case Kind.SLOW_LINK:
                 self._later(fault, network.disturb(network.slow, permutations(hosts, 2)))
             case Kind.BROKEN_CONNECTIONS:
@@ -184,42 +176,37 @@ class World:
                 self._later(fault, machines[0].process.resume)
             case Kind.UPGRADE:
                 machines[0].upgrade()
-            case Kind.MOVE:
-                if self._is_complete() and not self.operator.removed:
-                    self.move(machines, self._next_hosts(hosts, uses_spare=fault.refuses))
-                    for machine in machines:
-                        self._later(fault, machine.start)
+            case Kind.MOVE if self._can_spare_node():
+                self.move(machines, self._next_hosts(hosts, uses_spare=fault.refuses))
+                for machine in machines:
+                    self._later(fault, machine.start)
             case Kind.TRANSFER:
                 self.operator.transfer_leadership()
-            case Kind.REMOVAL:
-                if self._is_complete() and not self.operator.removed:
-                    self.operator.remove(machines[0])
-                    if fault.refuses:
-                        self._later(fault, partial(self.operator.admit, machines[0], has_to_notice=False))
+            case Kind.REMOVAL if self._can_spare_node():
+                self.operator.remove(machines[0])
+                if fault.refuses:
+                    self._later(fault, partial(self.operator.admit, machines[0], has_to_notice=False))
 
     def _crash(self, machine: Machine, fault: Fault) -> None:
         """Ends a node, by a signal or by a loss of power, and starts it again later."""
         machine.kill(loses_power=not fault.refuses)
         if not fault.refuses:
-            others = [each.host for each in self.machines if each is not machine]
-            links = [link for host in others for link in ((host, machine.host), (machine.host, host))]
-            self._later(fault, self.loop.network.disturb(self.loop.network.cut, links))
+            self._cut(fault, Kind.PARTITION, [machine.host])
         self._later(fault, machine.start)
 
-    def _is_complete(self) -> bool:
-        """Returns whether the cluster can spare a disk: all nodes are voters with their present disks, and have almost
-        all entries."""
-        rafts = [machine.raft for machine in self.machines]
-        leader = next((raft for raft in rafts if raft is not None and raft.state is State.LEADER), None)
-        return leader is not None and all(
-            raft is not None
-            and all(
-                server is not None and server.is_voter and server.address == raft.me.address
-                for server in (each.configuration.names(raft.id, raft.me.disk_id) for each in (raft, leader))
-            )
-            and raft.commit_index >= leader.commit_index - 50
-            for raft in rafts
-        )
+    def _cut(self, fault: Fault, partition: Kind, hosts: Sequence[str]) -> None:
+        network, links = self.loop.network, cut_links(partition, hosts, [each.host for each in self.machines])
+        self._later(fault, network.disturb(network.cut, links))
+
+    def _can_spare_node(self) -> bool:
+        """Returns whether all nodes are voters with their present disks, and have almost all entries."""
+        rafts = [machine.raft for machine in self.machines if machine.raft]
+        leader = next((raft for raft in rafts if raft.state is State.LEADER), None)
+        if leader is None or len(rafts) < len(self.machines) or self.operator.removed:
+            return False
+        servers = [_member(raft, seen_by) for raft in rafts for seen_by in (raft, leader)]
+        lag = leader.commit_index - min(raft.commit_index for raft in rafts)
+        return lag <= 50 and all(server and server.is_voter for server in servers)
 
     def _later(self, fault: Fault, repair: Callable[[], None]) -> None:
         """Ends a fault after its time, or when the world is repaired."""
@@ -231,3 +218,9 @@ class World:
 
         self._repairs[repair] = None
         self.loop.call_later(fault.lasts, end, context=self.loop.outside)
+
+
+def _member(raft: Raft, seen_by: Raft) -> Server | None:
+    """Returns a node's entry in the configuration of ``seen_by``, if it names the node's present disk and address."""
+    server = seen_by.configuration.names(raft.id, raft.me.disk_id)
+    return server if server and server.address == raft.me.address else None

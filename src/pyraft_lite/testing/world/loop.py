@@ -30,6 +30,7 @@ class Process:
         has_lost_power: Its machine told no peer that the process has ended.
         slowness: How much slower its disk is than usual.
         parts: The node's objects that the simulation reads, by name.
+        applied: The entries that its state machine has applied.
         at_end: Close the files and sockets of the process, as the system does.
         remains: The callbacks and tasks of a crashed process. They are kept, since their destructors must not run.
     """
@@ -41,7 +42,7 @@ class Process:
         self.has_lost_power = False
         self.slowness = 1
         self.parts: dict[str, Any] = {}
-        self.log: dict[int, Any] = {}
+        self.applied: list[Any] = []
         self.at_end: list[Callable[[], object]] = []
         self.remains: list[object] = []
         self._context = copy_context()

@@ -50,7 +50,7 @@ class _Raft(Raft):
         process.parts |= {"raft": self, "fsm": fsm}
 
         def record(entry: Entry) -> object:
-            process.log[entry.index] = entry
+            process.applied.append(entry)
             return apply(entry)
 
         fsm.apply = record  # type: ignore[method-assign]
@@ -110,15 +110,8 @@ class Machine:
     """
 
     def __init__(
-        self,
-        loop: NetworkedLoop,
-        programs: Sequence[Program],
-        directory: Path,
-        host: str,
-        peers: Sequence[str],
-        log: dict[int, Entry],
+        self, loop: NetworkedLoop, programs: Sequence[Program], directory: Path, host: str, peers: Sequence[str]
     ) -> None:
-        self.log = log
         self.program, self.newest = programs[0], programs[-1]
         self.host = host
         self.id = self.address
@@ -177,7 +170,6 @@ class Machine:
             return
         process = self.process = Process(self.host)
         self.processes.append(process)
-        process.log = self.log
         config = Config(
             local_id=self.id,
             local_address=self.address,
