@@ -2,14 +2,16 @@
 
 import heapq
 from collections.abc import Callable
+from dataclasses import dataclass
 from random import Random
 from typing import Any
 
 
+@dataclass(eq=False, slots=True)
 class Lifetime:
     """A period to which callbacks belong, such as the time from the start of a node to its crash."""
 
-    is_over = False
+    is_over: bool = False
 
     def bind(self, callback: Callable[..., None]) -> Callable[..., None]:
         """Returns a version of ``callback`` that does nothing once this lifetime is over."""

@@ -33,7 +33,6 @@ class Endpoint(Protocol):
     name: str
     address: str
     lifetime: Lifetime
-    is_running: bool
     host_up: bool
 
     def step(self, event: Event) -> None: ...
@@ -98,7 +97,7 @@ class Network(Generic[E]):
         call = SentRequest(sender.lifetime.bind(sender.step), rpc_id, (sender.address, address), request, state)
         self._open[call] = None
         self._clock.call_later(RPC_TIMEOUT, self._end, call, "deadline exceeded")
-        if receiver is not None and not receiver.is_running and receiver.host_up:
+        if receiver is not None and receiver.lifetime.is_over and receiver.host_up:
             self._clock.call_later(REFUSED_AFTER, self._end, call, "connection refused")
         elif receiver is not None and not self._is_lost(sender.address, address):
             for _ in range(2 if self._random.random() < self.duplication else 1):

@@ -63,13 +63,12 @@ class SimulatedNode:
     """
 
     core: RawNode
-    lifetime: Lifetime
 
     def __init__(self, simulation: Cluster, name: str, address: str, clock_rate: float) -> None:
         self.simulation = simulation
         self.name = name
         self.address = address
-        self.is_running = False
+        self.lifetime = Lifetime(is_over=True)
         self.host_up = True
         self.first_start: events.Form | None = None
         self.is_earlier = False
@@ -81,6 +80,10 @@ class SimulatedNode:
         self._tick_at: float | None = None
         self._planned_crash: tuple[bool, float] | None = None
         self._delayed: list[events.Event] | None = None  # events that arrive during a pause
+
+    @property
+    def is_running(self) -> bool:
+        return not self.lifetime.is_over
 
     def local_time(self) -> float:
         """Returns the time of the node's own clock, which is too fast or too slow."""
@@ -97,7 +100,6 @@ class SimulatedNode:
         """Starts the node, unless it is running."""
         if self.is_running:
             return
-        self.is_running = True
         self.lifetime = Lifetime()
         snapshot = next(iter(self.disk.snapshots), None)
         try:
@@ -126,7 +128,6 @@ class SimulatedNode:
         """Stops the node at once. If its host is up, the other nodes notice it soon."""
         if not self.is_running:
             return
-        self.is_running = False
         self.host_up = host_up
         self.lifetime.is_over = True
         self._planned_crash = None
