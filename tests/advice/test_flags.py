@@ -153,7 +153,7 @@ def test_a_copy_of_a_snapshot_starts_a_cluster(tmp_path, caplog):
         shutil.copytree(tmp_path / "snapshots", first.directory / "snapshots")
         for machine in world.machines:
             machine.start()
-        file = (await printed(world, caplog, r"by a (\S+) that lists only this node"))[1]
+        file = (await printed(world, caplog, r"with a (\S+) that lists only this node"))[1]
         first.kill()
         (first.directory / file).write_text(json.dumps([{"id": first.address, "address": first.address}]))
         first.start()
