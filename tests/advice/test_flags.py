@@ -93,7 +93,7 @@ def test_a_node_of_a_different_cluster_joins_with_an_empty_directory(caplog):
 @pytest.mark.parametrize(
     ("join", "pattern"),
     [
-        (True, r"all listed nodes are empty: begin a cluster with --(\w+)"),
+        (True, r"all listed nodes are empty: bootstrap a cluster with --(\w+)"),
         (True, r"all listed nodes are empty: .* or --(\w+)"),
         (False, r"has no data: use --(\w+) with all nodes"),
     ],
@@ -154,7 +154,7 @@ def test_a_copy_of_a_snapshot_starts_a_cluster(tmp_path, caplog):
         shutil.copytree(tmp_path / "snapshots", first.directory / "snapshots")
         for machine in world.machines:
             machine.start()
-        file = (await printed(world, caplog, r"by a (\S+) that lists only this node"))[1]
+        file = (await printed(world, caplog, r"with a (\S+) that lists only this node"))[1]
         first.kill()
         (first.directory / file).write_text(json.dumps([{"id": first.address, "address": first.address}]))
         first.start()
