@@ -5,20 +5,23 @@ directories of killed nodes, a backup, and copies of the programs that use them.
 """
 
 import asyncio
+import json
 import shutil
 import subprocess
 import sys
 import tarfile
+from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from examples.kv_store import KeyValueStore
-from pyraft_lite import Replicated
+from pyraft_lite import Replicated, idempotency_key
 from pyraft_lite.locks import Locks
 from pyraft_lite.testing import LocalCluster
 from raftexample.pb.example_pb2 import AddWordRequest, AddWordResponse
 from scripts.example_cluster import ExampleCluster, program
-from tests.compat import reminders
+from tests.compat import orders, reminders
+from tests.compat.orders import DuplicateError, Order, Shop
 from tests.compat.reminders import Reminders
 from tests.compat.surface import surface
 from tests.e2e.harness import ALONE
@@ -112,6 +115,21 @@ def record_locks(cluster: LocalCluster) -> None:
     cluster.kill("a")
 
 
+def record_orders(cluster: LocalCluster, release: Path) -> None:
+    """Leaves orders in the snapshot, the backup and the log, and writes their ids to a file."""
+    with Shop.connect(ADDRESS) as shop:
+        with idempotency_key("placed"):
+            ids = {"snapshot": shop.place(Order(name="snapshot"))}
+        with idempotency_key("rejected"), suppress(DuplicateError):
+            shop.place(Order(name="snapshot"))
+        subprocess.run([*program("raftadmin"), ADDRESS, "backup", release / "orders.backup"], check=True)
+        with idempotency_key("logged"):
+            ids["log"] = shop.place(Order(name="log"))
+        subprocess.run([*program("raftadmin"), ADDRESS, "verify"], capture_output=True, check=False)  # Logs a check.
+    cluster.kill("a")
+    (release / "orders.json").write_text(json.dumps(ids, default=str) + "\n")
+
+
 def pack(directory: Path, archive: Path) -> None:
     with tarfile.open(archive, "w:xz") as packed:
         packed.add(directory / "a", "a")
@@ -124,7 +142,8 @@ def main(version: str) -> None:
     release.mkdir(parents=True)
     for name in ("kv_store.py", "grpc_kv_store.py"):
         shutil.copy(EXAMPLES / name, release)
-    shutil.copy(reminders.__file__, release)
+    for module in (orders, reminders):
+        shutil.copy(module.__file__, release)
     with TemporaryDirectory() as directory, ExampleCluster(Path(directory), ["a", "b"]) as cluster:
         record_words(cluster)
         pack(cluster.directory, release / "words.tar.xz")
@@ -140,6 +159,9 @@ def main(version: str) -> None:
     with TemporaryDirectory() as directory, object_cluster(Locks, Path(directory)) as cluster:
         record_locks(cluster)
         pack(cluster.directory, release / "locks.tar.xz")
+    with TemporaryDirectory() as directory, object_cluster(Shop, Path(directory)) as cluster:
+        record_orders(cluster, release)
+        pack(cluster.directory, release / "orders.tar.xz")
 
 
 if __name__ == "__main__":

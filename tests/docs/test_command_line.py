@@ -21,7 +21,7 @@ def test_the_cluster_by_hand_works_as_it_is_written(tmp_path: Path, monkeypatch:
     # The walk-through ends the three nodes; each must end well.
     ends_well = ["wait -n", "wait -n", "wait -n"]
     with kept_ports((50051, 50052, 50053)):
-        output, errors = run([*commands("docs/command-line.md"), *ends_well], tmp_path, patience=240)
+        output, errors = run([*commands("docs/command-line.md"), *ends_well], tmp_path, timeout=240)
     assert HAMMER_LINE.search(output)
     assert "Invoking AddVoter" in errors
     assert (tmp_path / "my-cluster" / "nodeA" / "data.mdb").exists()

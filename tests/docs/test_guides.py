@@ -29,5 +29,5 @@ def test_the_walk_through_works_as_it_is_written(tmp_path: Path, monkeypatch: py
     # Of three nodes it kills the first; the others must end well.
     ends_well = ["kill %2 %3", "wait %2", "wait %3"]
     with kept_ports((50061, 50062, 50063)):
-        output, _ = run([*commands(GUIDE), *ends_well], tmp_path, patience=60)
+        output, _ = run([*commands(GUIDE), *ends_well], tmp_path, timeout=60)
     assert output.splitlines() == ["colour was None, is red", "colour was red, is red"]

@@ -30,7 +30,7 @@ def test_the_failover_of_the_readme_works_as_one_block(tmp_path, monkeypatch, ac
     (tmp_path / ".venv/bin/activate").write_text(activate.format(root=ROOT))
     monkeypatch.setenv("TMPDIR", str(tmp_path / "tmp"))
     with kept_ports((50051, 50052, 50053)):
-        output, errors = run([block, 'test -z "$(jobs -pr)"'], tmp_path, patience=240)
+        output, errors = run([block, 'test -z "$(jobs -pr)"'], tmp_path, timeout=240)
     assert 'best_words:"éénduizend negenhonderdnegenennegentig"' in output
     assert re.search(r"^acknowledged:[1-9].* errors:0$", output, re.MULTILINE)
     assert re.search(r"^leader: .*localhost:5005[23]", errors, re.MULTILINE)
@@ -44,7 +44,7 @@ def test_the_replicated_class_of_the_readme_works(tmp_path: Path, monkeypatch: p
     save_files("README.md", tmp_path)
     monkeypatch.setenv("PATH", f"{ROOT}/.venv/bin", prepend=":")
     with kept_ports((50061, 50062, 50063)):
-        output, _ = run([*shown[2:], "kill $(jobs -p)", "wait"], tmp_path, patience=60)
+        output, _ = run([*shown[2:], "kill $(jobs -p)", "wait"], tmp_path, timeout=60)
     assert output == "jobs waiting: 1\n"
 
 

@@ -46,6 +46,6 @@ def test_the_tutorial_works_as_it_is_written(
     save_files(TUTORIAL, tmp_path)
     with kept_ports((8001, 8002, 8003, 50061, 50062, 50063)):
         script = [quick_pip, *commands(TUTORIAL), f'python -c "{shown}"', "kill $(jobs -p)", "wait"]
-        output, _ = run(script, tmp_path, patience=300)
+        output, _ = run(script, tmp_path, timeout=300)
     seats = [line for line in output.splitlines() if " HTTP/1.1" not in line]
     assert seats[-4:] == ["1000 seats are booked", "Ada has booked seat 1", "1000 seats are booked", "1000"]

@@ -64,10 +64,10 @@ def kept_ports(ports: Sequence[int]) -> Iterator[None]:
         yield
 
 
-def run(script: Sequence[str], directory: Path, patience: float) -> tuple[str, str]:
+def run(script: Sequence[str], directory: Path, timeout: float) -> tuple[str, str]:
     """Runs the lines in a shell with job control; returns stdout and stderr.
 
-    Fails with both if the shell fails, or takes longer than ``patience`` seconds. Kills all processes that it started.
+    Fails with both if the shell fails, or takes longer than ``timeout`` seconds. Kills all processes that it started.
     """
     (directory / "walk-through").write_text("\n".join(["set -me", *script]))
     output, errors = directory / "walk-through.out", directory / "walk-through.err"
@@ -79,7 +79,7 @@ def run(script: Sequence[str], directory: Path, patience: float) -> tuple[str, s
     ended = "did not end"
     try:
         with contextlib.suppress(subprocess.TimeoutExpired):
-            ended = f"ended with {shell.wait(patience)}"
+            ended = f"ended with {shell.wait(timeout)}"
     finally:
         kill_session(shell)
     assert ended == "ended with 0", f"{ended}; stdout:\n{output.read_text()}\nstderr:\n{errors.read_text()}"

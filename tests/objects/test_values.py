@@ -411,3 +411,17 @@ assert found.lists[0] is found.lists[1] and found.lists[-1] is found.by_name["la
 assert not {"pydantic", "attr", "numpy"} & sys.modules.keys()
 """
     subprocess.run([sys.executable, "-c", program], check=True)
+
+
+def test_an_unannotated_value_may_have_the_documented_depth():
+    @dataclass
+    class Box(Replicated):
+        @command
+        def depth(self, value) -> int:
+            return str(value).count("[")
+
+    value = 1
+    for _ in range(99):
+        value = [value]
+    with Box.in_memory() as box:
+        assert box.depth(value) == 99

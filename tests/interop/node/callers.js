@@ -6,7 +6,7 @@ const { createInterface } = require("readline");
 const grpc = require("@grpc/grpc-js");
 
 const CONCURRENCY = 50;
-const PATIENCE = 20_000; // ms
+const CALL_TIMEOUT = 20_000; // ms
 
 const [authority, key, certificate] = ["CA", "KEY", "CERT"].map((name) => readFileSync(process.env[`RAFT_TLS_${name}`]));
 const client = new grpc.Client(process.argv[2], grpc.credentials.createSsl(authority, key, certificate));
@@ -15,7 +15,7 @@ const client = new grpc.Client(process.argv[2], grpc.credentials.createSsl(autho
 function call(size) {
   const metadata = new grpc.Metadata();
   if (size) metadata.set("large", "Z".repeat(size));
-  const deadline = Date.now() + PATIENCE;
+  const deadline = Date.now() + CALL_TIMEOUT;
   const same = (message) => message;
   return new Promise((resolve) => {
     client.makeUnaryRequest("/test.Echo/Echo", same, same, Buffer.from("hello"), metadata, { deadline }, (error) => {

@@ -201,5 +201,5 @@ def check_nesting(data: bytes) -> None:
     level: list[Any] = [top]
     for _ in range(MAX_DEPTH):
         level = [*chain(*(each for each in level if isinstance(each, tuple)))]
-    if level:
+    if any(isinstance(each, tuple) for each in level):
         raise too_deep

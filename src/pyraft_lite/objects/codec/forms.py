@@ -4,12 +4,13 @@ Forms are data, without classes. So a node can announce those of its commands, a
 the forms of a member that runs a different version of the program.
 """
 
-from functools import cached_property
+from functools import cached_property, lru_cache
 from typing import Any, cast
 
 import msgspec
 
-from pyraft_lite.objects.codec.standard import CLASSES, MAPPINGS, SCALARS, SEQUENCES
+from pyraft_lite.objects.codec.encoder import can_pack
+from pyraft_lite.objects.codec.standard import CLASSES, LEAVES, MAPPINGS, NAMES, SCALARS, SEQUENCES
 
 MAX_DEPTH = 100
 """Levels of containers and records in a value."""
@@ -124,6 +125,37 @@ class Shape(msgspec.Struct, array_like=True):
     forms: list[Form] = []
     required: int = 0
     layouts: dict[str, Layout] = {}
+
+
+def encode_shape(shape: Shape) -> bytes:
+    """Encodes a shape for an announcement."""
+    return msgspec.msgpack.encode(_escape(shape))
+
+
+@lru_cache(1024)
+def decode_shape(data: bytes) -> Shape:
+    """Decodes the shape in an announcement."""
+    return msgspec.convert(msgspec.msgpack.decode(data, ext_hook=_unescape), Shape)
+
+
+def _escape(value: Any) -> Any:
+    """Wraps the integers and strings that MessagePack cannot hold. Literals, defaults and flags may have them."""
+    if isinstance(value, msgspec.Struct):
+        value = msgspec.structs.astuple(value)
+    if isinstance(value, list | tuple):
+        return [_escape(each) for each in value]
+    if isinstance(value, dict):
+        return {name: _escape(each) for name, each in value.items()}
+    if can_pack(value):
+        return value
+    write, _ = LEAVES[type(value)]
+    return msgspec.msgpack.Ext(0, msgspec.msgpack.encode([NAMES[type(value)], *write(value)]))
+
+
+def _unescape(code: int, data: memoryview) -> Any:
+    name, *parts = msgspec.msgpack.decode(data)
+    _, read = LEAVES[CLASSES[name]]
+    return read(*parts)
 
 
 class MismatchError(Exception):

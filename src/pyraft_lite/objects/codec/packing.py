@@ -132,7 +132,7 @@ class Packer:
         if isinstance(value, Enum) and value.name in type(value).__members__:
             return self._tagged(option.name, [value.name])
         if isinstance(value, Flag):
-            return self._tagged(option.name, [value.value])
+            return self._tagged(option.name, [self._scalar(value.value)])
         if isinstance(value, Enum) or (layout.is_text and cast(Any, type(value))(str(value)) != value):
             raise MismatchError(f"{value!r:.100} cannot be rebuilt from its name or text: send a plain value")
         if layout.is_text:

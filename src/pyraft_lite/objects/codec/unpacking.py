@@ -122,6 +122,8 @@ class Unpacker:
         layout, kind = self._shape.layouts[option.layout], self._classes and self._classes[option.layout]
         if layout.members is not None:
             (member,) = parts
+            if type(member) is list:  # The value of a flag with more than 64 bits.
+                member = self._unpack(OPEN, member, depth)
             if isinstance(member, int) and layout.bits and (kind or not member & ~layout.bits):
                 return kind(member) if kind else member
             if member not in (option.only or layout.members):

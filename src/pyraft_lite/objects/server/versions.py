@@ -1,12 +1,10 @@
 """What the members of a cluster can run, according to the versions that they have announced."""
 
-from functools import lru_cache
-
 import msgspec
 
 from grpc_lite import system
 from pyraft_lite.objects.codec.arguments import is_exact, split
-from pyraft_lite.objects.codec.forms import MismatchError, Shape
+from pyraft_lite.objects.codec.forms import MismatchError, decode_shape
 from pyraft_lite.objects.errors import UpgradeNeededError
 from pyraft_lite.objects.messages import SWITCHES, WAITS, ClusterVersion, Command, Member
 from pyraft_lite.objects.methods import Method
@@ -15,8 +13,6 @@ from pyraft_lite.runtime import Raft
 
 GRACE_PERIOD = 2.0
 """Seconds in which the first leader expects all members to announce themselves, and downgrades no call for them."""
-
-_decode_shape = lru_cache(1024)(msgspec.msgpack.Decoder(Shape).decode)
 
 
 class Versions:
@@ -67,7 +63,7 @@ class Versions:
                 raise UpgradeNeededError(f"{method.name} is not available until node {each.node} has a newer version")
             if (shape := each.shapes.get(method.name, method.shape)) != method.shape:
                 try:
-                    method.arguments.check_against(_decode_shape(shape), arguments)
+                    method.arguments.check_against(decode_shape(shape), arguments)
                 except MismatchError as error:
                     text = f"node {each.node} has a different version of {method.name}, which cannot decode this call"
                     raise UpgradeNeededError(
