@@ -1,4 +1,4 @@
-# Alert rules for Prometheus, for all jobs whose name begins with "raft"; each job is a cluster.
+# Alert rules for Prometheus, for all jobs whose name starts with "raft". Each job is one cluster.
 groups:
   - name: raft
     rules:
@@ -8,7 +8,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} has no leader: all writes fail"
-          next_step: Start the nodes that are down. If a majority of the voters runs, check the network between them.
+          next_step: Start the nodes that are down. If a majority of the voters is running, check the network between them.
           runbook: runbooks.md#lost-quorum
 
       - alert: RaftQuorumAtRisk
@@ -16,8 +16,8 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} stops if one more voter fails"
-          next_step: Run "raftadmin HOST:PORT status". Restart or replace the failed voters; if there are none, add voters.
+          summary: "{{ $labels.job }} will lose its quorum if one more voter fails"
+          next_step: Run "raftadmin HOST:PORT status". Restart or replace the failed voters. If none has failed, add voters.
           runbook: runbooks.md#lost-machine
 
       - alert: RaftNodeDown
@@ -26,7 +26,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} of {{ $labels.job }} is down"
-          next_step: Read the end of its log, and restart it. If its disk is lost, replace the node.
+          next_step: Check the last lines of the node's log, and restart the node. If its disk is lost, replace the node.
           runbook: runbooks.md#lost-machine
 
       - alert: RaftFollowerLags
@@ -34,21 +34,21 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.peer }} of {{ $labels.job }} lacks {{ $value }} entries"
-          next_step: Check its disk, its CPU, and its network to the leader.
+          summary: "{{ $labels.peer }} of {{ $labels.job }} is {{ $value }} entries behind the leader"
+          next_step: Check the follower's disk and CPU, and the network between it and the leader.
 
       - alert: RaftLeaderChangesOften
         expr: sum by (job) (increase(raft_elections_won_total{cause!="leadership transfer"}[15m])) > 5
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }} has changed its leader {{ $value | humanize }} times in 15 minutes"
-          next_step: Look for an overloaded machine, a slow disk or a bad network. On slow networks, raise --election_timeout.
+          summary: "{{ $labels.job }} has changed leaders {{ $value | humanize }} times in 15 minutes"
+          next_step: Look for an overloaded machine, a slow disk or an unreliable network. On slow networks, raise --election_timeout.
 
       - alert: RaftDiskFull
         expr: raft_disk_full == 1
         labels: {severity: critical}
         annotations:
-          summary: "The disk of {{ $labels.instance }} is full, so it refuses writes"
+          summary: "The disk of {{ $labels.instance }} is full, so the node rejects writes"
           next_step: Free space, or enlarge the disk. In the node's directory, delete only damaged-* and old backups in diverged/. The node resumes by itself.
           runbook: runbooks.md#full-disk
 
@@ -56,15 +56,15 @@ groups:
         expr: max by (job) (raft_idempotency_keys / raft_idempotency_keys_limit) > 0.8
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }} keeps {{ $value | humanizePercentage }} of the idempotency keys that it has room for"
-          next_step: Use keys only for commands that need them. At the limit, calls with new keys fail until older keys expire.
+          summary: "{{ $labels.job }} has reached {{ $value | humanizePercentage }} of its limit on idempotency keys"
+          next_step: Use idempotency keys only for commands that need them. At the limit, calls with new keys fail until older keys expire.
 
       - alert: RaftDiskHangs
         expr: raft_disk_hangs == 1
         labels: {severity: critical}
         annotations:
-          summary: "The disk of {{ $labels.instance }} hangs, so it stores nothing"
-          next_step: Check the disk and the kernel's log. If the disk does not recover, replace the node.
+          summary: "The disk of {{ $labels.instance }} is hung, so the node cannot store anything"
+          next_step: Check the disk and the kernel log. If the disk does not recover, replace the node.
           runbook: runbooks.md#hung-disk
 
       - alert: RaftDiskSlow
@@ -72,16 +72,16 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "1 % of the writes of {{ $labels.instance }} take longer than {{ $value | humanizeDuration }}"
-          next_step: Look for other programs that use the disk, or move the data to a faster one.
+          summary: "1% of the disk writes on {{ $labels.instance }} take longer than {{ $value | humanizeDuration }}"
+          next_step: Look for other programs that use the disk, or move the data to a faster disk.
 
       - alert: RaftSnapshotsFail
         expr: raft_snapshot_failed == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot take snapshots, so its log grows"
-          next_step: Run "raftadmin HOST:PORT status" for the reason, and remove it. The node tries again by itself.
+          summary: "{{ $labels.instance }} cannot take snapshots, so its log keeps growing"
+          next_step: Run "raftadmin HOST:PORT status" to find the cause, and fix it. The node retries automatically.
 
       - alert: RaftSnapshotTransfersFail
         expr: max by (job, peer) (raft_snapshot_transfer_failed) == 1
@@ -89,10 +89,10 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.peer }} of {{ $labels.job }} cannot receive the snapshot that it needs"
-          next_step: Run "raftadmin HOST:PORT status" for the reason, and remove it. The leader tries again by itself.
+          next_step: Run "raftadmin HOST:PORT status" to find the cause, and fix it. The leader retries automatically.
 
       - alert: RaftStateDiffers
-        # While the node differs, and for 15 minutes after the difference was found: a repair can be faster than a scrape.
+        # Fires while the node is diverged, and for 15 minutes after the divergence was found, since a repair can finish between two scrapes.
         expr: raft_state_difference_age_seconds{rollout="false"} < 900
         labels: {severity: warning}
         annotations:
@@ -101,14 +101,14 @@ groups:
           runbook: runbooks.md#diverged-node
 
       - alert: RaftCertificateExpires
-        # Within two weeks, and within the last sixth of its lifetime.
+        # Fires if the certificate expires within two weeks and is in the last sixth of its lifetime.
         expr: |
           tls_certificate_expiry_timestamp_seconds - time()
           < clamp_max((tls_certificate_expiry_timestamp_seconds - tls_certificate_start_timestamp_seconds) / 6, 14 * 86400)
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-          next_step: Replace its files. The node uses the new ones without a restart; if not, its log says why.
+          next_step: Replace the certificate and its key. The node loads them without a restart, or logs why it cannot.
           runbook: runbooks.md#expired-certificate
 
       - alert: RaftCallsRefused
@@ -116,14 +116,14 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} refuses {{ $value | humanize }} calls a second with {{ $labels.code }}"
-          next_step: "PERMISSION_DENIED: the log of the node names the clients. RESOURCE_EXHAUSTED: reduce the load."
+          summary: "{{ $labels.instance }} is rejecting {{ $value | humanize }} calls per second with {{ $labels.code }}"
+          next_step: "For PERMISSION_DENIED, the node's log names the rejected clients. For RESOURCE_EXHAUSTED, reduce the load."
 
       - alert: RaftHandshakesFail
         expr: rate(tls_failed_handshakes_total[5m]) > 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanize }} clients a second fail to connect to {{ $labels.instance }} with TLS"
-          next_step: The log of the node names the clients and the reasons. Check their certificates.
+          summary: "{{ $value | humanize }} TLS handshakes per second are failing on {{ $labels.instance }}"
+          next_step: The node's log names the clients and the reasons. Check the certificates of those clients.
           runbook: runbooks.md#expired-certificate
