@@ -8,6 +8,7 @@ from dataclasses import fields, replace
 from functools import partial
 from inspect import unwrap
 from typing import Any
+from unittest.mock import patch
 
 from grpc_lite.client.channel import Channel
 from pyraft_lite.clients.leader_channel import LeaderChannel
@@ -161,6 +162,22 @@ async def kill_unheard(world: World, machine: Machine) -> None:
     network.break_connections(machine.host)
     await asyncio.sleep(0)
     end_cut()
+
+
+async def until(condition: Callable[[], object]) -> None:
+    """Waits for a state that is too brief for polling. Checks the condition whenever virtual time is about to pass."""
+    loop, reached = asyncio.get_running_loop(), asyncio.Event()
+    select = loop.select
+
+    def check(timeout: float | None) -> object:
+        if timeout and condition():
+            reached.set()
+            timeout = 0
+        return select(timeout)
+
+    with patch.object(loop, "select", check):
+        async with asyncio.timeout(RECOVERY_TIMEOUT):
+            await reached.wait()
 
 
 async def elected(world: World, *others: Machine) -> Machine:

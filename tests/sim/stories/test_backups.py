@@ -23,9 +23,13 @@ from pyraft_lite.storage.backups import open_backup
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
 from pyraft_lite.testing.world.machines import Machine
-from tests.sim.stories.harness import changed
+from tests.sim.stories.harness import changed, until
+from tests.sizes import size
 
 NODE = partial(serving.run, Counter)
+
+LONG_WAIT = size(7, 60)
+"""Seconds in which no cluster may form. Empty nodes would bootstrap one after three."""
 
 
 async def add(world: World, times: int = 1) -> int:
@@ -40,13 +44,6 @@ async def back_up(world: World, file: Path) -> int:
     with open_backup(file) as (_, state):
         machine.restore(state)
     return machine.state.value
-
-
-async def until(condition) -> None:
-    """Waits for a state that lasts less than a millisecond."""
-    async with asyncio.timeout(60):
-        while not condition():  # noqa: ASYNC110  # No event tells.
-            await asyncio.sleep(0.0002)
 
 
 def wipe(machine: Machine, **options) -> None:
@@ -70,7 +67,7 @@ def test_a_first_node_with_a_forgotten_flag_waits_for_its_cluster(tmp_path, is_m
             machine.kill()
         wipe(first, restore=tmp_path / ("missing" if is_missing else "saved"))
         first.start()
-        await asyncio.sleep(60)
+        await asyncio.sleep(LONG_WAIT)
         assert (first.raft.last_index, first.fsm.state.value) == (0, 0)
         await world.form()
         assert await add(world) == 22
@@ -88,7 +85,7 @@ def test_no_empty_cluster_forms_while_the_node_with_the_backup_is_late(tmp_path)
             wipe(machine)
             machine.start()
         wipe(last, restore=tmp_path / "saved")
-        await asyncio.sleep(30)
+        await asyncio.sleep(LONG_WAIT)
         await world.form()
         assert await add(world) == 4
 
@@ -104,7 +101,7 @@ def test_different_backups_are_an_error_until_the_operator_chooses(tmp_path, cap
         for machine, name in zip(world.machines, ("older", "newer", "newer"), strict=True):
             wipe(machine, restore=tmp_path / name)
             machine.start()
-        await asyncio.sleep(30)
+        await asyncio.sleep(LONG_WAIT)
         assert [each.raft.last_index for each in world.machines] == [0, 0, 0]
         assert all("different backups" in each.raft.waits_for for each in world.machines)
         wipe(world.machines[0])
@@ -133,7 +130,7 @@ def test_a_backup_that_is_replaced_while_it_is_staged_is_not_restored(tmp_path):
     assert "saved was replaced by a different backup" in str(error["exception"])
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(size(4, 12)))
 def test_a_restore_survives_a_crash_at_any_step(tmp_path, seed):
     random = Random(seed)
 
@@ -158,11 +155,11 @@ def test_a_restore_survives_a_crash_at_any_step(tmp_path, seed):
 
 
 @pytest.mark.parametrize("kills_leader", [False, True])
-def test_a_follower_survives_an_interrupted_snapshot(tmp_path, kills_leader):
+def test_a_follower_survives_an_interrupted_snapshot(tmp_path, kills_leader, caplog):
     async def story(world: World) -> None:
         await world.form()
         async with KeyValueStore.connect(world.target) as store:
-            await store.put("large", "x" * 3_000_000)
+            await store.put("large", "x" * size(1_000_000, 3_000_000))
         await save(world.target, None, 10, tmp_path / "saved")
         first, second, _ = world.machines
         for machine in world.machines:
@@ -177,6 +174,7 @@ def test_a_follower_survives_an_interrupted_snapshot(tmp_path, kills_leader):
 
     program = partial(serving.run, KeyValueStore)
     assert not play(story, [program]).loop.errors
+    assert "the transfer was interrupted" in caplog.text
 
 
 def test_a_backup_of_another_program_leaves_the_listed_nodes_empty(tmp_path):

@@ -37,6 +37,10 @@ from tests.sim.stories.depot_harness import (
     unable_to_load,
 )
 from tests.sim.stories.harness import elected, operate
+from tests.sizes import size
+
+LONG_WAIT = size(5, 30)
+"""Seconds for several rounds of checks, and for a repair."""
 
 # -- G12: differences are found ---------------------------------------------------------------------------------------
 
@@ -78,7 +82,7 @@ def test_digests_count_only_in_the_term_of_their_check():
 async def test_an_idle_cluster_writes_nothing(world, depot):
     await asyncio.sleep(3)
     before = world.leader.raft.last_index
-    await asyncio.sleep(20)
+    await asyncio.sleep(LONG_WAIT)
     assert world.leader.raft.last_index == before
 
 
@@ -90,7 +94,7 @@ async def test_a_follower_that_cannot_store_checks_asks_for_none(world, depot):
         follower.start()
         await asyncio.sleep(5)
         before = world.leader.raft.last_index
-        await asyncio.sleep(20)
+        await asyncio.sleep(LONG_WAIT)
         assert world.leader.raft.last_index == before
 
 
@@ -140,8 +144,9 @@ async def test_a_round_of_many_slices_survives_transfers(world, depot):
 
 @story()
 async def test_a_start_skips_old_checks_but_not_the_last(world, depot):
+    checks = size(30, 100)
     await depot.fill(300)
-    for number in range(1, 100):
+    for number in range(1, checks):
         await depot.order(number)
         await asyncio.sleep(1)
     await depot.draw(1)
@@ -153,16 +158,19 @@ async def test_a_start_skips_old_checks_but_not_the_last(world, depot):
             await asyncio.sleep(1)
         for machine in world.machines:
             machine.kill()
-    with patch.object(comparison.Round, "advance", autospec=True, side_effect=comparison.Round.advance) as advance:
+    with (
+        patch.object(comparison, "CURRENT", size(16, comparison.CURRENT)),
+        patch.object(comparison.Round, "advance", autospec=True, side_effect=comparison.Round.advance) as advance,
+    ):
         follower.start()
         await world.wait_for(lambda: outcome(follower) is Outcome.DIFFERENT)
-    assert advance.call_count < 50
+    assert advance.call_count < checks / 2
 
 
 @story(state_checks="report")
 async def test_report_changes_nothing(world, depot):
     await depot.draw(1)
-    await asyncio.sleep(30)
+    await asyncio.sleep(LONG_WAIT)
     assert len({*map(contents, world.machines)}) == 3
     assert [outcome(each) for each in world.followers] == [Outcome.DIFFERENT] * 2
     assert (await status(world)).health == ClusterResponse.DEGRADED
@@ -178,7 +186,7 @@ def test_off_writes_no_checks_and_never_says_equal():
         async with Depot.connect(world.target) as depot:
             await depot.draw(1)
             before = world.leader.raft.last_index
-            await asyncio.sleep(10)
+            await asyncio.sleep(LONG_WAIT)
             assert world.leader.raft.last_index == before
             assert {*map(outcome, world.machines)} == {Outcome.NOT_COMPARED}
             with pytest.raises(CommandError, match="interrupted"):
@@ -200,10 +208,12 @@ async def test_a_repaired_node_has_the_responses_of_the_leader(world, depot):
 
 @story()
 async def test_commands_run_once_across_repairs_which_back_off(world, depot):
+    count = size(30, 150)
+
     async def order(first):
-        for number in range(first, first + 150):
+        for number in range(first, first + count):
             await depot.order(number)
-            await asyncio.sleep(0.008)
+            await asyncio.sleep(1.2 / count)
 
     async def fetch_slowly(fetch, *arguments, **keywords):
         found = await fetch(*arguments, **keywords)
@@ -215,23 +225,24 @@ async def test_commands_run_once_across_repairs_which_back_off(world, depot):
         repair._fetch = partial(fetch_slowly, repair._fetch)
     for number in range(1, 4):
         await depot.draw(number)
-        await asyncio.gather(order(1000 * number), order(1000 * number + 150))
+        await asyncio.gather(order(1000 * number), order(1000 * number + count))
     await converge(world)
     assert [{*each.orders.values()} for each in states(world)] == [{1}] * 3
-    assert len(world.leader.fsm.state.orders) == 901
+    assert len(world.leader.fsm.state.orders) == 6 * count + 1
     assert not [x for each in world.followers for x in each.differences if "orders" in x.fields]
 
 
 @story()
 async def test_a_node_that_keeps_diverging_keeps_three_backups(world, depot):
-    for number in range(120):
+    draws = size(40, 120)
+    for number in range(draws):
         await depot.draw(number)
         await asyncio.sleep(0.5)
     follower = world.followers[0]
     assert 4 < findings(follower).count < 12
     first, *latest = saved_states(follower)
     assert len(first.tickets) < 5
-    assert [len(each.tickets) > 30 for each in latest] == [True, True]
+    assert [len(each.tickets) > draws / 4 for each in latest] == [True, True]
 
 
 @story()
@@ -292,7 +303,7 @@ async def test_a_node_that_lacks_a_field_is_no_source(world, depot):
     await depot.order(1)
     first.fsm.state.notes.append("as if by a changed command")
     second.upgrade()
-    await asyncio.sleep(30)
+    await asyncio.sleep(2 * LONG_WAIT)
     assert second.fsm.state.notes == first.fsm.state.notes != []
     assert (len(second.differences), old.differences) == (1, [])
 

@@ -18,12 +18,14 @@ from pyraft_lite.testing.world.cluster import World
 from pyraft_lite.testing.world.machines import Machine
 from raftexample.pb.example_pb2 import AddWordsRequest, AddWordsResponse
 from raftexample.pb.example_pb2_grpc import ExampleStub
+from tests import sizes
 from tests.sim.stories.harness import (
     check_words,
     elected,
     members,
     play_tracker,
     tracker,
+    until,
     wait_for_more,
     writers,
 )
@@ -36,7 +38,7 @@ def lose_disk(machine: Machine) -> None:
     shutil.rmtree(machine.directory, ignore_errors=True)
 
 
-@pytest.mark.parametrize(("size", "seed"), [(3, 0), (3, 1), (3, 2), (5, 3)])
+@pytest.mark.parametrize(("size", "seed"), sizes.size([(3, 0)], [(3, 0), (3, 1), (3, 2), (5, 3)]))
 def test_nodes_form_one_cluster_although_each_is_killed_meanwhile(size: int, seed: int) -> None:
     """A minority loses its disks, too."""
     dice = Random(seed)
@@ -139,12 +141,12 @@ def test_a_node_killed_while_it_joins_does_so_after_its_next_start() -> None:
             LeaderChannel(world.target) as channel,
             LeaderStream[AddWordsRequest, AddWordsResponse](channel, ExampleStub(channel).AddWords) as stream,
         ):
-            await stream.send(AddWordsRequest(words=map(str, range(500))))
+            await stream.send(AddWordsRequest(words=map(str, range(100))))
         world.machines.append(new)
         follower = next(each for each in world.followers if each is not new)
         new.program = tracker(peers=(), join=(follower.address,))
         new.start()
-        await world.wait_for(lambda: new.raft and new.raft.last_index > 9)
+        await until(lambda: new.raft and new.raft.last_index > 9)
         new.kill()
         await asyncio.sleep(15)  # So the leader gives up adding it.
         assert new.address not in members(follower)

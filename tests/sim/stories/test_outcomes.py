@@ -3,6 +3,7 @@
 import asyncio
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import product
 from unittest.mock import patch
 
 import grpc
@@ -21,6 +22,7 @@ from pyraft_lite.objects.server.versions import Versions
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
 from tests.sim.stories.harness import operate
+from tests.sizes import size
 
 
 @dataclass
@@ -50,6 +52,9 @@ class Bank(Replicated):
 
 NODE = partial(serving.run, Bank)
 
+LATE = 2.0
+"""Seconds after which an abandoned request reaches the leader."""
+
 
 def delay_requests(delays: dict[bytes, float]):
     """Lets requests that contain a text reach the leader late, as a proxy may: also after their clients gave up."""
@@ -65,9 +70,11 @@ def delay_requests(delays: dict[bytes, float]):
     return patch.object(ObjectService, "commands", receive)
 
 
-@pytest.mark.parametrize("ask", ["times", "audit"])
-@pytest.mark.parametrize("give_up", ["timeout", "cancel"])
-@pytest.mark.parametrize("first_format", [False, True])
+CASES = [*product(["times", "audit"], ["timeout", "cancel"], [False, True])]
+ALL_PAIRS = [CASES[number] for number in (0, 3, 5, 6)]
+
+
+@pytest.mark.parametrize(("ask", "give_up", "first_format"), size(ALL_PAIRS, CASES))
 def test_the_next_call_settles_an_unknown_outcome(ask, give_up, first_format, monkeypatch):
     """Also while an earlier command of the client is in flight, so that its next command confirms nothing."""
 
@@ -84,7 +91,7 @@ def test_the_next_call_settles_an_unknown_outcome(ask, give_up, first_format, mo
             if not await getattr(bank, ask)("rent"):
                 await bank.pay("rent")
             await earlier
-            await asyncio.sleep(20)
+            await asyncio.sleep(LATE)
             assert sorted(world.leader.fsm.state.paid) == ["first", "rent", "slow"]
             assert world.leader.fsm.version is (min if first_format else max)(ClusterVersion)
 
@@ -92,7 +99,7 @@ def test_the_next_call_settles_an_unknown_outcome(ask, give_up, first_format, mo
 
     if first_format:
         monkeypatch.setattr(Versions, "adopt", stay)
-    with delay_requests(delays := {b"slow": 3, b"rent": 6}):
+    with delay_requests(delays := {b"slow": LATE / 2, b"rent": LATE}):
         play(story, [NODE])
 
 
@@ -130,10 +137,10 @@ def test_a_query_right_after_a_cancellation_settles_the_outcome():
             paying.cancel()
             delays.clear()
             assert await bank.times("rent") == 0
-            await asyncio.sleep(10)
+            await asyncio.sleep(LATE)
             assert world.leader.fsm.state.paid == ["first"]
 
-    with delay_requests(delays := {b"rent": 6}):
+    with delay_requests(delays := {b"rent": LATE}):
         play(story, [NODE])
 
 
@@ -160,10 +167,10 @@ def test_an_abandoned_command_that_the_leader_lacks_is_settled_too(with_known):
             delays.clear()
             assert await bank.times("rent") == 0
             await announce(audit=1, pay=1)
-            await asyncio.sleep(10)
+            await asyncio.sleep(LATE)
             assert await bank.pay("next") == 2
 
-    with delay_requests(delays := {b"rent": 6}):
+    with delay_requests(delays := {b"rent": LATE}):
         play(story, [NODE])
 
 

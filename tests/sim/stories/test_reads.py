@@ -15,6 +15,7 @@ from grpc_lite.client.channel import Channel
 from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.status import CallError
 from pyraft_lite.clients.leader_channel import LeaderChannel
+from pyraft_lite.core import State
 from pyraft_lite.core.errors import NotLeaderError, TransferInProgressError
 from pyraft_lite.runtime import Raft
 from pyraft_lite.sim.linearizability import NotLinearizable, Operation, check
@@ -22,6 +23,7 @@ from pyraft_lite.sim.models import CompareAndSet, Get, KeyValue, Put
 from pyraft_lite.testing.simulation import Run, play
 from pyraft_lite.testing.world.cluster import World
 from tests.sim.stories.harness import elected, operate, program
+from tests.sizes import size
 
 Input = Get | Put | CompareAndSet
 
@@ -81,6 +83,7 @@ def newest(history: History, key: str) -> object:
     return None
 
 
+@pytest.mark.usefixtures("short_runs")
 @pytest.mark.parametrize(("seed", "lease_reads"), [(2, False), (3, True)])
 def test_what_clients_see_through_faults_is_linearizable(seed: int, lease_reads: bool) -> None:
     history, acknowledged = History(), {}
@@ -90,12 +93,20 @@ def test_what_clients_see_through_faults_is_linearizable(seed: int, lease_reads:
         async with LeaderChannel(target) as channel:
             yield target.split(","), channel
 
+    def restart_leaders() -> None:
+        for machine in run.world.machines:
+            if machine.raft and machine.raft.state is State.LEADER:
+                machine.kill()
+                machine.start()
+
     async def use(client: tuple[list[str], LeaderChannel], random: Random) -> None:
         addresses, channel = client
         key, value = random.choice(SHARED_KEYS), f"{random.random()}"
         draw = random.choices([Get(key), Put(key, value), CompareAndSet(key, newest(history, key), value)], [4, 2, 3])
         with suppress(CallError):
             leader = await channel.wait_ready(1)  # Its calls are not repeated.
+            if len(acknowledged) > 20 and not history.outcomes["unknown"]:  # Random faults may miss all calls.
+                run.world.loop.call_later(0.001, restart_leaders, context=run.world.loop.outside)
             await history.call(leader, draw[0], timeout=1)
             if await history.call(leader, Put(value, value), timeout=1):
                 acknowledged[value] = value
@@ -111,7 +122,7 @@ def test_what_clients_see_through_faults_is_linearizable(seed: int, lease_reads:
     assert check(KeyValue(), [*history.operations, *final]) is None
     outputs = [(type(each.input), each.output) for each in history.operations]
     assert {(CompareAndSet, True), (CompareAndSet, False)} <= {*outputs}
-    assert len(acknowledged) > 100
+    assert len(acknowledged) > size(50, 100)
     assert history.outcomes["unknown"], "no call was under way when a node died"
 
 

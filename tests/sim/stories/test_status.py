@@ -6,8 +6,8 @@ import itertools
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
 from pyraft_lite.testing.simulation import play
 from tests.advice.test_flags import start, status, wait_until_healthy
-from tests.sim.stories.harness import changed, remove
-from tests.sim.stories.test_backups import NODE, add, back_up, until, wipe
+from tests.sim.stories.harness import changed, remove, until
+from tests.sim.stories.test_backups import LONG_WAIT, NODE, add, back_up, wipe
 
 
 def isolate(world, machine):
@@ -74,7 +74,7 @@ def test_a_node_that_was_restored_alone_is_not_healthy_while_listed_nodes_wait(t
         reconnect = isolate(world, second)
         start(first, restore=tmp_path / "saved")
         start(second, peers=world.target)
-        await asyncio.sleep(30)
+        await asyncio.sleep(LONG_WAIT)
         found = await status(world.target)
         assert (found.health, "healthy" in found.verdict) == (ClusterResponse.DEGRADED, False)
         assert f"{second.address} is no member: waiting for the listed nodes" in found.verdict

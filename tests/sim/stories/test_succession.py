@@ -6,7 +6,7 @@ from unittest.mock import patch
 
 import pytest
 
-from pyraft_lite import CommandError, OutcomeUnknownError
+from pyraft_lite import CommandError, OutcomeUnknownError, call_timeout
 from pyraft_lite.node.node import STOP_TIMEOUT
 from pyraft_lite.objects.messages import ClusterVersion, Member
 from pyraft_lite.objects.server import serving
@@ -28,7 +28,8 @@ from tests.sim.stories.depot_harness import (
     story,
     unable_to_load,
 )
-from tests.sim.stories.harness import operate, remove
+from tests.sim.stories.harness import operate, remove, until
+from tests.sizes import size
 
 # -- G14: a node that differs does not win ----------------------------------------------------------------------------
 
@@ -181,7 +182,7 @@ async def test_a_node_that_interrupted_what_the_leader_finished_never_wins(world
         await depot.migrate(1, [each.host for each in followers])
         await asyncio.sleep(3)
         leader.kill()
-    with pytest.raises((OutcomeUnknownError, TimeoutError)):
+    with pytest.raises((OutcomeUnknownError, TimeoutError)), call_timeout(size(8, 30)):
         await depot.order(1)
     assert "--max_command_time" in (await status(world)).verdict
     leader.start()
@@ -219,8 +220,7 @@ async def test_a_stop_during_a_transfer_leaves_the_state(world, depot):
     leader = world.leader
     ticket = await depot.draw(1)
     transferring = asyncio.create_task(operate(world.target, "LeadershipTransfer"))
-    while leader.raft.guard.leadership.is_open:  # noqa: ASYNC110 - no event reports it
-        await asyncio.sleep(0.0005)
+    await until(lambda: not leader.raft.guard.leadership.is_open)
     await stop(world, leader)
     await asyncio.gather(transferring, return_exceptions=True)
     await depot.order(1)

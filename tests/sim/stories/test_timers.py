@@ -18,7 +18,7 @@ from pyraft_lite.pb.raft_status_pb2 import ClusterRequest, ClusterResponse
 from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
-from tests.sim.stories.harness import operate
+from tests.sim.stories.harness import operate, until
 
 
 def test_a_clock_that_was_ahead_for_a_moment_does_not_stop_the_timers() -> None:
@@ -111,8 +111,7 @@ def test_a_voter_that_dies_before_it_announces_its_version_stops_no_timer() -> N
     async def story(world: World) -> None:
         *others, last = world.machines
         world.start((), 0.0)
-        while not (others[0].raft and others[0].raft.last_index):  # noqa: ASYNC110  # No event tells.
-            await asyncio.sleep(0.0005)
+        await until(lambda: others[0].raft and others[0].raft.last_index)
         last.kill()
         await world.wait_for(lambda: others[0].fsm.state.ticks > 2)
         assert last.address not in others[0].fsm.members
