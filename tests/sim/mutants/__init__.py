@@ -22,11 +22,9 @@ _MODULES = (
     *(nodes, guarantees, divergence),
 )
 
-MUTANTS: dict[str, Mutant] = {
-    mutant.name: mutant
-    for module in _MODULES
-    for mutant in vars(module).values()
-    if isinstance(mutant, Mutant) and mutant.budget
-}
+ALL_MUTANTS = [mutant for module in _MODULES for mutant in vars(module).values() if isinstance(mutant, Mutant)]
 
-__all__ = ["MUTANTS", "Mutant"]
+MUTANTS: dict[str, Mutant] = {mutant.name: mutant for mutant in ALL_MUTANTS if mutant.budget}
+"""The mutants that random seeds must find. Each of the others has a test that steers the simulation to it."""
+
+__all__ = ["ALL_MUTANTS", "MUTANTS", "Mutant"]
