@@ -10,8 +10,10 @@ import pytest
 
 from pyraft_lite.core import State
 from pyraft_lite.core.configuration import ChangeCommand
+from tests.sim import steering
 from tests.sim.mutants import Mutant, clusters
 from tests.sim.steering import Cluster
+from tests.sizes import size
 
 Trace = Callable[[int], None]
 TRACES: list[tuple[Trace, Mutant]] = []
@@ -367,6 +369,12 @@ def recover_two_of_five(seed: int, times: int = 1) -> None:
 
 
 # -- the tests ---------------------------------------------------------------------------------------------------------
+
+
+@pytest.fixture(autouse=True)
+def short_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Many bugs show as a timeout. Both tests use the same one, so a correct core is known to meet it."""
+    monkeypatch.setattr(steering, "CONDITION_TIMEOUT", size(15.0, steering.CONDITION_TIMEOUT))
 
 
 def name(value: object) -> str:

@@ -1,5 +1,6 @@
 """Clusters with a voter that has lost its disk (R2), and with full disks (R18)."""
 
+from dataclasses import replace
 from itertools import permutations
 from random import Random
 
@@ -12,11 +13,12 @@ from pyraft_lite.sim import Profile, Simulation
 from pyraft_lite.sim.clock import VirtualClock
 from pyraft_lite.sim.disk import Disk
 from pyraft_lite.sim.invariants import Step
+from tests.sizes import size
 
 QUIET = Profile(voters=3, spares=0, settings=Settings(), duration=20, settle=10, transfers=0, changes=0, snapshots=0)
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", range(size(1, 5)))
 def test_a_wiped_voter_does_not_complete_a_quorum_that_forgets_acknowledged_writes(seed: int) -> None:
     """Only the leader and one follower have the latest writes. The follower loses its disk and the leader is down."""
     simulation = Simulation(seed, QUIET, only=[])
@@ -47,7 +49,7 @@ def test_a_wiped_voter_does_not_complete_a_quorum_that_forgets_acknowledged_writ
     assert simulation.run().acknowledged
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", range(size(1, 5)))
 def test_writes_go_on_after_the_leaders_disk_is_full(seed: int) -> None:
     """Another node leads at once, and keeps the leadership."""
     leaders: list[str] = []
@@ -55,7 +57,7 @@ def test_writes_go_on_after_the_leaders_disk_is_full(seed: int) -> None:
     def observe(step: Step) -> None:
         leaders.extend(step.node.name for change in step.effects_of(RoleChanged) if change.state is State.LEADER)
 
-    simulation = Simulation(seed, QUIET, only=[], observer=observe)
+    simulation = Simulation(seed, size(replace(QUIET, duration=9, settle=5), QUIET), only=[], observer=observe)
     acknowledged = simulation.oracle.acknowledged
 
     def fill_disk() -> None:

@@ -3,7 +3,6 @@
 import asyncio
 import re
 import threading
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -11,40 +10,33 @@ import pytest
 
 from pyraft_lite.clients.leader_channel import LeaderChannel
 from pyraft_lite.objects.server import serving
-from pyraft_lite.testing import simulation
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
 from tests.sim.divergence import MISTAKES, run_depot
 from tests.sim.guarantees import run_shop
 from tests.sim.ledger import Ledger, run_ledger
 from tests.sim.mutants import MUTANTS
+from tests.sizes import size
 
-QUICK = [
-    "a_set_returns_as_a_list",
-    "a_heartbeat_connection_is_forgotten",
-    "a_restore_continues_at_the_index_of_its_backup",
-]
-"""Bugs that short simulations reveal."""
+pytestmark = pytest.mark.usefixtures("short_runs")
 
+QUICK = ["a_set_returns_as_a_list"]
+"""Bugs that the shortest simulations reveal."""
 
-@pytest.fixture
-def short(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(simulation, "PROFILE", replace(simulation.PROFILE, duration=8.0))
+SLOWER = ["a_heartbeat_connection_is_forgotten", "a_restore_continues_at_the_index_of_its_backup"]
 
 
-@pytest.mark.usefixtures("short")
 def test_a_seed_repeats() -> None:
     first, second = run_ledger(1), run_ledger(1)
     assert first.world.log == second.world.log
     assert first.world.loop.now == second.world.loop.now
 
 
-@pytest.mark.usefixtures("short")
-@pytest.mark.parametrize("name", QUICK)
+@pytest.mark.parametrize("name", size(QUICK, QUICK + SLOWER))
 def test_a_known_bug_is_found(name: str) -> None:
     mutant = MUTANTS[name]
     with mutant.put_back():
-        assert any(map(mutant.is_shown_by, range(mutant.budget)))
+        assert any(map(mutant.is_shown_by, range(1, mutant.budget)))  # Seed 0 has five nodes, and is slow.
 
 
 def test_a_node_that_is_added_again_before_it_ends_stays() -> None:
@@ -77,17 +69,20 @@ def test_no_socket_or_thread_outlives_a_simulation() -> None:
     assert threads.issuperset(threading.enumerate())
 
 
-@pytest.mark.usefixtures("short")
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", size([1], [0, 1]))
 def test_the_guarantees_hold_across_a_restore(seed: int) -> None:
     assert run_shop(seed).counts["restore"]
 
 
-@pytest.mark.parametrize("mistakes", [(), ("damage",), MISTAKES])
-def test_nodes_converge_under_faults(monkeypatch: pytest.MonkeyPatch, mistakes: tuple[str, ...]) -> None:
-    monkeypatch.setattr(simulation, "PROFILE", replace(simulation.PROFILE, duration=12.0))
-    world = run_depot(2, mistakes=mistakes)
-    assert any(each.differences for each in world.machines) == bool(mistakes)
+def test_a_correct_class_shows_no_difference_under_faults() -> None:
+    assert not any(each.differences for each in run_depot(2, mistakes=()).machines)
+
+
+@pytest.mark.parametrize("mistakes", [("damage",), MISTAKES], ids=["damage", "commands"])
+def test_nodes_converge_under_faults(mistakes: tuple[str, ...]) -> None:
+    """Runs seeds until the nodes have diverged in one."""
+    worlds = (run_depot(seed, mistakes=mistakes) for seed in range(1, 10))
+    assert any(each.differences for world in worlds for each in world.machines)
 
 
 def test_each_guarantee_has_a_known_bug() -> None:

@@ -1,5 +1,6 @@
 """Whole nodes under simulation: upgrades of a replicated class, and the word tracker with its streams."""
 
+import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
@@ -15,6 +16,12 @@ from pyraft_lite.testing.simulation import Run
 from raftexample.pb.example_pb2 import AddWordRequest, AddWordsRequest, AddWordsResponse
 from raftexample.pb.example_pb2_grpc import ExampleStub
 from tests.sim.stories.harness import tracker
+from tests.sizes import size
+
+pytestmark = pytest.mark.usefixtures("short_runs")
+
+SEEDS = size([1], [0, 1])
+"""Seed 0 has five nodes, seed 1 has three."""
 
 
 @dataclass
@@ -49,14 +56,21 @@ class Tally(Replicated):  # type: ignore[no-redef]
         return self.total
 
 
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", SEEDS)
 def test_nodes_are_upgraded_one_after_the_other(seed: int) -> None:
-    added, names = [], set()
+    added, names, turns = [], set(), count()
 
     async def use(tally: Tally, random: Random) -> None:
-        if random.random() < 0.5:
+        if next(turns) == 0:
+            while not names:  # The run lasts until the new command works, however late the last upgrade is.
+                await add_named(tally, random)
+                await asyncio.sleep(0.5)
+        elif random.random() < 0.5:
             added.append(await tally.add())
-            return
+        else:
+            await add_named(tally, random)
+
+    async def add_named(tally: Tally, random: Random) -> None:
         with suppress(UpgradeNeededError):
             name = f"{random.random()}"
             added.append(await tally.add_named(name))
@@ -75,7 +89,7 @@ def test_an_earlier_version_with_another_name_is_refused() -> None:
         simulate(Tally, Tally.add, 0, earlier=Total)
 
 
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", SEEDS)
 def test_streams_and_calls_lose_no_word(seed: int) -> None:
     numbers = count()
     acknowledged: dict[int, str] = {}

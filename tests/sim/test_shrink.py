@@ -1,37 +1,52 @@
-"""Shrinking leaves only the faults that cause the violation."""
+"""Shrinking leaves only the faults that cause the violation. test_script.py shrinks the violation of a real bug."""
 
-from dataclasses import replace
-from functools import partial
-from random import Random
+from collections.abc import Collection
 
-from pyraft_lite.sim import PROFILES, Simulation, Violation
+import pytest
+
+from pyraft_lite.core import Settings
+from pyraft_lite.sim import Profile, Simulation, Violation
 from pyraft_lite.sim.explain import shrink
-from tests.sim.mutants import MUTANTS
+from pyraft_lite.sim.faults import Kind
+from pyraft_lite.sim.invariants import Step
 
-SHORT = replace(PROFILES["membership"](Random(1)), voters=3, spares=0, duration=8.0, settle=7.0, changes=0.01)
+SHORT = Profile(
+    voters=3,
+    spares=0,
+    settings=Settings(),
+    duration=4,
+    settle=5,
+    faults=8,
+    kinds={Kind.RESTART: 1, Kind.SLOW_LINK: 1},
+    requests=1,
+    transfers=0,
+    changes=0,
+)
+
+
+def simulate_fragile_cluster(only: Collection[int] | None = None) -> Simulation:
+    """Returns a simulation that fails as soon as each of its nodes has restarted."""
+    first_epochs: dict[str, int] = {}
+    restarted: set[str] = set()
+
+    def observe(step: Step) -> None:
+        if step.node.epoch != first_epochs.setdefault(step.node.name, step.node.epoch):
+            restarted.add(step.node.name)
+        if len(restarted) == SHORT.voters:
+            raise Violation("Restarts", "all nodes have restarted")
+
+    return Simulation(0, SHORT, only=only, observer=observe)
 
 
 def test_a_violation_is_seen_again_with_fewer_faults_and_none_of_them_can_be_left_out() -> None:
-    with MUTANTS["duplicates_truncate"].put_back():
-        seed = next(seed for seed in range(200) if violation(seed) is not None and violation(seed, []) is None)
-        found = violation(seed)
-        assert found is not None
-        faults = shrink(partial(Simulation, seed, SHORT), found)
-        assert 0 < len(faults) < len(Simulation(seed, SHORT).plan)
-        smaller = violation(seed, faults)
-        assert smaller is not None
-        assert smaller.invariant == found.invariant
-        for fault in faults:
-            without = violation(seed, [other for other in faults if other != fault])
-            assert without is None or without.invariant != found.invariant
-
-
-def violation(seed: int, only: list[int] | None = None) -> Violation | None:
-    try:
-        Simulation(seed, SHORT, only=only).run()
-    except Violation as found:
-        return found
-    return None
+    simulation = simulate_fragile_cluster()
+    with pytest.raises(Violation, match="Restarts") as found:
+        simulation.run()
+    smaller = simulate_fragile_cluster(shrink(simulate_fragile_cluster, found.value))
+    assert len(smaller.plan) < sum(fault.at < found.value.at for fault in simulation.plan)
+    assert sorted(fault.nodes for fault in smaller.plan) == [(0,), (1,), (2,)]
+    with pytest.raises(Violation, match="Restarts"):
+        smaller.run()
 
 
 def test_without_faults_none_happen() -> None:

@@ -14,6 +14,7 @@ from pyraft_lite.sim.invariants import Step
 QUIET = Profile(voters=3, spares=0, settings=Settings(), duration=5, settle=5, faults=1e-9)
 
 
+@pytest.mark.usefixtures("short_runs")
 @pytest.mark.parametrize("seed", range(3))
 def test_nothing_is_found_in_the_core(seed: int) -> None:
     report = Simulation(seed).run()
@@ -23,7 +24,7 @@ def test_nothing_is_found_in_the_core(seed: int) -> None:
 
 def test_an_observer_sees_every_step() -> None:
     seen: list[str] = []
-    simulation = Simulation(0, observer=lambda step: seen.append(step.node.name))
+    simulation = Simulation(0, QUIET, observer=lambda step: seen.append(step.node.name))
     assert simulation.run().steps == len(seen)
 
 

@@ -1,8 +1,7 @@
 """The test kit finds the mistakes that applications make, and those of the library."""
 
 import asyncio
-import time
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from io import BytesIO
 from random import Random
 from typing import Any
@@ -11,37 +10,17 @@ import pytest
 
 from examples.counter import Counter
 from examples.jobs import JobQueue
-from pyraft_lite import Replicated, command
 from pyraft_lite.objects.client.calls import ObjectClient
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.sim import Violation
-from pyraft_lite.testing import check_determinism, check_linearizability, simulate, simulation
+from pyraft_lite.testing import check_determinism, check_linearizability, checks, simulate, simulation
+from tests.sizes import size
+from tests.testing.club import Club
 
 
 @pytest.fixture(autouse=True)
 def short_simulations(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(simulation, "PROFILE", replace(simulation.PROFILE, duration=10.0))
-
-
-@dataclass
-class Club(Replicated):
-    members: set[str] = field(default_factory=set)
-    speakers: list[str] = field(default_factory=list)
-    times: list[float] = field(default_factory=list)
-    fee: float = 0
-
-    @command
-    def join(self, name: str) -> set[str]:
-        self.members.add(name)
-        return self.members
-
-    @command
-    def choose_speaker(self) -> None:
-        self.speakers.append(next(iter(self.members)))
-
-    @command
-    def note_time(self) -> None:
-        self.times.append(time.time())
+    monkeypatch.setattr(simulation, "PROFILE", replace(simulation.PROFILE, duration=size(2.0, 10.0)))
 
 
 async def join(club: Club, random: Random) -> None:
@@ -58,7 +37,8 @@ async def note_time(club: Club, random: Random) -> None:
     await club.note_time()
 
 
-def test_calls_take_effect_once_and_are_linearizable() -> None:
+def test_calls_take_effect_once_and_are_linearizable(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(simulation, "PROFILE", replace(simulation.PROFILE, duration=size(7.0, 10.0)))
     totals = []
 
     async def count(counter: Counter, random: Random) -> None:
@@ -89,7 +69,9 @@ def test_a_restored_state_is_equal() -> None:
     assert restored.snapshot().parts == snapshot.parts
 
 
-def test_clients_that_fail_or_hang_fail_the_test() -> None:
+def test_clients_that_fail_or_hang_fail_the_test(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(simulation, "RECOVERY_TIMEOUT", 2.0)
+
     async def fail(club: Club, random: Random) -> None:
         assert await club.join("Ada") == {"Bob"}
 
@@ -107,7 +89,8 @@ def test_a_command_that_uses_set_order_is_found() -> None:
         check_determinism(Club, join_and_speak)
 
 
-def test_a_command_is_found_though_the_state_changes_at_a_restart() -> None:
+def test_a_command_is_found_though_the_state_changes_at_a_restart(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(checks, "HASH_SEEDS", checks.HASH_SEEDS[:2])  # Any two processes read different times.
     with pytest.raises(AssertionError, match=r"outcomes in two processes:\nnote_time\(\): None; state: "):
         check_determinism(Club, note_time)
 
