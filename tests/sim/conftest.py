@@ -1,9 +1,10 @@
-"""Fixtures for tests that run simulations with random faults."""
+"""Fixtures for tests that run simulations."""
 
 from dataclasses import replace
 
 import pytest
 
+from pyraft_lite.core import formation
 from pyraft_lite.sim import PROFILES
 from pyraft_lite.testing import simulation
 from tests.sizes import size
@@ -16,3 +17,9 @@ def short_runs(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(simulation, "PROFILE", replace(simulation.PROFILE, **nodes))
     for name, draw in PROFILES.items():
         monkeypatch.setitem(PROFILES, name, lambda random, draw=draw: replace(draw(random), **core))
+
+
+@pytest.fixture
+def quick_formation(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Lets empty nodes bootstrap a cluster at once in the quick size. Only for stories in which no disk is lost."""
+    monkeypatch.setattr(formation, "QUIET", size(0, formation.QUIET))

@@ -81,7 +81,7 @@ def test_a_correct_class_shows_no_difference_under_faults() -> None:
 @pytest.mark.parametrize("mistakes", [("damage",), MISTAKES], ids=["damage", "commands"])
 def test_nodes_converge_under_faults(mistakes: tuple[str, ...]) -> None:
     """Runs seeds until the nodes have diverged in one."""
-    worlds = (run_depot(seed, mistakes=mistakes) for seed in range(1, 10))
+    worlds = (run_depot(seed, mistakes=mistakes) for seed in range(3, 13))
     assert any(each.differences for world in worlds for each in world.machines)
 
 

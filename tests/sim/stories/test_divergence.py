@@ -39,6 +39,8 @@ from tests.sim.stories.depot_harness import (
 from tests.sim.stories.harness import elected, operate
 from tests.sizes import size
 
+pytestmark = pytest.mark.usefixtures("quick_formation")
+
 LONG_WAIT = size(5, 30)
 """Seconds for several rounds of checks, and for a repair."""
 

@@ -26,6 +26,8 @@ from tests.sim.stories.harness import (
     writers,
 )
 
+pytestmark = pytest.mark.usefixtures("quick_formation")
+
 
 def test_words_survive_the_death_of_all_nodes() -> None:
     async def story(world: World) -> None:

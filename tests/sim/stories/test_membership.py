@@ -18,6 +18,8 @@ from tests.sim.stories.harness import (
     tracker,
 )
 
+pytestmark = pytest.mark.usefixtures("quick_formation")
+
 ALONE = tracker(bootstrap=True, peers=(), trailing_logs=0)
 """A node that begins a cluster of its own."""
 

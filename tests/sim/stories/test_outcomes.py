@@ -24,6 +24,8 @@ from pyraft_lite.testing.world.cluster import World
 from tests.sim.stories.harness import operate
 from tests.sizes import size
 
+pytestmark = pytest.mark.usefixtures("quick_formation")
+
 
 @dataclass
 class Bank(Replicated):

@@ -12,6 +12,8 @@ from raftexample.pb.example_pb2 import AddWordsRequest, AddWordsResponse
 from raftexample.pb.example_pb2_grpc import ExampleStub
 from tests.sim.stories.harness import check_words, play_tracker
 
+pytestmark = pytest.mark.usefixtures("quick_formation")
+
 
 def test_forwarded_streams_survive_the_death_of_the_leader() -> None:
     """The client calls a follower, and does not follow the leader."""

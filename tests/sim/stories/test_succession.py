@@ -31,6 +31,8 @@ from tests.sim.stories.depot_harness import (
 from tests.sim.stories.harness import operate, remove, until
 from tests.sizes import size
 
+pytestmark = pytest.mark.usefixtures("quick_formation")
+
 # -- G14: a node that differs does not win ----------------------------------------------------------------------------
 
 

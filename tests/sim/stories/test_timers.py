@@ -20,6 +20,8 @@ from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
 from tests.sim.stories.harness import operate, until
 
+pytestmark = pytest.mark.usefixtures("quick_formation")
+
 
 def test_a_clock_that_was_ahead_for_a_moment_does_not_stop_the_timers() -> None:
     """Else nobody would get the lock of a crashed client for an hour."""

@@ -15,6 +15,8 @@ from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
 from tests.sim.stories.harness import changed, remove
 
+pytestmark = pytest.mark.usefixtures("quick_formation")
+
 
 def test_a_watcher_leaves_a_node_that_is_cut_off_from_the_others() -> None:
     async def story(world: World) -> None:

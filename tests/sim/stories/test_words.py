@@ -10,6 +10,8 @@ from pyraft_lite.core.settings import MAX_MESSAGE_BYTES
 from pyraft_lite.testing.world.cluster import World
 from tests.sim.stories.harness import add_word, elected, get_words, operate, play_tracker, read_words
 
+pytestmark = pytest.mark.usefixtures("quick_formation")
+
 LARGEST_COMMAND = MAX_MESSAGE_BYTES - ENTRY_OVERHEAD
 
 
