@@ -26,7 +26,11 @@ from datetime import timedelta
 from typing import assert_type
 from examples import counter, grpc_kv_store, jobs
 from examples.kv_store import KeyValueStore
+from pyraft_lite import LeaderChannel
 from pyraft_lite.locks import Locks
+from raftexample.pb.example_pb2_grpc import ExampleStub
+ExampleStub(LeaderChannel("localhost:50051"))
+ExampleStub("localhost:50051")  # type: ignore[arg-type]
 async def call() -> None:
     async with KeyValueStore.connect("localhost:50051") as store:
         assert_type(await store.get("key"), str | None)

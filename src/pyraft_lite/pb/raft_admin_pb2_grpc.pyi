@@ -8,7 +8,7 @@ What takes time returns a Future at once; Await waits for its outcome, Forget fr
 
 from collections import abc as _abc
 from grpc import aio as _aio
-from grpc_lite.client import stubs as _stubs
+from grpc_lite.client import connection as _connection
 from grpc_lite.server import interface as _interface
 from pyraft_lite.pb import raft_admin_pb2 as _raft_admin_pb2
 import abc as _abc_1
@@ -18,7 +18,7 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class RaftAdminStub:
-    def __init__(self, channel: _aio.Channel | _stubs.StubChannel) -> None: ...
+    def __init__(self, channel: _aio.Channel | _connection.StubChannel) -> None: ...
     AddNonvoter: _aio.UnaryUnaryMultiCallable[_raft_admin_pb2.AddNonvoterRequest, _raft_admin_pb2.Future]
     AddVoter: _aio.UnaryUnaryMultiCallable[_raft_admin_pb2.AddVoterRequest, _raft_admin_pb2.Future]
     AppliedIndex: _aio.UnaryUnaryMultiCallable[_raft_admin_pb2.AppliedIndexRequest, _raft_admin_pb2.AppliedIndexResponse]

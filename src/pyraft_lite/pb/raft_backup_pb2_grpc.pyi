@@ -5,7 +5,7 @@ Reads the state of a node. Only nodes of this project have this service. With TL
 
 from collections import abc as _abc
 from grpc import aio as _aio
-from grpc_lite.client import stubs as _stubs
+from grpc_lite.client import connection as _connection
 from grpc_lite.server import interface as _interface
 from pyraft_lite.pb import raft_backup_pb2 as _raft_backup_pb2
 import abc as _abc_1
@@ -15,7 +15,7 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class RaftBackupStub:
-    def __init__(self, channel: _aio.Channel | _stubs.StubChannel) -> None: ...
+    def __init__(self, channel: _aio.Channel | _connection.StubChannel) -> None: ...
     Read: _aio.UnaryStreamMultiCallable[_raft_backup_pb2.BackupRequest, _raft_backup_pb2.BackupPart]
     """Takes a snapshot if the newest one lacks an entry, and sends it as a tar file."""
 

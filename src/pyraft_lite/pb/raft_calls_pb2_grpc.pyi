@@ -8,7 +8,7 @@ Call any node: it forwards the call to the leader if necessary. With TLS, every 
 
 from collections import abc as _abc
 from grpc import aio as _aio
-from grpc_lite.client import stubs as _stubs
+from grpc_lite.client import connection as _connection
 from grpc_lite.server import interface as _interface
 from pyraft_lite.pb import raft_calls_pb2 as _raft_calls_pb2
 import abc as _abc_1
@@ -18,7 +18,7 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class CallsStub:
-    def __init__(self, channel: _aio.Channel | _stubs.StubChannel) -> None: ...
+    def __init__(self, channel: _aio.Channel | _connection.StubChannel) -> None: ...
     Describe: _aio.UnaryUnaryMultiCallable[_raft_calls_pb2.DescribeRequest, _raft_calls_pb2.Description]
     """Lists the methods of this node's version of the class. Needs no leader."""
     Call: _aio.UnaryUnaryMultiCallable[_raft_calls_pb2.CallRequest, _raft_calls_pb2.Outcome]

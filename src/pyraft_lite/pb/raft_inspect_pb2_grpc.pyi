@@ -5,7 +5,7 @@ Shows the state and the log of a replicated class. With TLS, only administrators
 
 from collections import abc as _abc
 from grpc import aio as _aio
-from grpc_lite.client import stubs as _stubs
+from grpc_lite.client import connection as _connection
 from grpc_lite.server import interface as _interface
 from pyraft_lite.pb import raft_inspect_pb2 as _raft_inspect_pb2
 import abc as _abc_1
@@ -15,7 +15,7 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class RaftInspectStub:
-    def __init__(self, channel: _aio.Channel | _stubs.StubChannel) -> None: ...
+    def __init__(self, channel: _aio.Channel | _connection.StubChannel) -> None: ...
     Dump: _aio.UnaryStreamMultiCallable[_raft_inspect_pb2.DumpRequest, _raft_inspect_pb2.InspectPart]
     """Sends the state of this node at one index, as one JSON value."""
     Log: _aio.UnaryStreamMultiCallable[_raft_inspect_pb2.LogRequest, _raft_inspect_pb2.InspectPart]

@@ -5,7 +5,7 @@ The status of a cluster for operators. Only nodes of this project have this serv
 
 from collections import abc as _abc
 from grpc import aio as _aio
-from grpc_lite.client import stubs as _stubs
+from grpc_lite.client import connection as _connection
 from grpc_lite.server import interface as _interface
 from pyraft_lite.pb import raft_status_pb2 as _raft_status_pb2
 import abc as _abc_1
@@ -15,7 +15,7 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class RaftStatusStub:
-    def __init__(self, channel: _aio.Channel | _stubs.StubChannel) -> None: ...
+    def __init__(self, channel: _aio.Channel | _connection.StubChannel) -> None: ...
     Cluster: _aio.UnaryUnaryMultiCallable[_raft_status_pb2.ClusterRequest, _raft_status_pb2.ClusterResponse]
     """The status of the whole cluster."""
     Node: _aio.UnaryUnaryMultiCallable[_raft_status_pb2.NodeRequest, _raft_status_pb2.NodeResponse]

@@ -5,7 +5,7 @@ What Raft nodes say to each other: hashicorp/raft's RPCs, protocol version 3."""
 
 from collections import abc as _abc
 from grpc import aio as _aio
-from grpc_lite.client import stubs as _stubs
+from grpc_lite.client import connection as _connection
 from grpc_lite.server import interface as _interface
 from pyraft_lite.pb import raft_transport_pb2 as _raft_transport_pb2
 import abc as _abc_1
@@ -15,7 +15,7 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class RaftTransportStub:
-    def __init__(self, channel: _aio.Channel | _stubs.StubChannel) -> None: ...
+    def __init__(self, channel: _aio.Channel | _connection.StubChannel) -> None: ...
     AppendEntriesPipeline: _aio.StreamStreamMultiCallable[_raft_transport_pb2.AppendEntriesRequest, _raft_transport_pb2.AppendEntriesResponse]
     """Appends as a stream; responses come in the order of the requests."""
     AppendEntries: _aio.UnaryUnaryMultiCallable[_raft_transport_pb2.AppendEntriesRequest, _raft_transport_pb2.AppendEntriesResponse]

@@ -5,7 +5,7 @@ The word tracker's own service."""
 
 from collections import abc as _abc
 from grpc import aio as _aio
-from grpc_lite.client import stubs as _stubs
+from grpc_lite.client import connection as _connection
 from grpc_lite.server import interface as _interface
 from raftexample.pb import example_pb2 as _example_pb2
 import abc as _abc_1
@@ -15,7 +15,7 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class ExampleStub:
-    def __init__(self, channel: _aio.Channel | _stubs.StubChannel) -> None: ...
+    def __init__(self, channel: _aio.Channel | _connection.StubChannel) -> None: ...
     AddWord: _aio.UnaryUnaryMultiCallable[_example_pb2.AddWordRequest, _example_pb2.AddWordResponse]
     """Replicates a word; answers once it is committed and applied on the leader."""
     GetWords: _aio.UnaryUnaryMultiCallable[_example_pb2.GetWordsRequest, _example_pb2.GetWordsResponse]
