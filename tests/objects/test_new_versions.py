@@ -189,3 +189,18 @@ def test_a_class_that_a_version_lacks_is_named():
     machine = machine_with(old([old.Job()]))
     with pytest.raises(StorageError, match="the snapshot needs Job, which this version of the program lacks"):
         restored(machine, make_dataclass("Jobs", [("jobs", list, field(default_factory=list))], bases=(Replicated,)))
+
+
+def test_a_rejected_snapshot_does_not_affect_the_next_restore(monkeypatch):
+    monkeypatch.setitem(sys.modules, "versions", None)
+    lines = f"class Kind(Enum):\n    A = 1\n@dataclass\nclass Job:\n    x: int\n{TASK}a: Any = None\n    b: Any = None"
+    old, module = declare(lines), sys.modules["versions"]
+    incompatible, compatible = io.BytesIO(), io.BytesIO()
+    machine_with(old(module.Kind.A, module.Job(1))).snapshot().persist(incompatible)
+    machine_with(old(1, 2)).snapshot().persist(compatible)
+    machine = ObjectMachine(declare(lines.replace("A = 1", "B = 1").replace("x: int", "y: int")))
+    with pytest.raises(StorageError) as rejection:  # Its traceback keeps the stand-in for Kind.A alive.
+        machine.restore(io.BytesIO(incompatible.getvalue()))
+    machine.restore(io.BytesIO(compatible.getvalue()))
+    assert (machine.state.a, machine.state.b) == (1, 2)
+    assert "Job.x" in str(rejection.value)

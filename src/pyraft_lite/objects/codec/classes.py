@@ -5,6 +5,7 @@ import sys
 import warnings
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
+from copy import copy
 from dataclasses import MISSING, Field, fields, is_dataclass
 from functools import cached_property
 from itertools import chain, islice
@@ -89,6 +90,12 @@ class Names:
     def has_lost(self) -> bool:
         """A stand-in was needed."""
         return bool(self._lost)
+
+    def without_lost(self) -> "Names":
+        """Returns a copy without the stand-ins of other states, which a failed restore's traceback may keep alive."""
+        names = copy(self)
+        names._lost = []
+        return names
 
     def check_lost(self) -> None:
         """Checks that a decoded state uses nothing that this version lacks.

@@ -80,6 +80,7 @@ class StateCodec:
         Raises:
             StorageError: This version of the program lacks a class or field of the object.
         """
+        self._names = self._names.without_lost()
         state = self._kind()
         self._made = {name: getattr(state, name) for name in self._made}
         new = _state_of(state)
