@@ -47,8 +47,8 @@ def _headline(results: dict[str, Cases]) -> str:
     return (
         f"{rate('classes', 'client, 1 task, command')} writes per second from one caller, "
         f"and {rate('classes', 'client, 64 tasks, command')} from 64. "
-        f"A gRPC service handles {rate('unary', '1 caller')} and {rate('unary', '64 callers')}, "
-        f"or {rate('streamed', '1 stream')} over a streaming call"
+        f"A gRPC service handles {rate('unary', '1 caller')} from one caller, {rate('unary', '64 callers')} from 64, "
+        f"and {rate('streamed', '1 stream')} over a streaming call"
     )
 
 
