@@ -28,6 +28,7 @@ from pyraft_lite.objects.server.machine import ObjectMachine
 from tests.objects.test_machine import Log
 from tests.objects.test_state import restored
 from tests.objects.test_values import echo_class
+from tests.sizes import size
 
 
 class Size(Enum):
@@ -139,7 +140,7 @@ def picture(value):
     return type(value), parts
 
 
-@pytest.mark.parametrize("seeds", [range(start, start + 100) for start in (0, 100, 200)], ids=str)
+@pytest.mark.parametrize("seeds", size([range(60)], [range(start, start + 100) for start in (0, 100, 200)]), ids=str)
 def test_a_value_keeps_its_classes_and_order(seeds, monkeypatch):
     for seed in seeds:
         monkeypatch.setitem(sys.modules, "generated", ModuleType("generated"))
@@ -156,7 +157,7 @@ def test_a_value_keeps_its_classes_and_order(seeds, monkeypatch):
 
 
 def test_only_equal_values_have_the_same_fingerprint(monkeypatch):
-    for seed in range(200):
+    for seed in range(size(40, 200)):
         monkeypatch.setitem(sys.modules, "generated", ModuleType("generated"))
         annotation, make = Generator(seed, sys.modules["generated"]).annotation(depth=3)
         method, first = methods_of(echo_class(annotation))["echo"], {}

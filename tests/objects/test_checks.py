@@ -6,8 +6,10 @@ import sys
 
 import msgspec
 import pytest
+from click.testing import CliRunner
 
 from pyraft_lite import CommandError
+from pyraft_lite.admin import raftadmin
 from pyraft_lite.objects.messages import Command, decode_response
 from pyraft_lite.objects.server.checks.release import release_of
 from pyraft_lite.testing import LocalCluster
@@ -30,7 +32,8 @@ def missing_symptoms(cluster, heading):
 
 def verified_states(cluster):
     """Waits until ``raftadmin verify`` succeeds, and returns what each node has."""
-    cluster.wait_for(lambda: not run_program("raftadmin", cluster.addresses, "verify").returncode, "all are equal")
+    verify = cluster.addresses, "verify"
+    cluster.wait_for(lambda: CliRunner().invoke(raftadmin.main, verify).exit_code == 0, "all are equal")
     found = []
     for name in cluster.nodes:
         with cluster.channel(name) as channel:

@@ -27,10 +27,12 @@ import pydantic
 import pytest
 
 from pyraft_lite import Replicated
+from pyraft_lite.objects.codec import digests
 from pyraft_lite.objects.codec.digests import BUDGET, Round, Slice, choose_share, compare
 from pyraft_lite.objects.codec.state import StateCodec
 from tests.objects.test_any_value import LEAVES, Generator
 from tests.objects.test_state import Animal, Bag, Cents, Dog, Frozen, Person, Place, Slotted, Stack, Struct, Visits
+from tests.sizes import size
 
 T = TypeVar("T")
 
@@ -151,9 +153,12 @@ def slices(state, known=None):
     return found
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", size((3, 7, 8), range(10)))
 def test_a_restored_or_copied_state_is_equal_while_commands_run(seed):
+    steps = set()
+
     def command(state, step):
+        steps.add(step)
         random = Random(step)
         items = random.choice(state.value[1])
         for each in items:
@@ -168,9 +173,10 @@ def test_a_restored_or_copied_state_is_equal_while_commands_run(seed):
     state, _ = generated(random)
     assert slices(state) == slices(state) == slices(restored(state)) == slices(deepcopy(state))
     assert outcome(state, restored(state), lambda: random.choice((1, 500, 9000)), command) == EQUAL
+    assert len(steps) > 2, "commands ran between the slices"
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", size(range(5), range(10)))
 def test_a_single_mutation_is_found(seed):
     random = Random(seed)
     state, lists = generated(random)
@@ -183,7 +189,7 @@ def test_a_single_mutation_is_found(seed):
 
 
 def test_values_of_generated_classes_are_equal_after_a_restart(monkeypatch):
-    for seed in range(60):
+    for seed in range(size(20, 60)):
         monkeypatch.setitem(sys.modules, "generated", ModuleType("generated"))
         _, make = Generator(seed, sys.modules["generated"]).annotation(depth=4)
         state = Box([make() for _ in range(5)])
@@ -250,7 +256,9 @@ def test_chains_and_cycles_are_compared():
     assert outcome(state, copy) == DIFFERENT
 
 
-def test_fields_that_cannot_be_walked_are_not_compared():
+def test_fields_that_cannot_be_walked_are_not_compared(monkeypatch):
+    for limit in ("BUDGET", "_STEP"):
+        monkeypatch.setattr(digests, limit, getattr(digests, limit) // size(10, 1))
     doubled, people = (), [Person(str(number)) for number in range(30)]
     for person in people:
         doubled, person.next = (doubled, doubled), [*people]
@@ -326,7 +334,8 @@ def test_a_round_leaves_no_memory_behind():
 
 
 def all_slices():
-    return msgspec.json.encode([slices(generated(Random(seed))[0]) for seed in range(2)] + slices(Box(awkward())))
+    states = [generated(Random(seed))[0] for seed in size((3, 7), range(2))]
+    return msgspec.json.encode([*map(slices, [*states, Box(awkward(), {*map(str, range(1100))})])])
 
 
 def test_a_process_with_a_different_hash_seed_agrees():

@@ -139,11 +139,16 @@ def test_the_peers_may_be_the_other_nodes(addresses: list[str], tmp_path: Path) 
         assert counter.add() == 1
 
 
-def test_an_address_in_use_fails_on_entering(nodes: list, addresses: list[str], tmp_path: Path) -> None:
-    before = {*threading.enumerate()}
-    with pytest.raises(ListenError, match="in use"), Counter.node(addresses[0], data=tmp_path / "x", peers=addresses):
-        pass
-    assert before.issuperset(threading.enumerate())
+def test_an_address_in_use_fails_on_entering(addresses: list[str], tmp_path: Path) -> None:
+    with Counter.node(addresses[0], data=tmp_path / "first", peers=addresses[:1]) as counter:
+        counter.add()  # Now all its threads have started.
+        before = {*threading.enumerate()}
+        with (
+            pytest.raises(ListenError, match="in use"),
+            Counter.node(addresses[0], data=tmp_path / "x", peers=addresses),
+        ):
+            pass
+        assert before.issuperset(threading.enumerate())
 
 
 @pytest.mark.parametrize(("directory", "error"), [("first", StorageError), ("second", ListenError)])

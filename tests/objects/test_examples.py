@@ -14,8 +14,9 @@ from pyraft_lite.objects.server import serving
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
 from tests.sim.stories.harness import kill_unheard
+from tests.sizes import size
 
-CALLS = 500
+CALLS = size(100, 500)
 MakeCalls = Callable[[Callable[[int], Awaitable[Any]]], Awaitable[list[Any]]]
 """Makes a call with each number below CALLS, 20 at a time, and returns the results in any order."""
 

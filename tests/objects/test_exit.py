@@ -8,6 +8,9 @@ import pytest
 from examples.counter import Counter
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import free_ports
+from tests.objects.harness import run_forked
+
+pytestmark = pytest.mark.xdist_group("exit")  # The tests share a cluster.
 
 PRELUDE = """
 import asyncio, atexit, os, subprocess, sys, threading, warnings
@@ -122,4 +125,4 @@ with Counter.connect(address, timeout=40) as counter:
         print(os.wait()[1])
         counter.add()
 """
-    assert run(PRELUDE + program, address) == ["0"]
+    assert run_forked("-c", PRELUDE + program, address, "") == (0, "0\n")

@@ -12,6 +12,7 @@ from pyraft_lite.objects.codec.arguments import NO_ARGUMENTS
 from pyraft_lite.objects.messages import SESSION_TIMEOUT, Check, Command, End, KeyedCommand, Member, SessionCommand
 from pyraft_lite.objects.server.history import History
 from pyraft_lite.objects.server.machine import ObjectMachine
+from tests.sizes import size
 
 
 @dataclass
@@ -36,7 +37,7 @@ def compare(timed_entries, first=1):
     return [index for index, _, _ in found], [index for index in node.state.runs if index >= first]
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", range(size(5, 20)))
 def test_retries_fences_and_commands_of_closed_sessions_are_omitted(seed):
     random, entries, opened, time = Random(seed), [], {}, 1000.0
     for index in range(1, 300):

@@ -24,6 +24,9 @@ from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.testing import LocalCluster
 from tests.objects.test_machine import Log, snapshot_of
 from tests.objects.test_values import echo_class
+from tests.sizes import size
+
+pytestmark = pytest.mark.xdist_group("idempotency")  # The tests share a cluster.
 
 
 class Basket(pydantic.BaseModel):
@@ -174,9 +177,10 @@ from tests.objects.test_idempotency import *
 till, tags = Till.connect({cluster.addresses!r}).open(), set("abcdefgh")
 print(keyed("basket", till.buy, Basket(tags=tags, amounts=dict.fromkeys(tags, 1))), flush=True)
 os._exit(0)"""
-    runs = [subprocess.check_output(["env", f"PYTHONHASHSEED={x}", sys.executable, "-c", program]) for x in (1, 2)]
+    first = int(subprocess.check_output(["env", "PYTHONHASHSEED=48", sys.executable, "-c", program]))
     with Till.connect(cluster.addresses) as till:
-        assert [*map(int, runs)] == [len(till.all())] * 2
+        tags = set("abcdefgh")
+        assert keyed("basket", till.buy, Basket(tags=tags, amounts=dict.fromkeys(tags, 1))) == first == len(till.all())
 
 
 @pytest.mark.parametrize(("key", "error"), [("", ValueError), (b"key", TypeError), (object(), TypeError)])
@@ -210,11 +214,11 @@ def test_responses_are_dropped_before_new_keys_are_rejected(monkeypatch):
         assert [keyed(key, till.charge, key)[0] for key in range(10, 20)] == [*range(12, 22)]
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", range(size(2, 10)))
 def test_keys_stay_within_their_limit_and_are_never_forgotten_early(monkeypatch, seed):
     monkeypatch.setattr(idempotency, "MAX_BYTES", 20 * idempotency.KEY_BYTES)
     monkeypatch.setattr(idempotency, "EXPIRIES_PER_ENTRY", 1)
-    random, ran = Random(seed), {}
+    random, ran, rejected = Random(seed), {}, 0
     log, restarted = Log(ObjectMachine(Till)), Log(ObjectMachine(Till))
     method = log.machine.methods["charge"]
     for _ in range(300):
@@ -231,5 +235,7 @@ def test_keys_stay_within_their_limit_and_are_never_forgotten_early(monkeypatch,
         else:
             live = [each for each in ran if log.time - ran[each] <= idempotency.LIFETIME + 1e-3]
             assert key in live or len(live) == 20
+            rejected += key not in live
         uses, responses = log.machine.keys.stored
         assert len(uses) * idempotency.KEY_BYTES + sum(map(len, responses.values())) <= idempotency.MAX_BYTES
+    assert rejected, "the keys reached their limit"

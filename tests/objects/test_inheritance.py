@@ -26,15 +26,17 @@ from pyraft_lite.objects.methods import methods_of
 from pyraft_lite.objects.server import serving
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.testing.processes import free_ports
-from pyraft_lite.testing.simulation import play, simulate
+from pyraft_lite.testing.simulation import play
 from tests.certificates import Authority
 from tests.objects.combined import flags, jobs
 from tests.objects.combined.app import App
 from tests.objects.combined.flags import Flags
 from tests.objects.combined.jobs import Jobs
+from tests.objects.harness import simulate_briefly
 from tests.objects.test_machine import snapshot_of
 from tests.objects.test_rolling_upgrade import upgrade
 from tests.sim.stories.harness import operate
+from tests.sizes import size
 
 pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
 
@@ -98,7 +100,7 @@ def test_both_timed_commands_run_after_the_advice():
         def expire(self) -> None:
             Locks.expire.on(self)
 
-        @command(every=60)
+        @command(every=5)
         def sweep(self) -> None:
             Leases.expire.on(self)
 
@@ -315,7 +317,9 @@ async def check_flags(client):
     assert (type(caught.value), caught.value.args) == (flags.NotFoundError, (flags.Item("b"),))
 
 
-@pytest.mark.parametrize("earlier", [Flags, *(make_dataclass(x, [], bases=(Flags,)) for x in ("App", "Control"))])
+@pytest.mark.parametrize(
+    "earlier", [Flags, *(make_dataclass(x, [], bases=(Flags,)) for x in size(["Control"], ["App", "Control"]))]
+)
 def test_adding_a_base_or_renaming_is_a_rolling_upgrade(earlier):
     async def story(world):
         await world.form()
@@ -382,7 +386,7 @@ def test_the_simulator_upgrades_a_base():
             await random.choice([app.enable, app.disable])(random.choice("abc"))
         await asyncio.sleep(1)
 
-    assert isinstance(simulate(App, client, 1, earlier=Flags), App)
+    assert isinstance(simulate_briefly(App, client, 1, seconds=3, earlier=Flags), App)
 
 
 @dataclass

@@ -1,5 +1,6 @@
 """Warnings about commands and queries that can make the replicas diverge."""
 
+import asyncio
 import cProfile
 import gc
 import importlib
@@ -28,8 +29,9 @@ import pytest
 from pyraft_lite import Replicated, command, query
 from pyraft_lite.objects.server.inspection import FIRST_CALLS, Inspector
 from pyraft_lite.objects.server.machine import ObjectMachine
-from pyraft_lite.testing import simulate
+from tests.objects.harness import simulate_briefly
 from tests.objects.test_machine import Log
+from tests.sizes import size
 
 
 @dataclass
@@ -224,9 +226,10 @@ def test_the_cost_of_comparisons_is_linear_in_the_calls():
 
 def test_a_simulation_reports_a_place_once_for_all_nodes(recwarn):
     async def client(shop, random):
+        await asyncio.sleep(size(1, 0))
         await shop.run("time.time(): use self.log.time")
         assert "watchdog" not in [each.name for each in threading.enumerate()]
 
     warnings.simplefilter("always")
-    simulate(Shop, client, seed=1)
+    simulate_briefly(Shop, client, seed=1, seconds=0)
     assert len(found(recwarn)) == 1

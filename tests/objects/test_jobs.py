@@ -12,21 +12,23 @@ from pyraft_lite.objects.server import serving
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
 from tests.sim.stories.harness import kill_unheard
+from tests.sizes import size
 
 NODE = partial(serving.run, JobQueue)
 
 
 def test_each_job_is_added_once_though_leaders_die() -> None:
-    numbers = iter(range(600))
+    count = size(120, 600)
+    numbers = iter(range(count))
     added: dict[int, str] = {}
     third, two_thirds = asyncio.Event(), asyncio.Event()
 
     async def submit(queue: JobQueue) -> None:
         for number in numbers:
             added[await queue.submit(f"job {number}")] = f"job {number}"
-            if len(added) > 200:
+            if len(added) > count // 3:
                 third.set()
-            if len(added) > 400:
+            if len(added) > count * 2 // 3:
                 two_thirds.set()
 
     async def story(world: World) -> None:
@@ -44,8 +46,8 @@ def test_each_job_is_added_once_though_leaders_die() -> None:
         second.process.resume()
 
         async with JobQueue.connect(world.target) as queue:
-            assert await queue.waiting() == len(added) == 600
-            claimed = [await queue.claim(seconds=3600) for _ in range(600)]
+            assert await queue.waiting() == len(added) == count
+            claimed = [await queue.claim(seconds=3600) for _ in range(count)]
             assert dict(filter(None, claimed)) == added
             assert await queue.claim() is None
             assert await queue.done(next(iter(added)))
@@ -58,10 +60,10 @@ def test_an_expired_lease_wakes_a_worker() -> None:
         await world.form()
         async with JobQueue.connect(world.target) as queue:
             await queue.submit("first")
-            job = await queue.claim(seconds=30)
+            job = await queue.claim(seconds=6)
             with pytest.raises(TimeoutError):
-                await queue.wait(JobQueue.can_claim, timeout=25)
-            await queue.wait(JobQueue.can_claim, timeout=10)
+                await queue.wait(JobQueue.can_claim, timeout=5)
+            await queue.wait(JobQueue.can_claim, timeout=3)
             assert await queue.claim() == job
 
     play(story, [NODE])

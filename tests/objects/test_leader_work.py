@@ -91,13 +91,15 @@ def test_work_restarts_with_backoff_until_it_returns(caplog):
 
     async def story(world):
         await world.form()
-        await asyncio.sleep(30)
+        await world.wait_for(lambda: len(starts) >= 5)
+        await asyncio.sleep(5)  # Longer than the next backoff.
         pauses = [second - first for first, second in pairwise(starts)]
         assert len(pauses) == caplog.text.count("on_leader failed") == 4
         assert world.leader.raft.application.calls["on_leader()"].errors == 4
         assert all(second > 1.5 * first >= 0.15 for first, second in pairwise(pauses))
         await transfer(world, world.leader)
-        await asyncio.sleep(30)
+        await world.wait_for(lambda: len(starts) >= 6)
+        await asyncio.sleep(5)
         assert len(starts) == 6
 
     play_work(story, work)

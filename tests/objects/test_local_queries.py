@@ -145,7 +145,7 @@ async def test_a_slow_command_does_not_block_the_event_loop_of_a_reader(node):
         moving = asyncio.create_task(accounts.move())
         assert await asyncio.to_thread(reached.wait, 30)
         reading = asyncio.create_task(accounts.all())
-        await asyncio.sleep(0.01)
+        await asyncio.sleep(0.01)  # The event loop runs, and the query must not return meanwhile.
         assert not reading.done()
         resume.set()
         assert (await reading, await moving) == ([99, 1], 1)
@@ -163,6 +163,7 @@ def test_a_snapshot_does_not_delay_a_local_query(node, accounts):
 
 async def test_a_loop_that_polls_lets_other_tasks_run(node):
     async with node as accounts:
+        await accounts.total()  # Otherwise the loop would spin during the election.
         moving = asyncio.create_task(accounts.move())
         while not await accounts.balance(1):
             pass

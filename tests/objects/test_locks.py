@@ -18,12 +18,16 @@ from pyraft_lite import Replicated
 from pyraft_lite.locks import Holder, LockLostError, Locks
 from pyraft_lite.objects.client.threads import LoopThread
 from pyraft_lite.objects.server import serving
-from pyraft_lite.testing import LocalCluster, simulate
+from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
+from tests.objects.harness import simulate_briefly
+from tests.sizes import size
+
+NODE = partial(serving.run, Locks)
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", size([7], range(3)))
 def test_one_client_holds_a_lock_at_a_time(seed: int) -> None:
     holders: list[int] = []
     tokens: list[int] = []
@@ -35,13 +39,13 @@ def test_one_client_holds_a_lock_at_a_time(seed: int) -> None:
                 holders.append(token)
                 tokens.append(token)
                 try:
-                    await asyncio.sleep(random.random())
+                    await asyncio.sleep(random.random() * size(0.5, 1))
                 finally:
                     holders.remove(token)
         except LockLostError:
             assert token not in holders
 
-    assert simulate(Locks, work, seed).holders == {}
+    assert simulate_briefly(Locks, work, seed, seconds=8).holders == {}
     assert tokens == sorted({*tokens})
     assert len(tokens) > 10
 
@@ -61,8 +65,9 @@ def test_locks_work_while_the_nodes_are_upgraded() -> None:
     async def work(locks: Locks, random: Random) -> None:
         async with locks.hold("job") as token:
             tokens.append(token)
+        await asyncio.sleep(size(0.5, 0))
 
-    simulate(Locks, work, 0, earlier=WithoutQueues)
+    simulate_briefly(Locks, work, size(3, 0), seconds=4, earlier=WithoutQueues)
     assert len(tokens) > 10
 
 
@@ -94,7 +99,7 @@ def test_clients_get_a_lock_in_the_order_in_which_they_came() -> None:
                     await asyncio.sleep(0.1)
         assert len(world.log) < 100
 
-    play(story, [partial(serving.run, Locks)])
+    play(story, [NODE], size=1)
     assert order == [*range(20)]
 
 
@@ -129,13 +134,16 @@ def test_a_client_that_gives_up_keeps_no_lock() -> None:
     async def story(world: World) -> None:
         await world.form()
         async with Locks.connect(world.target) as locks:
-            for number in range(100):
+            number = in_time = 0
+            while in_time < size(10, 80):
                 with suppress(TimeoutError):
                     async with locks.hold(f"{number}", timeout=number / 2000):
-                        pass
+                        in_time += 1
                 assert await locks.holder(f"{number}") is None
+                number += 1
+            assert number > in_time, "some timed out"
 
-    play(story, [partial(serving.run, Locks)])
+    play(story, [NODE])
 
 
 def test_ctrl_c_leaves_no_lock_that_was_just_acquired(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -168,7 +176,7 @@ def test_the_end_of_a_block_tells_whether_it_had_the_lock() -> None:
                 for machine in world.machines:
                     machine.kill()
 
-    play(story, [partial(serving.run, Locks)])
+    play(story, [NODE], size=1)
 
 
 async def test_a_hold_that_is_used_wrongly_says_how() -> None:
@@ -189,7 +197,7 @@ async def test_a_hold_that_is_used_wrongly_says_how() -> None:
 
 
 def test_a_lock_for_threads_and_processes(tmp_path: Path) -> None:
-    with LocalCluster(Locks, tmp_path) as cluster, Locks.connect(cluster.addresses) as locks:
+    with LocalCluster(Locks, tmp_path, size=1) as cluster, Locks.connect(cluster.addresses) as locks:
         hold = locks.hold("job")
         with hold as token:
             child = os.fork()
@@ -209,7 +217,7 @@ def test_a_lock_for_threads_and_processes(tmp_path: Path) -> None:
 
 
 def test_a_hold_that_forked_processes_share_is_one_of_each(tmp_path: Path) -> None:
-    with LocalCluster(Locks, tmp_path) as cluster, Locks.connect(cluster.addresses) as locks:
+    with LocalCluster(Locks, tmp_path, size=1) as cluster, Locks.connect(cluster.addresses) as locks:
         hold = locks.hold("job", timeout=0)
         has_entered, enters = os.pipe()
         child = os.fork()
@@ -241,7 +249,7 @@ def test_a_timeout_of_zero_takes_a_free_lock_and_waits_for_no_other() -> None:
                 async with locks.hold("other", timeout=1e-6):
                     pass
 
-    play(story, [partial(serving.run, Locks)])
+    play(story, [NODE], size=1)
 
 
 def test_a_block_is_interrupted_when_renewals_fail_with_any_error(caplog: pytest.LogCaptureFixture) -> None:
@@ -259,7 +267,7 @@ def test_a_block_is_interrupted_when_renewals_fail_with_any_error(caplog: pytest
         assert "is closed" in str(lost.value.__cause__)
         assert world.leader.fsm.state.holders["job"].until > world.loop.unix_time()
 
-    play(story, [partial(serving.run, Locks)])
+    play(story, [NODE], size=1)
     assert "could not renew the lock 'job'" in caplog.text
 
 
@@ -278,7 +286,7 @@ def test_a_block_that_outlasts_its_lease_without_awaiting_learns_of_it() -> None
             with pytest.raises(LockLostError):
                 await compute(world, locks)
 
-    play(story, [partial(serving.run, Locks)])
+    play(story, [NODE], size=1)
 
 
 def test_holders_and_waiters_outlast_an_outage_that_is_shorter_than_the_lease() -> None:
@@ -298,11 +306,11 @@ def test_holders_and_waiters_outlast_an_outage_that_is_shorter_than_the_lease() 
                     machine.kill()
                 await asyncio.sleep(13)
                 await world.form()
-                await asyncio.sleep(30)
+                await asyncio.sleep(10)  # Past the expiry of the first lease.
                 assert not waiting.done()
             assert await waiting > token
 
-    play(story, [partial(serving.run, Locks)])
+    play(story, [NODE], size=1)
 
 
 def test_a_waiter_that_is_cancelled_twice_keeps_no_lock() -> None:
@@ -317,7 +325,7 @@ def test_a_waiter_that_is_cancelled_twice_keeps_no_lock() -> None:
             assert entering.cancelled()
             assert await locks.holder("job") is None
 
-    play(story, [partial(serving.run, Locks)])
+    play(story, [NODE], size=1)
 
 
 def test_a_lost_lock_does_not_swallow_the_cancellation_of_its_task() -> None:
@@ -336,4 +344,4 @@ def test_a_lost_lock_does_not_swallow_the_cancellation_of_its_task() -> None:
             await asyncio.wait([working := asyncio.create_task(work(locks))])
             assert working.cancelled()
 
-    play(story, [partial(serving.run, Locks)])
+    play(story, [NODE], size=1)

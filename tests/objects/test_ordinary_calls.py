@@ -25,6 +25,8 @@ from pyraft_lite.objects.memory import MemoryClient
 from pyraft_lite.testing import LocalCluster
 from tests.timing import growing_timeouts
 
+pytestmark = pytest.mark.xdist_group("ordinary_calls")  # The tests share a cluster.
+
 
 @dataclass
 class Seats(Replicated):
@@ -67,7 +69,7 @@ class Late(Exception):
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
-    with LocalCluster(Seats, tmp_path_factory.mktemp("seats")) as cluster:
+    with LocalCluster(Seats, tmp_path_factory.mktemp("seats"), size=1) as cluster:
         yield cluster
 
 

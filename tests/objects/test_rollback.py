@@ -12,6 +12,7 @@ from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.messages import ClusterVersion
 from pyraft_lite.objects.server.machine import ObjectMachine
 from tests.objects.test_new_versions import TASK, declare
+from tests.sizes import size
 
 IMPORTS = """
 import attrs, datetime, functools, msgspec, pydantic, random, uuid
@@ -153,7 +154,7 @@ def test_a_field_of_a_record_is_ignored_if_all_objects_have_the_default(head):
     extra = f"extra: Any = {HEADS[head][1].format('Limits')}"
     new, old = NEW_CLASSES + with_jobs(head, "name: int", "size: int = 0", extra), with_jobs(head, "name: int")
     rng = random.Random(head)
-    for count in (1, 3, 1500):
+    for count in size((1, 3, 1500) if head == "dataclass" else (3,), (1, 3, 1500)):
         machine = start(new)
         run(f"state.kept = [Job(name=i) for i in range({count})]", machine)
         before = save(machine)
@@ -233,11 +234,13 @@ def test_cluster_version_2_has_no_marks():
         start(OLD, save(new))
 
 
+def marked_snapshot():
+    machine = start(with_extra(made_by("lambda: {*'abcdefgh'}")))
+    run("state.kept = [Limits(), Model(), Slotted(), Struct(), {Point(1.0), Point()}]", machine)
+    return save(machine)
+
+
 def test_the_marks_do_not_depend_on_the_hash_seed():
-    code = """from tests.objects.test_rollback import *
-machine = start(with_extra(made_by("lambda: {'a', 'b', 'c'}")))
-run("state.kept = [Limits(), Model(), Slotted(), Struct(), {Point(1.0), Point()}]", machine)
-print(save(machine))"""
-    environments = (os.environ | {"PYTHONHASHSEED": seed} for seed in "12")
-    first, second = (subprocess.check_output([sys.executable, "-c", code], env=each) for each in environments)
-    assert first == second
+    code = "from tests.objects.test_rollback import *; sys.stdout.buffer.write(marked_snapshot())"
+    environment = os.environ | {"PYTHONHASHSEED": "48"}
+    assert subprocess.check_output([sys.executable, "-c", code], env=environment) == marked_snapshot()

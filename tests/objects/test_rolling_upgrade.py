@@ -4,6 +4,7 @@ import asyncio
 from dataclasses import dataclass, field
 from enum import Enum
 from functools import partial
+from itertools import cycle, product
 from types import SimpleNamespace
 
 import pytest
@@ -18,6 +19,7 @@ from tests.objects.test_idempotency import keyed
 from tests.objects.test_proxy import Audited
 from tests.objects.test_values import Payment, Price, Tip, echo_class
 from tests.sim.stories.harness import elected, operate, remove
+from tests.sizes import size
 
 
 def version(number):
@@ -120,18 +122,19 @@ async def form_without(world, absent):
     await elected(world)
 
 
-@pytest.mark.parametrize(
-    ("kind", "call", "result"),
-    [
-        (echo_class(Payment | Tip), lambda client: client.echo(Tip(1)), Tip(1)),
-        (echo_class(Price), lambda client: client.echo(Price(1)), Price(1)),
-        (Audited, lambda client: client.deliver(2), 2),
-        (echo_class(int), lambda client: keyed("a", client.echo, 3), 3),
-    ],
-    ids=["union", "post_init", "super", "idempotency key"],
-)
-@pytest.mark.parametrize("way_out", ["start", "remove"])
-def test_a_call_that_needs_the_new_cluster_version_waits_for_the_missing_member(kind, call, result, way_out):
+NEW_CALLS = {
+    "union": (echo_class(Payment | Tip), lambda client: client.echo(Tip(1)), Tip(1)),
+    "post_init": (echo_class(Price), lambda client: client.echo(Price(1)), Price(1)),
+    "super": (Audited, lambda client: client.deliver(2), 2),
+    "idempotency key": (echo_class(int), lambda client: keyed("a", client.echo, 3), 3),
+}
+WAYS_OUT = "start", "remove"
+
+
+@pytest.mark.parametrize(("name", "way_out"), size([*zip(NEW_CALLS, cycle(WAYS_OUT))], [*product(NEW_CALLS, WAYS_OUT)]))
+def test_a_call_that_needs_the_new_cluster_version_waits_for_the_missing_member(name, way_out):
+    kind, call, result = NEW_CALLS[name]
+
     async def story(world: World) -> None:
         absent = world.machines[-1]
         await form_without(world, absent)

@@ -1,13 +1,12 @@
 """``serve`` keeps the logging that the program has configured."""
 
 import json
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
-from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
+from pyraft_lite.testing.processes import free_ports
+from tests.objects.harness import run_forked
 
 PROGRAM = """
 import logging
@@ -22,9 +21,8 @@ serve(Counter)
 def logs(directory: Path, *flags: str) -> tuple[list[str], list[str]]:
     """Returns the lines of stderr and of the program's file. The node logs its start, and exits for lack of peers."""
     file, address = directory / "log", f"127.0.0.1:{free_ports(1)[0]}"
-    command = [sys.executable, "-c", PROGRAM.format(file=str(file)), address, "--data", directory / "data", *flags]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_TIMEOUT, check=False)
-    *lines, error = done.stderr.splitlines()
+    _, output = run_forked("-c", PROGRAM.format(file=str(file)), address, "--data", directory / "data", *flags)
+    *lines, error = output.splitlines()
     assert "has no data" in error
     return lines, file.read_text().splitlines()
 

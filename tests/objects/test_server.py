@@ -3,8 +3,6 @@
 import asyncio
 import re
 import socket
-import subprocess
-import sys
 from collections.abc import Callable, Coroutine
 from functools import partial
 from pathlib import Path
@@ -30,6 +28,7 @@ from pyraft_lite.testing.world.machines import PORT
 from raftexample import raft_example
 from tests.docs.walk_through import ROOT
 from tests.node.scripted_raft import ScriptedRaft
+from tests.objects.harness import run_forked
 from tests.sim.stories.harness import changed, operate
 
 OWN_FLAGS = {"--raft_id", "--address", "--raft_data_dir", "--raft_bootstrap", "--forward_to_leader", "--max_calls"}
@@ -46,7 +45,8 @@ def play_members(story: Callable[[World], Coroutine[Any, Any, None]]) -> None:
 
 
 def test_a_node_has_the_flags_of_raft_example():
-    text = subprocess.check_output([sys.executable, str(ROOT / "examples/counter.py"), "--help"], text=True)
+    code, text = run_forked(ROOT / "examples/counter.py", "--help")
+    assert code == 0, text
     known = set(re.findall(r"--\w+", text))
     assert {flag for each in raft_example.main.params for flag in each.opts} - known == OWN_FLAGS
     manifest = re.findall(r"^ +- (--\w+)=", (ROOT / "docs/kubernetes.md").read_text(), re.MULTILINE)
@@ -133,8 +133,7 @@ def test_a_wrong_command_line_is_explained(arguments, error, monkeypatch, capsys
 
 def run_node(directory: Path, *flags: str) -> str:
     """Runs a node that must end at once; returns its log."""
-    command = [sys.executable, jobs.__file__, "localhost:1", "--data", "x", *flags]
-    return subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=30, check=False).stderr
+    return run_forked(jobs.__file__, "localhost:1", "--data", "x", *flags, cwd=directory)[1]
 
 
 def test_a_node_without_a_cluster_names_the_flags(tmp_path):

@@ -26,6 +26,7 @@ from hypothesis import strategies as st
 from pyraft_lite import Replicated, command, query
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.objects.server.machine import ObjectMachine
+from tests.sizes import size
 
 T = TypeVar("T")
 
@@ -164,9 +165,9 @@ def test_objects_may_refer_to_each_other_in_a_long_chain():
 
 
 def test_a_value_may_refer_to_the_replicated_object():
-    for size in (1, 2, 5):
+    for dogs in (1, 2, 5):
         machine = ObjectMachine(Box)
-        machine.state.value = [Dog("a", [machine.state]) for _ in range(size)]
+        machine.state.value = [Dog("a", [machine.state]) for _ in range(dogs)]
         state = restored(machine)
         assert all(dog.friends[0] is state for dog in state.value)
 
@@ -203,7 +204,7 @@ def test_what_can_be_stored_can_be_restored_however_deep_it_is(wrap):
         deepest.append(wrap(deepest[-1]))
     assert "nested too deeply: use a list" in error
     assert len(deepest) > 40
-    for value in deepest[-50:-1]:
+    for value in deepest[-size(5, 50) : -1]:
         assert repr(restart(Box(value)).value) == repr(value)
 
 

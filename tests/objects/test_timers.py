@@ -1,20 +1,24 @@
 """Commands that run by the clock."""
 
+import asyncio
 from dataclasses import dataclass, field
+from functools import partial
 from math import inf, nan
-from random import Random
 
 import pytest
 
 from pyraft_lite import Replicated, command, query
-from pyraft_lite.testing import simulate
+from pyraft_lite.objects.server import serving
+from pyraft_lite.testing.simulation import play
+from pyraft_lite.testing.world.cluster import World
+from tests.sim.stories.harness import operate
 
 
 @dataclass
 class Leases(Replicated):
     until: dict[str, float] = field(default_factory=dict)
     checks: int = 0
-    minutes: list[float] = field(default_factory=list)
+    times: list[float] = field(default_factory=list)
 
     def _has_expired(self) -> bool:
         return any(until <= self.log.time for until in self.until.values())
@@ -28,9 +32,9 @@ class Leases(Replicated):
         self.checks += 1
         self.until = {name: until for name, until in self.until.items() if until > self.log.time}
 
-    @command(every=5)
+    @command(every=1)
     def note_time(self) -> None:
-        self.minutes.append(self.log.time)
+        self.times.append(self.log.time)
 
     @query
     def names(self) -> list[str]:
@@ -56,12 +60,27 @@ def test_a_timed_command_needs_a_period(every: float) -> None:
 
 
 def test_a_cluster_runs_it_once_per_period_whichever_node_leads() -> None:
-    async def keep(leases: Leases, random: Random) -> None:
-        await leases.keep(f"{random.random()}", random.random())
+    async def keep(leases: Leases) -> None:
+        for number in range(10):
+            await leases.keep(f"{number}", 0.5)
+            await asyncio.sleep(0.2)
 
-    state = simulate(Leases, keep, seed=4)
-    periods = [time // 5 for time in state.minutes]
-    assert len(periods) > 5
-    assert periods == sorted({*periods})
-    assert len(state.until) < 30
-    assert 10 < state.checks < 100
+    async def story(world: World) -> None:
+        await world.form()
+        started = world.loop.now
+        async with Leases.connect(world.target) as leases:
+            await keep(leases)
+            other = world.followers[0]
+            assert not await operate(world.target, "LeadershipTransferToServer", id=other.id, address=other.address)
+            await keep(leases)
+            other.kill()
+            await keep(leases)
+            await world.wait_for(lambda: not world.leader.fsm.state.until)
+        state = world.leader.fsm.state
+        periods = [time // 1 for time in state.times]
+        assert len(periods) > 5
+        assert periods == sorted({*periods})
+        assert periods[-1] > world.loop.unix_time() - 3, "the last leader runs it, too"
+        assert 3 < state.checks <= world.loop.now - started + 1
+
+    assert not play(story, [partial(serving.run, Leases)]).loop.errors

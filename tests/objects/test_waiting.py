@@ -15,6 +15,8 @@ from pyraft_lite.testing.processes import free_ports
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.loop import PROCESS
 
+pytestmark = pytest.mark.xdist_group("waiting")  # The tests share a cluster.
+
 
 @dataclass
 class Tank(Replicated):
@@ -165,7 +167,7 @@ def test_waiting_outlasts_the_leader_and_does_not_poll():
         async with Tank.connect(world.target) as tank:
             await tank.set(0)
             waiting = asyncio.create_task(tank.wait(Tank.above))
-            await asyncio.sleep(30)
+            await asyncio.sleep(2)
             reads = sum(world.leader.raft.reads.values())
             await asyncio.sleep(30)
             assert sum(world.leader.raft.reads.values()) == reads

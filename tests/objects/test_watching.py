@@ -72,10 +72,11 @@ async def test_the_last_watcher_that_leaves_ends_the_stream(tmp_path: Path) -> N
     assert asyncio.all_tasks() == tasks
 
 
+@pytest.mark.virtual_time
 async def test_what_waits_ends_with_the_connection() -> None:
     async with Counter.connect("127.0.0.1:1") as counter:
         watching, calling = asyncio.create_task(wait_for(counter, 1)), asyncio.create_task(counter.add())
-        await asyncio.sleep(0.01)
+        await asyncio.sleep(0.01)  # Virtual time, in which both start to wait.
     async with asyncio.timeout(5):
         with pytest.raises(RuntimeError, match="the connection to Counter is closed"):
             await watching
