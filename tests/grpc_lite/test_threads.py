@@ -11,7 +11,7 @@ from tests.grpc_lite.echo_service import echoing
 async def are_echoed(payload):
     async with echoing(AsyncioServer()) as (_, address), Channel(address) as channel:
         echo = channel.unary_unary("/test.Echo/Echo")
-        return [await echo(payload, timeout=30) for _ in range(400)] == [payload] * 400
+        return all([await echo(payload, timeout=30) == payload for _ in range(400)])
 
 
 def test_threads_do_not_mix_what_they_receive():

@@ -39,6 +39,7 @@ from grpc_lite.status import CallError
 from grpc_lite.tls import RETRY_INTERVAL, Tls, names_of
 from pyraft_lite import LeaderChannel
 from tests.certificates import Authority
+from tests.sizes import size
 from tests.timing import growing_timeouts
 
 ECHO = "/Echo/Echo"
@@ -336,7 +337,7 @@ async def test_old_connections_end_without_a_failed_call(
         tls = authority.tls("client")
 
         async def call_repeatedly(channel: StubChannel) -> None:
-            while len(accepted) < 10:
+            while len(accepted) < size(5, 10):
                 assert await channel.unary_unary(ECHO)(b"hello", timeout=5) == b"hello"
 
         async with LeaderChannel(address, None, tls) if leader else Channel(address, tls) as channel:
@@ -520,7 +521,7 @@ def test_a_certificate_is_used_as_soon_as_it_is_valid(authority: Authority) -> N
         if datetime.now(UTC) < valid_from:
             break
     assert early == old
-    while datetime.now(UTC) < valid_from + timedelta(seconds=RETRY_INTERVAL + 0.1):
+    while datetime.now(UTC) < valid_from + timedelta(seconds=RETRY_INTERVAL + 0.1):  # Certificates use the real clock.
         time.sleep(0.1)
     assert tls.expires_at != old
 

@@ -23,7 +23,7 @@ async def ask(channel: Channel) -> bytes:
 async def test_the_first_call_connects_and_later_ones_share_the_connection() -> None:
     async with running(respond(b"pong")) as peer:
         channel = Channel(peer.address)
-        await asyncio.sleep(0.05)
+        await asyncio.sleep(0.05)  # An eager channel would connect now.
         assert peer.connections == 0
         assert await asyncio.gather(*(ask(channel) for _ in range(10))) == [b"pong"] * 10
         assert await ask(channel) == b"pong"

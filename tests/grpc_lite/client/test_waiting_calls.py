@@ -16,6 +16,7 @@ from grpc_lite.status import CallError
 from pyraft_lite.clients.leader_channel import LeaderChannel
 from tests.grpc_lite.echo_service import EchoService, add_echo_service, echoing
 from tests.grpc_lite.h2_peer import DONE, OK, Http, Peer, answer, connected, ignore, respond, running
+from tests.sizes import size
 
 WAIT_TIMEOUT = 30.0
 
@@ -62,7 +63,7 @@ async def test_1500_calls_at_once_succeed():
 
 @pytest.mark.parametrize("streams", [1, 7])
 async def test_a_server_may_accept_few_calls(streams):
-    requests = [b"%d" % number for number in range(300)]
+    requests = [b"%d" % number for number in range(size(60, 300))]
     async with grpcio_server(streams) as address, LeaderChannel(address, health_service=None) as channel:
         # grpcio counts a stream for some time after its end. The channel repeats the calls that it therefore refuses.
         echo = channel.unary_unary("/test.Echo/Echo")

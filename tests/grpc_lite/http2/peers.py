@@ -127,6 +127,16 @@ class Reader(Heard):
         self.consume(len(data))
 
 
+class Meter(Heard):
+    """Consumes all data at once, and keeps only its length."""
+
+    total = 0
+
+    def data_received(self, data: bytes, ended: bool) -> None:
+        self.total += len(data)
+        self.consume(len(data))
+
+
 class Frame(NamedTuple):
     kind: int
     flags: int
@@ -151,13 +161,13 @@ def number(*values: int) -> bytes:
 
 def frames_in(data: bytes) -> list[Frame]:
     """Splits ``data`` into frames."""
-    frames = []
-    while data:
-        size = int.from_bytes(data[:3], "big")
-        kind, flags, stream = struct.unpack_from(">BBI", data, 3)
-        assert len(data) >= 9 + size, "a frame is cut off"
-        frames.append(Frame(kind, flags, stream, data[9 : 9 + size]))
-        data = data[9 + size :]
+    frames, start = [], 0
+    while start < len(data):
+        end = start + 9 + int.from_bytes(data[start : start + 3], "big")
+        kind, flags, stream = struct.unpack_from(">BBI", data, start + 3)
+        assert len(data) >= end, "a frame is cut off"
+        frames.append(Frame(kind, flags, stream, data[start + 9 : end]))
+        start = end
     return frames
 
 

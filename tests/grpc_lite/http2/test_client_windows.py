@@ -22,7 +22,7 @@ from tests.grpc_lite.http2.peers import (
     WINDOW_UPDATE,
     DataCame,
     Heard,
-    Reader,
+    Meter,
     RoomMade,
     frame,
     frames_in,
@@ -231,13 +231,13 @@ def test_the_end_needs_no_window() -> None:
 
 def test_the_peer_may_answer_with_any_amount_that_is_used() -> None:
     server = Server()
-    stream = server.open(Reader)
+    stream = server.open(Meter)
     server.http.send_headers(stream.number, ANSWER)
     size = 10_000
     for _ in range(3 * CONNECTION_WINDOW // 2 // size):
         server.http.send_data(stream.number, bytes(size))
         server.exchange()
-    assert len(stream.received) == 3 * CONNECTION_WINDOW // 2 // size * size
+    assert stream.total == 3 * CONNECTION_WINDOW // 2 // size * size
 
 
 def filled(stream: Heard, size: int) -> bytes:

@@ -37,6 +37,7 @@ from tests.grpc_lite.http2.peers import (
     tell,
 )
 from tests.grpc_lite.http2.server_peers import BEGUN, CALM, OK, REQUEST, TRAILERS, Server, request
+from tests.sizes import size
 
 # -- abuse ------------------------------------------------------------------------------------------------------------
 
@@ -56,9 +57,11 @@ def test_more_streams_than_allowed_are_refused_until_some_have_ended() -> None:
 
 
 @pytest.mark.parametrize("question", [frame(PING, 0, 0, bytes(8)) * 100, settings() * 100], ids=["pings", "settings"])
-def test_a_client_that_asks_and_reads_nothing_is_refused(question: bytes) -> None:
+def test_a_client_that_asks_and_reads_nothing_is_refused(question: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
+    limit = size(MAX_OUTPUT // 16, MAX_OUTPUT)
+    monkeypatch.setattr("grpc_lite.http2.connection.MAX_OUTPUT", limit)
     server = Server()
-    for _ in range(3 * MAX_OUTPUT // len(question)):  # As long as it reads, it may go on.
+    for _ in range(3 * limit // len(question)):  # As long as it reads, it may go on.
         server.http.renew_budget()
         assert server.hears(question)
     queued = 0
@@ -66,7 +69,7 @@ def test_a_client_that_asks_and_reads_nothing_is_refused(question: bytes) -> Non
         server.http.renew_budget()
         server.http.receive(question)
         queued += len(question)
-    assert 2 * MAX_OUTPUT < queued <= 2 * MAX_OUTPUT + len(question)
+    assert 2 * limit < queued <= 2 * limit + len(question)
     _, code, reason = goodbye(take_all(server.http))
     assert code == CALM
     assert reason.startswith(b"the peer does not read")

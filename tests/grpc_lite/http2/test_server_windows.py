@@ -15,9 +15,8 @@ from tests.grpc_lite.http2.peers import (
     DATA,
     RST_STREAM,
     WINDOW_UPDATE,
-    DataCame,
     Frame,
-    Reader,
+    Meter,
     RoomMade,
     frame,
     number,
@@ -92,13 +91,13 @@ def test_frames_are_no_longer_than_the_client_takes() -> None:
 
 @pytest.mark.parametrize("length", [MAX_FRAME, LARGEST_FRAME])
 def test_the_client_may_send_any_amount_that_is_used(length: int) -> None:
-    client = Client(kind=Reader)
+    client = Client(kind=Meter)
     stream = client.open()
     size = 2 * CONNECTION_WINDOW
     for _ in range(0, size, length):
         client.http.send_data(stream.number, bytes(length))
         client.exchange()
-    assert sum(len(event.data) for event in stream.events if isinstance(event, DataCame)) == size
+    assert stream.total == size
 
 
 def test_a_client_that_ignores_the_window_of_a_stream_is_refused() -> None:

@@ -23,6 +23,7 @@ from grpc_lite.server.call import ServerCall
 from grpc_lite.server.engines import ENGINES, new_server
 from tests.grpc_lite.echo_service import echoing
 from tests.grpc_lite.h2_client import H2Client, compressed_frame, h2_client
+from tests.sizes import size
 
 OK = b"0"
 WAIT_TIMEOUT = 10.0
@@ -319,7 +320,7 @@ def test_valid_calls_are_answered_among_random_ones(engine):
                 await run(address, session, engine)
             await check_nothing_left(before)
 
-        @settings(max_examples=2 * settings.default.max_examples)
+        @settings(max_examples=size(20, 2 * settings.default.max_examples))
         @given(SESSIONS[engine])
         def check(session: Session) -> None:
             logged.records.clear()

@@ -15,6 +15,7 @@ from grpc_lite.client.channel import Channel
 from grpc_lite.server.engines import ENGINES, new_server
 from grpc_lite.status import CallError
 from tests.grpc_lite.echo_service import EchoService, echoing
+from tests.sizes import size
 from tests.timing import growing_timeouts
 
 OK = grpc.StatusCode.OK
@@ -99,9 +100,9 @@ async def test_server_streaming(client, name):
 @pytest.mark.parametrize("name", ["Chat", "ReadAndWrite"])
 async def test_ping_pong(client, name):
     call = client.chat(name)
-    for size in (27182, 8, 1828, 45904):
-        await call.write(bytes(size))
-        assert len(await call.read()) == size
+    for length in (27182, 8, 1828, 45904):
+        await call.write(bytes(length))
+        assert len(await call.read()) == length
     await call.done_writing()
     assert await call.read() is grpc.aio.EOF  # type: ignore[attr-defined]
     assert await call.code() is OK
@@ -188,17 +189,16 @@ async def test_a_status_may_follow_responses(client):
 
 
 @pytest.mark.parametrize("method", ["Status", "Abort"])
-@pytest.mark.parametrize(
-    "message", ["\t\ntest with whitespace\r\nand Unicode BMP ☺ and non-BMP 😈\t\n", "100 %", "%41", ""]
-)
-async def test_special_status_message(client, method, message):
-    expected = (grpc.StatusCode.INVALID_ARGUMENT, message)
-    assert await failure(client.unary(method, f"INVALID_ARGUMENT {message}".encode())) == expected
+async def test_special_status_message(client, method):
+    for message in ("\t\ntest with whitespace\r\nand Unicode BMP ☺ and non-BMP 😈\t\n", "100 %", "%41", ""):
+        expected = (grpc.StatusCode.INVALID_ARGUMENT, message)
+        assert await failure(client.unary(method, f"INVALID_ARGUMENT {message}".encode())) == expected
 
 
-@pytest.mark.parametrize("code", [code for code in grpc.StatusCode if code is not OK])
-async def test_every_status_arrives(client, code):
-    assert await failure(client.unary("Abort", code.name.encode())) == (code, "")
+async def test_every_status_arrives(client):
+    for code in grpc.StatusCode:
+        if code is not OK:
+            assert await failure(client.unary("Abort", code.name.encode())) == (code, "")
 
 
 @pytest.mark.parametrize("method", ["/test.Echo/Nothing", "/test.Nothing/Echo", "/nothing", "/test.Echo/Echo/"])
@@ -210,7 +210,7 @@ async def test_unimplemented_method_and_service(client, method):
 
 async def test_rpc_soak(client):
     large = bytes(range(256)) * 1228
-    for _ in range(30):
+    for _ in range(size(5, 30)):
         assert await client.unary("Echo", large) == large
 
 
@@ -221,7 +221,7 @@ async def test_channel_soak(client):
 
 
 async def test_many_calls_at_a_time(client):
-    requests = [b"%d" % number for number in range(500)]
+    requests = [b"%d" % number for number in range(size(150, 500))]
     assert await asyncio.gather(*(client.unary("Echo", request) for request in requests)) == requests
 
 
@@ -286,8 +286,11 @@ async def still(value: Callable[[], int]) -> int:
 
 async def test_a_client_that_does_not_read_stops_the_servicer(client):
     call = client.download("Flood", b"200")
-    assert await still(lambda: client.service.written) < 100
-    assert len([response async for response in call]) == 200
+    written = await still(lambda: client.service.written)
+    assert written < 100
+    for _ in range(size(written + 5, 200)):  # Reading resumes the servicer.
+        assert len(await call.read()) == 1 << 20
+    call.cancel()
 
 
 async def test_a_servicer_that_does_not_read_stops_the_client(client):
