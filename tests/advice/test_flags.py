@@ -197,13 +197,13 @@ def test_a_node_that_only_reports_is_repaired_without_the_flag():
         machine = world.followers[0]
         machine.fsm.state.value = 7
         await add(world)
-        await asyncio.sleep(30)
+        await world.wait_for(lambda: machine.differences)
         flag, value = re.search(r"restart it without --(\w+)=(\w+)", (await status(world.target)).verdict).groups()
         assert flags.pop(flag) == value
         await depot_harness.stop(world, machine)
         machine.program = changed(NODE, **flags)
         machine.start()
-        await asyncio.sleep(30)
+        await world.wait_for(lambda: machine.raft and machine.fsm.state.value == 2)
         await wait_until_healthy(world)
         assert machine.fsm.state.value == 2
 

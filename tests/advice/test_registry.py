@@ -49,6 +49,7 @@ def test_each_advised_command_has_a_test():
         (file.name, text)
         for file in SOURCES.rglob("*.py")
         if {"pb", "sim"}.isdisjoint(file.relative_to(SOURCES).parts)
+        if any(word in file.read_text() for word in ("raftadmin", *COMMANDS))  # Parsing is slow.
         for text in texts(ast.parse(file.read_text()))
         if " " in text and NAMES_COMMAND.search(text) and not USAGE.search(text)
     ]

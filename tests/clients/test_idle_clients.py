@@ -12,8 +12,9 @@ from pyraft_lite.testing.world.machines import Machine
 from raftexample.pb.example_pb2 import AddWordRequest
 from raftexample.pb.example_pb2_grpc import ExampleStub
 from tests.sim.stories.harness import elected, operate, play_tracker, remove
+from tests.sizes import size
 
-COUNT = 40
+COUNT = size(16, 40)
 """Clients, so many that each member is the second one of some."""
 
 

@@ -281,7 +281,7 @@ async def test_calls_for_any_node_go_to_the_given_ones_only():
         form("ours", [a, b], b)
         async with LeaderChannel(a.address, None) as client:
             await client.wait_ready(WAIT_TIMEOUT, keep=True)
-            await asyncio.sleep(0.1)
+            await asyncio.sleep(0.1)  # A learned address would be connected now.
             assert connected(client) == [a.address]
 
 

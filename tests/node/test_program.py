@@ -1,8 +1,6 @@
 """A node's program refuses wrong flags before it creates or opens anything."""
 
 import os
-import subprocess
-import sys
 from importlib.metadata import version
 
 import pytest
@@ -11,6 +9,7 @@ from click.testing import CliRunner
 from examples.counter import Counter
 from pyraft_lite.objects.server.command_line import read_arguments
 from tests.compat.surface import PROGRAMS
+from tests.objects.harness import run_forked
 
 CERTIFICATES = ["--tls_cert", "a.pem", "--tls_key", "a.pem", "--tls_ca", "a.pem"]
 WRONG = [
@@ -87,11 +86,12 @@ def test_the_environment_changes_no_node_inside_of_a_program(tmp_path, monkeypat
     assert read_arguments(Counter, "a:1", data=tmp_path, peers="a:1").join == ()
 
 
-def test_a_misspelled_variable_is_named(tmp_path):
+def test_a_misspelled_variable_is_named(tmp_path, monkeypatch):
     variables = {"RAFT_PEER": "a:1", "RAFT_ID": "a", "RAFT_DATA": "b", "RAFT_PORT": "tcp://10.0.0.1:50051"}
-    command = [sys.executable, "-m", "raftexample", "--restore", "missing"]
-    result = subprocess.run(command, env=os.environ | variables, cwd=tmp_path, capture_output=True, text=True)
-    warnings = [line for line in result.stderr.splitlines() if "variable" in line]
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)
+    _, output = run_forked("-m", "raftexample", "--restore", "missing", cwd=tmp_path)
+    warnings = [line for line in output.splitlines() if "variable" in line]
     assert len(warnings) == 1
     assert warnings[0].endswith("ignoring the variable RAFT_PEER: did you mean RAFT_PEERS?")
 

@@ -22,6 +22,7 @@ from raftexample.application import ExampleService, WordTracker
 from raftexample.dutch import number_word
 from raftexample.report import Run
 from scripts.example_cluster import program
+from tests import forks
 from tests.certificates import Authority
 from tests.node.scripted_raft import ScriptedRaft, run, serving
 from tests.programs import run_here
@@ -354,16 +355,17 @@ async def hammer_process(*arguments: str, **options: Any) -> asyncio.subprocess.
     ("signals", "flags"),
     [([signal.SIGINT], []), ([signal.SIGTERM] * 2, ["--rate", "500"]), ([signal.SIGHUP], [])],  # `timeout` sends two.
 )
-async def test_a_signal_ends_a_run_early_with_its_results(signals, flags):
+async def test_a_signal_ends_a_run_early_with_its_results(signals, flags, tmp_path):
     cluster, begun = Cluster(), asyncio.Event()
     cluster.at = {50: begun.set}
     async with serving(cluster.nodes[0], cluster.service(0)) as address:
-        process = await hammer_process("--target", address, "--duration", "600", "--json", *flags)
+        with (output := tmp_path / "output").open("wb") as log:
+            process = forks.start([*program("hammer"), "--target", address, "--duration", "600", "--json", *flags], log)
         await begun.wait()
         for each in signals:
             process.send_signal(each)
-        output, _ = await process.communicate()
-    result = json.loads(output)
+        await asyncio.to_thread(process.wait)
+    (result,) = (json.loads(line) for line in output.read_text().splitlines() if line.startswith("{"))
     assert (process.returncode, result["errors"], result["acknowledged"]) == (0, 0, len(cluster.log))
 
 

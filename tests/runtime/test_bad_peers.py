@@ -28,6 +28,7 @@ from pyraft_lite.runtime import Settings, State
 from pyraft_lite.testing.processes import free_ports
 from pyraft_lite.transport import codec
 from tests.runtime.raft_cluster import Member
+from tests.sizes import size
 
 SILENT = Settings(heartbeat_timeout=600, election_timeout=600, leader_lease_timeout=600)
 """For a node that never starts an election by itself, so that only its peers change its state."""
@@ -105,6 +106,7 @@ async def victim_at(directory: Path) -> AsyncIterator[Victim]:
 @pytest.fixture
 async def victim(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> AsyncIterator[Victim]:
     gc.collect()  # Tasks of other tests.
+    gc.freeze()  # Later collections walk only through new objects.
     async with victim_at(tmp_path) as victim:
         yield victim
     gc.collect()
@@ -427,7 +429,7 @@ def test_no_message_changes_committed_entries_or_stops_the_node(tmp_path: Path) 
         victim = runner.run(node.__aenter__())
         seen = runner.run(stats(victim))
 
-        @settings(max_examples=3 * settings.default.max_examples, suppress_health_check=list(HealthCheck))
+        @settings(max_examples=size(2, 3) * settings.default.max_examples, suppress_health_check=list(HealthCheck))
         @given(calls)
         def holds(call: tuple[str, list[bytes]]) -> None:
             nonlocal seen

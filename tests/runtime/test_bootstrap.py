@@ -16,6 +16,7 @@ from pyraft_lite.runtime import State, bootstrap_cluster, read_peers_json, recov
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore
 from pyraft_lite.testing.processes import free_ports
 from tests.runtime.raft_cluster import QUICK, Member, cluster
+from tests.sizes import size
 from tests.storage.store_model import commands
 
 NODE_A = Configuration((Server("nodeA", "localhost:50051"),))
@@ -185,13 +186,14 @@ def test_a_wrong_list_of_members_can_be_corrected(remaining: tuple[Member, Membe
 
 def test_a_later_recovery_begins_another_cluster(remaining: tuple[Member, Member]) -> None:
     found = {"one"}
-    for last in (9, 10, 11):
+    lasts = size((9, 10), (9, 10, 11))
+    for last in lasts:
         for member in remaining:
             found.add(recover(member, TWO).cluster_id)
             member.open()
             member.store.write(StoreWrite(entries=commands(last + 1, last + 1)))
             member.store.close()
-    assert len(found) == 4
+    assert len(found) == len(lasts) + 1
 
 
 def test_there_is_nothing_to_recover_on_an_empty_node(tmp_path: Path) -> None:

@@ -43,7 +43,7 @@ async def test_a_long_log_makes_a_snapshot_due(tmp_path):
         (node,) = members.values()
         for _ in range(4):
             await node.raft.apply(bytes(LIMIT // 5))
-        await asyncio.sleep(0.1)
+        await asyncio.sleep(0.1)  # A snapshot that is due would be taken now.
         assert not node.snapshots.list()
         await node.stop()
         await node.start()
@@ -67,7 +67,7 @@ async def test_a_log_shorter_than_its_snapshot_stays(tmp_path):
         await node.raft.apply(bytes(4 * LIMIT))
         await until_snapshot(node)
         await node.raft.apply(bytes(3 * LIMIT))
-        await asyncio.sleep(0.1)
+        await asyncio.sleep(0.1)  # A snapshot that is due would be taken now.
         (first,) = node.snapshots.list()
         last = await node.raft.apply(bytes(3 * LIMIT))
         await until_snapshot(node, last.index)
@@ -109,7 +109,7 @@ async def test_a_failed_snapshot_is_repeated_soon_and_then_less_often(tmp_path, 
         await until_snapshot(node)
         pauses = [after - before for before, after in pairwise(attempts)]
         assert all(pause >= least for pause, least in zip(pauses, (0.01, 0.02, 0.04), strict=True))
-        await asyncio.sleep(0.2)
+        await asyncio.sleep(0.2)  # A further attempt would be made now.
         assert len(attempts) == 4
 
 
