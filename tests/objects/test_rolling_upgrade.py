@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from pyraft_lite import Replicated, UpgradeNeededError, command, query
+from pyraft_lite import Replicated, UpgradeNeededError, call_timeout, command, query
 from pyraft_lite.core import State
 from pyraft_lite.objects.messages import ClusterVersion
 from pyraft_lite.objects.server import serving
@@ -140,10 +140,13 @@ def test_a_call_that_needs_the_new_cluster_version_waits_for_the_missing_member(
         await form_without(world, absent)
         clock = asyncio.get_running_loop().time
         async with kind.connect(world.target, timeout=10) as client:
-            started = clock()
-            with pytest.raises(UpgradeNeededError, match=f"start, upgrade or remove {absent.address}$"):
+            started, timeout = clock(), size(4, 10)
+            with (
+                pytest.raises(UpgradeNeededError, match=f"start, upgrade or remove {absent.address}$"),
+                call_timeout(timeout),
+            ):
                 await call(client)
-            assert clock() - started > 9
+            assert clock() - started > 0.9 * timeout
             assert world.leader.raft.notice().endswith(absent.address)
             assert world.leader.fsm.state == kind()
             waiting = asyncio.create_task(call(client))
