@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+from tempfile import NamedTemporaryFile
 
 import pytest
 
@@ -9,6 +10,7 @@ from examples.counter import Counter
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import free_ports
 from tests.objects.harness import run_forked
+from tests.sizes import size
 
 pytestmark = pytest.mark.xdist_group("exit")  # The tests share a cluster.
 
@@ -29,14 +31,25 @@ after_main_thread = pytest.mark.parametrize("later", ["in_thread", "at_exit"])
 needs_late_threads = pytest.mark.skipif((3, 12) <= sys.version_info < (3, 12, 3), reason="no thread starts at exit")
 
 
-def run(program, address="", data=""):
-    """Returns the words that a program prints. Python reports errors at exit only on stderr."""
-    command = [sys.executable, "-c", program, address or f"127.0.0.1:{free_ports(1)[0]}", data]
-    ended = subprocess.run(command, capture_output=True, text=True, timeout=100)
-    assert ended.returncode == 0, ended.stderr
-    assert "Traceback" not in ended.stderr, ended.stderr
-    assert "Warning" not in ended.stderr, ended.stderr
-    return ended.stdout.split()
+def run(program, address="", data="", later=None):
+    """Returns the words that a program prints. Python reports errors at exit only on stderr.
+
+    Only a new interpreter shows imports that come too late. They fail at exit just as in a thread, so a fork suffices
+    for ``at_exit``.
+    """
+    arguments = address or f"127.0.0.1:{free_ports(1)[0]}", data
+    if size(later == "at_exit", False):
+        with NamedTemporaryFile("r") as file:
+            redirect = f"import os; os.dup2(os.open({file.name!r}, os.O_WRONLY), 2)"
+            code, output = run_forked("-c", redirect + program, *arguments)
+            errors = file.read()
+    else:
+        ended = subprocess.run([sys.executable, "-c", program, *arguments], capture_output=True, text=True, timeout=100)
+        code, output, errors = ended.returncode, ended.stdout, ended.stderr
+    assert code == 0, errors
+    assert "Traceback" not in errors, errors
+    assert "Warning" not in errors, errors
+    return output.split()
 
 
 @pytest.fixture(scope="module")
@@ -56,7 +69,7 @@ async def add():
 
 {later}(lambda: asyncio.run(add()))
 """
-    assert run(PRELUDE + program, address) == ["closed"]
+    assert run(PRELUDE + program, address, later=later) == ["closed"]
 
 
 @needs_late_threads
@@ -91,7 +104,7 @@ def finish():
 
 {later}(finish)
 """
-    assert run(PRELUDE + program, data=tmp_path) == ["2", "closed"]
+    assert run(PRELUDE + program, data=tmp_path, later=later) == ["2", "closed"]
 
 
 @needs_late_threads
@@ -105,7 +118,7 @@ async def add():
 
 {later}(lambda: asyncio.run(add()))
 """
-    assert run(PRELUDE + program, data=tmp_path) == ["1", "2"]
+    assert run(PRELUDE + program, data=tmp_path, later=later) == ["1", "2"]
 
 
 @pytest.mark.parametrize("in_child", ["sys.exit()", "counter.add(); continue"])
