@@ -14,8 +14,6 @@ from pyraft_lite.objects.connection import Connection
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 
-pytestmark = pytest.mark.xdist_group("closing_watches")  # The tests share a cluster.
-
 
 @pytest.fixture(scope="module")
 def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:

@@ -12,8 +12,6 @@ from pyraft_lite.testing.processes import free_ports
 from tests.objects.harness import run_forked
 from tests.sizes import size
 
-pytestmark = pytest.mark.xdist_group("exit")  # The tests share a cluster.
-
 PRELUDE = """
 import asyncio, atexit, os, subprocess, sys, threading, warnings
 from contextlib import ExitStack

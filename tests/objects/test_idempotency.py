@@ -26,8 +26,6 @@ from tests.objects.test_machine import Log, snapshot_of
 from tests.objects.test_values import echo_class
 from tests.sizes import size
 
-pytestmark = pytest.mark.xdist_group("idempotency")  # The tests share a cluster.
-
 
 class Basket(pydantic.BaseModel):
     tags: set[str] = set()

@@ -23,8 +23,6 @@ from tests.certificates import Authority
 from tests.e2e.harness import Cluster
 from tests.objects.json_theatre import Theatre
 
-pytestmark = pytest.mark.xdist_group("json_service")  # The tests share a cluster.
-
 
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory):

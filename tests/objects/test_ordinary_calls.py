@@ -25,8 +25,6 @@ from pyraft_lite.objects.memory import MemoryClient
 from pyraft_lite.testing import LocalCluster
 from tests.timing import growing_timeouts
 
-pytestmark = pytest.mark.xdist_group("ordinary_calls")  # The tests share a cluster.
-
 
 @dataclass
 class Seats(Replicated):

@@ -20,8 +20,6 @@ from pyraft_lite.objects.server.sessions import MAX_RESPONSE_BYTES
 from pyraft_lite.testing import LocalCluster
 from tests.objects.test_machine import Account, Log
 
-pytestmark = pytest.mark.xdist_group("sessions")  # The tests share a cluster.
-
 
 @dataclass
 class Tally(Replicated):

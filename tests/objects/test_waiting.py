@@ -15,8 +15,6 @@ from pyraft_lite.testing.processes import free_ports
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.loop import PROCESS
 
-pytestmark = pytest.mark.xdist_group("waiting")  # The tests share a cluster.
-
 
 @dataclass
 class Tank(Replicated):

@@ -12,17 +12,18 @@ def release_of(kind: type) -> int:
     """Returns a digest of the source of a class's module, and of the application's modules that it uses."""
     module = sys.modules.get(kind.__module__)
     home = _home(module)
-    seen, waiting = set(), [module]
+    seen, waiting = {module}, [module]
     sources = {kind.__qualname__.encode()}
     while home and waiting:
         module = waiting.pop()
-        if module in seen or not (file := getattr(module, "__file__", None)) or not Path(file).is_relative_to(home):
+        if not (file := getattr(module, "__file__", None)) or not Path(file).is_relative_to(home):
             continue
-        seen.add(module)
         if "site-packages" not in Path(file).relative_to(home).parts:  # A virtual environment may lie next to a script.
             with suppress(OSError):
                 sources.add(Path(file).read_bytes())
-            waiting += map(_module_of, [*vars(module).values()])
+            used = {*map(_module_of, [*vars(module).values()])}
+            waiting += used - seen
+            seen |= used
     return crc64.xz(b"".join(sorted(sources)))
 
 
