@@ -1,10 +1,8 @@
-"""The code in the guides for applications runs, or equals that of the examples."""
-
-from pathlib import Path
+"""The code in the guides for applications is that of the examples."""
 
 import pytest
 
-from tests.docs.walk_through import ROOT, blocks, commands, kept_ports, run
+from tests.docs.walk_through import ROOT, blocks
 
 GUIDE = "docs/grpc-services.md"
 
@@ -17,17 +15,3 @@ def test_excerpts_are_in_the_examples_as_they_are_shown(guide: str, files: list[
     excerpts = [block for block in blocks(guide, "python") if "asyncio.run" not in block]
     assert excerpts
     assert not [excerpt for excerpt in excerpts if excerpt not in example]
-
-
-@pytest.mark.timeout(300)
-@pytest.mark.xdist_group("documented ports")
-def test_the_walk_through_works_as_it_is_written(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("PATH", f"{ROOT}/.venv/bin:{ROOT}/scripts", prepend=":")
-    (tmp_path / "examples").symlink_to(ROOT / "examples")
-    (client,) = [block for block in blocks(GUIDE, "python") if "asyncio.run" in block]
-    (tmp_path / "client.py").write_text(client)
-    # Of three nodes it kills the first; the others must end well.
-    ends_well = ["kill %2 %3", "wait %2", "wait %3"]
-    with kept_ports((50061, 50062, 50063)):
-        output, _ = run([*commands(GUIDE), *ends_well], tmp_path, timeout=60)
-    assert output.splitlines() == ["colour was None, is red", "colour was red, is red"]

@@ -26,11 +26,11 @@ SHORT = Profile(
 
 def simulate_fragile_cluster(only: Collection[int] | None = None) -> Simulation:
     """Returns a simulation that fails as soon as each of its nodes has restarted."""
-    first_epochs: dict[str, int] = {}
+    first_lifetimes: dict[str, object] = {}
     restarted: set[str] = set()
 
     def observe(step: Step) -> None:
-        if step.node.epoch != first_epochs.setdefault(step.node.name, step.node.epoch):
+        if step.node.lifetime is not first_lifetimes.setdefault(step.node.name, step.node.lifetime):
             restarted.add(step.node.name)
         if len(restarted) == SHORT.voters:
             raise Violation("Restarts", "all nodes have restarted")

@@ -32,7 +32,7 @@ ln -s $PWD/real/* etc
 rm etc/hosts etc/passwd
 echo 127.0.0.1 localhost >etc/hosts
 echo pyraft-lite:x:0:0::/:/bin/false | cat real/passwd - >etc/passwd
-ln -s {ROOT}/tests/docs/machine opt/pyraft-lite/bin
+ln -s {ROOT}/tests/walkthroughs/machine opt/pyraft-lite/bin
 ip link set lo up
 for number in 1 2 3 4; do
     mkdir -p node$number/etc node$number/disk
@@ -49,7 +49,7 @@ wait # Bash also waits for processes whose parents have ended.
 """
 
 SHELL = rf"""
-export PATH={ROOT}/tests/docs/machine:{ROOT}/.venv/bin:$PATH PYTHONPATH={ROOT}
+export PATH={ROOT}/tests/walkthroughs/machine:{ROOT}/.venv/bin:$PATH PYTHONPATH={ROOT}
 on() {{
     MACHINE=$PWD/$1 unshare --mount bash -ec '
         mount --bind $MACHINE/etc /etc/pyraft-lite

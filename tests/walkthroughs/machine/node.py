@@ -1,4 +1,4 @@
-"""Runs ``raft-example`` on a machine of tests/docs/machines.py.
+"""Runs ``raft-example`` on a machine of tests/walkthroughs/machines.py.
 
 Its disk hangs while there is a file ``hang``. Its version is that in a file ``version``, if there is one.
 """
