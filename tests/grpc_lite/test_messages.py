@@ -19,6 +19,7 @@ from grpc_lite.messages import (
 )
 from grpc_lite.status import CallError
 from tests.grpc_lite.h2_client import compressed_frame
+from tests.isolation import in_quiet_process
 from tests.sizes import size
 
 MESSAGES = st.lists(st.tuples(st.binary(max_size=60), st.booleans()), max_size=8)
@@ -66,6 +67,7 @@ def test_any_bytes_are_messages_or_an_error(chunks: list[bytes]) -> None:
     assert b"".join(chunks).startswith(taken)
 
 
+@in_quiet_process
 def test_a_message_that_arrives_byte_by_byte_uses_little_more_memory_than_its_size() -> None:
     reader = MessageReader()
     whole = frame(bytes(range(256)) * size(40, 200))

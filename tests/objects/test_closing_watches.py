@@ -57,13 +57,13 @@ def test_any_thread_closes_a_watch(connection: Connection[Counter]) -> None:
 
 
 def test_closing_a_watch_leaves_the_others_running(address: str) -> None:
-    counter = Counter.connect(address).open()
-    first, second = counter.watch(Counter.read), counter.watch(Counter.read)
-    seen = follow(first)
-    assert seen() == next(second)
-    first.close()
-    assert seen() == "stopped"
-    assert counter.add() == next(second)
+    with Counter.connect(address) as counter:
+        first, second = counter.watch(Counter.read), counter.watch(Counter.read)
+        seen = follow(first)
+        assert seen() == next(second)
+        first.close()
+        assert seen() == "stopped"
+        assert counter.add() == next(second)
 
 
 def test_a_watch_stops_with_its_connection(connection: Connection[Counter]) -> None:

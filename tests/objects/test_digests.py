@@ -30,6 +30,7 @@ from pyraft_lite import Replicated
 from pyraft_lite.objects.codec import digests
 from pyraft_lite.objects.codec.digests import BUDGET, Round, Slice, choose_share, compare
 from pyraft_lite.objects.codec.state import StateCodec
+from tests.isolation import in_quiet_process
 from tests.objects.test_any_value import LEAVES, Generator
 from tests.objects.test_state import Animal, Bag, Cents, Dog, Frozen, Person, Place, Slotted, Stack, Struct, Visits
 from tests.sizes import size
@@ -318,19 +319,15 @@ def test_a_small_state_needs_one_slice_and_a_large_one_few():
     assert 2 < len(slices(Box(large.value))) <= 8
 
 
+@in_quiet_process
 def test_a_round_leaves_no_memory_behind():
     state = Box([Animal(str(number)) for number in range(10_000)], {datetime.now(UTC), Person()})
     slices(Box(Animal(), state.other))
     gc.collect()
-    gc.disable()
     tracemalloc.start()
-    try:
-        Round(state).advance(BUDGET)
-        assert gc.collect() == 0
-        assert tracemalloc.get_traced_memory()[0] < 20_000
-    finally:
-        tracemalloc.stop()
-        gc.enable()
+    Round(state).advance(BUDGET)
+    assert gc.collect() == 0
+    assert tracemalloc.get_traced_memory()[0] < 20_000
 
 
 def all_slices():

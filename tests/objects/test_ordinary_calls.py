@@ -7,7 +7,7 @@ import socket
 import subprocess
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
@@ -71,6 +71,20 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
         yield cluster
 
 
+@pytest.fixture
+def opened() -> Iterator[Callable[[Connection], Any]]:
+    """Opens connections, and closes them after the test. Otherwise they would keep reconnecting during other tests."""
+    proxies = []
+
+    def open_one(connection: Connection) -> Any:
+        proxies.append(connection.open())
+        return proxies[-1]
+
+    yield open_one
+    for proxy in proxies:
+        proxy._client._thread.run(proxy._client._client.__aexit__())
+
+
 def test_threads_share_a_connection(cluster: LocalCluster) -> None:
     with Seats.connect(cluster.addresses) as seats, ThreadPoolExecutor(8) as pool:
         numbers = range(100, 140)
@@ -112,7 +126,7 @@ def test_a_forked_process_that_leaves_the_context_does_not_close_it_for_its_pare
 
 
 def test_a_module_opens_a_connection_that_begins_with_the_first_call(
-    cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, opened
 ) -> None:
     is_up, really = threading.Event(), socket.getaddrinfo
 
@@ -122,7 +136,7 @@ def test_a_module_opens_a_connection_that_begins_with_the_first_call(
         return really("127.0.0.1", *others, **more)
 
     monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
-    seats = Seats.connect(cluster.addresses.replace("127.0.0.1", "nodes.test")).open()
+    seats = opened(Seats.connect(cluster.addresses.replace("127.0.0.1", "nodes.test")))
     for _ in range(2):
         with pytest.raises(TimeoutError, match=r"the call was not sent: cannot resolve nodes\.test"):
             seats.guests()
@@ -196,11 +210,11 @@ def test_a_call_works_again_once_threads_can_start(monkeypatch: pytest.MonkeyPat
     thread.stop()
 
 
-def test_a_connection_without_a_block_can_wait_for_a_leader(cluster: LocalCluster) -> None:
+def test_a_connection_without_a_block_can_wait_for_a_leader(cluster: LocalCluster, opened) -> None:
     connection = Seats.connect(cluster.addresses)
     with pytest.raises(RuntimeError, match="the connection is not open"):
         connection.wait_ready(30)
-    seats = connection.open()
+    seats = opened(connection)
     connection.wait_ready(30)
     assert seats.take(500, "Ada")
 

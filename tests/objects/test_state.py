@@ -26,6 +26,7 @@ from hypothesis import strategies as st
 from pyraft_lite import Replicated, command, query
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.objects.server.machine import ObjectMachine
+from tests.isolation import in_quiet_process
 from tests.sizes import size
 
 T = TypeVar("T")
@@ -215,21 +216,18 @@ def error_of(value):
         return str(error)
 
 
+@in_quiet_process
 def test_no_memory_waits_for_a_garbage_collection_after_a_snapshot():
     machine = machine_with(Box([Animal(str(number)) for number in range(2000)]))
     restored(machine)
     gc.collect()
-    gc.disable()
-    try:
-        sink = io.BytesIO()
-        machine.snapshot().persist(sink)
-        machine.restore(io.BytesIO(sink.getvalue()))
-        machine.interrupt_snapshot()
-        with pytest.raises(RaftError, match="interrupted"):
-            machine.snapshot()
-        assert gc.collect() == 0
-    finally:
-        gc.enable()
+    sink = io.BytesIO()
+    machine.snapshot().persist(sink)
+    machine.restore(io.BytesIO(sink.getvalue()))
+    machine.interrupt_snapshot()
+    with pytest.raises(RaftError, match="interrupted"):
+        machine.snapshot()
+    assert gc.collect() == 0
 
 
 def test_an_object_that_would_not_be_the_same_is_refused():
