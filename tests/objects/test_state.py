@@ -18,6 +18,7 @@ from typing import Any, ClassVar, Generic, NamedTuple, TypeVar
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
+import attrs
 import msgspec
 import pytest
 from hypothesis import given
@@ -355,6 +356,27 @@ def test_an_attribute_that_loses_its_elements_is_named(caplog):
     machine.snapshot()
     machine.snapshot()
     text = "Game.scores loses its elements when a node restarts: make it a field, or fill it in __post_init__"
+    assert caplog.messages == [text]
+
+
+@pytest.mark.parametrize("slots", [True, False])
+def test_attrs_post_init_runs_after_a_restore(caplog, slots):
+    @attrs.define(slots=slots)
+    class Game(Replicated):
+        points: dict[str, int] = attrs.Factory(dict)
+
+        def __post_init__(self):
+            raise AssertionError("attrs does not call this method")
+
+        def __attrs_post_init__(self):
+            self.index = Scores(self.points)
+            self.scores = Scores()
+
+    machine = ObjectMachine(Game)
+    for each in (machine.state.points, machine.state.index, machine.state.scores):
+        each["Ada"] = 1
+    assert restored(machine).index == {"Ada": 1}
+    text = "Game.scores loses its elements when a node restarts: make it a field, or fill it in __attrs_post_init__"
     assert caplog.messages == [text]
 
 

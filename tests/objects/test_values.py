@@ -17,6 +17,7 @@ from typing import Annotated, Any, ClassVar, Generic, Literal, NamedTuple, NewTy
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
+import attrs
 import msgspec
 import numpy
 import pytest
@@ -223,6 +224,18 @@ def test_post_init_runs_again_for_what_cannot_be_sent():
     assert [child.parent is root for child in root.children] == [True, True]
     with pytest.warns(RuntimeWarning, match=r"(value|result)\.path: its class is not the annotated one"):
         assert arrives(File, File("a")).path == Path("a")
+
+
+def test_the_warning_names_the_post_init_of_attrs():
+    @attrs.define(slots=False)
+    class Guarded:
+        size: int
+
+        def __attrs_post_init__(self):
+            self.lock = threading.Lock()
+
+    with pytest.warns(RuntimeWarning, match="and __attrs_post_init__ runs again"):
+        assert arrives(Guarded, Guarded(1)).lock
 
 
 @pytest.mark.parametrize(

@@ -29,6 +29,7 @@ from pyraft_lite.objects.codec.records import (
     generic_of,
     is_cache,
     is_model,
+    post_init_name,
     post_init_of,
 )
 from pyraft_lite.objects.codec.standard import CLASSES, FACTORIES, LEAVES, MAPPINGS, NAMES, SCALARS, SEQUENCES
@@ -39,8 +40,12 @@ _encode = msgspec.msgpack.Encoder().encode
 class PostInitNeededError(MismatchError):
     """A record has an attribute that cannot be sent, or a field that its ``__post_init__`` may have converted."""
 
+    def __init__(self, kind: type, reason: str) -> None:
+        super().__init__(reason)
+        self._method = post_init_name(kind)
+
     def warning(self, names: list[str]) -> str:
-        return f"only the fields are sent, and __post_init__ runs again, because of {self.describe(names)}"
+        return f"only the fields are sent, and {self._method} runs again, because of {self.describe(names)}"
 
 
 class Packer:
@@ -220,9 +225,9 @@ class Packer:
                     is_default = name not in chosen and type(each) is type(constant) and each == constant
                     (defaults if is_default else given)[name] = packed
                     if self._attributes and self._conversions > conversions and post_init_of(kind):
-                        raise PostInitNeededError("its class is not the annotated one: correct the annotation")
+                        raise PostInitNeededError(kind, "its class is not the annotated one: correct the annotation")
                 elif self._attributes and not (each is None and name in MODEL_SLOTS) and not is_cache(kind, name):
-                    others[name] = self._attribute(each, depth)
+                    others[name] = self._attribute(kind, each, depth)
             except MismatchError as error:
                 raise error.within(f".{name}") from None
         if unset and (lacking := [name for name in layout.required if name in unset and name not in layout.late]):
@@ -232,11 +237,11 @@ class Packer:
             parts.pop()
         return parts
 
-    def _attribute(self, value: Any, depth: int) -> Any:
+    def _attribute(self, kind: type, value: Any, depth: int) -> Any:
         try:
             return self._pack(OPEN, value, depth)
         except (MismatchError, RecursionError) as error:
-            raise PostInitNeededError(str(error)) from None
+            raise PostInitNeededError(kind, str(error)) from None
 
     # -- conversions --------------------------------------------------------------------------------------------------
 

@@ -63,9 +63,16 @@ def is_record(kind: type) -> bool:
     return is_dataclass(kind) or issubclass(kind, msgspec.Struct) or hasattr(kind, "__attrs_attrs__") or is_model(kind)
 
 
+def post_init_name(kind: type) -> str:
+    """Returns the name of the method that completes a new record. The class need not have it."""
+    is_attrs = hasattr(kind, "__attrs_attrs__") and "__dataclass_fields__" not in vars(kind)
+    names = ("__attrs_post_init__", "__post_init__") if is_attrs else ("__post_init__", "__attrs_post_init__")
+    return next((name for name in names if hasattr(kind, name)), names[0])
+
+
 def post_init_of(kind: type) -> Callable[[Any], object] | None:
     """Returns the method that completes a new record, if there is one."""
-    return getattr(kind, "__post_init__", None) or getattr(kind, "__attrs_post_init__", None)
+    return getattr(kind, post_init_name(kind), None)
 
 
 def generic_of(kind: Any) -> Any:

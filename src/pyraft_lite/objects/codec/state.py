@@ -13,7 +13,7 @@ from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.codec.classes import Lost, Names, home_of
 from pyraft_lite.objects.codec.decoder import Decoder
 from pyraft_lite.objects.codec.encoder import Encoder, find_path
-from pyraft_lite.objects.codec.records import attributes_of, fields_of
+from pyraft_lite.objects.codec.records import attributes_of, fields_of, post_init_name, post_init_of
 
 logger = logging.getLogger("node")
 
@@ -65,8 +65,8 @@ class StateCodec:
         for name in changed:
             del self._sizes[name]
             if _sizes_of(getattr(restored, name, None)) != now[name]:
-                text = "%s.%s loses its elements when a node restarts: make it a field, or fill it in __post_init__"
-                logger.warning(text, self._kind.__name__, name)
+                text = "%s.%s loses its elements when a node restarts: make it a field, or fill it in %s"
+                logger.warning(text, self._kind.__name__, name, post_init_name(self._kind))
 
     def encode_value(self, value: Any) -> tuple[bytes, ...]:
         return Encoder(self._names).encode(value)
@@ -100,7 +100,7 @@ class StateCodec:
             with suppress(AttributeError):  # The order must be that of a node that has replayed the log instead.
                 object.__delattr__(state, name)
             object.__setattr__(state, name, value)
-        if missing and hasattr(state, "__post_init__"):
+        if missing and post_init_of(self._kind):
             self._make_again(state, missing, Decoder(self._names, parts, state, marked, writers))
         return state
 
@@ -118,7 +118,7 @@ class StateCodec:
         """Runs ``__post_init__``, which may make an index of the fields, but must change nothing that is stored."""
         stored = {name: value for name, value in _state_of(state).items() if name not in missing}
         before = Encoder(self._names).encode_root(state, stored)
-        state.__post_init__()
+        getattr(state, post_init_name(self._kind))()
         self._made = {name: getattr(state, name) for name in self._made}
         for name, value in stored.items():
             object.__setattr__(state, name, value)
