@@ -204,8 +204,15 @@ def test_only_an_ignored_field_may_have_a_new_enum_member():
     new.state.kept = new.state.extra
     after, old = save(new), f"class Kind(Enum):\n    A = 1\n{OLD}"
     assert vars(start(old, before).state) == {"kept": None}
-    with pytest.raises(StorageError, match=r"needs Kind\.B, which this version of the program lacks"):
+    with pytest.raises(StorageError, match=r"needs Kind\.B, which .* lacks: install a newer version, or .* alias"):
         start(old, after)
+
+
+def test_the_error_for_a_new_class_advises_a_newer_version():
+    new = start(f"class Note: ...\n{OLD}")
+    run("state.kept = Note()", new)
+    with pytest.raises(StorageError, match=r"needs Note, which .* lacks: install a newer version, or .* alias"):
+        start(OLD, save(new))
 
 
 def test_a_kept_field_does_not_lose_a_factory_that_it_shares_with_an_ignored_one():

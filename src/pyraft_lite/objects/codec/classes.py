@@ -76,13 +76,16 @@ class Names:
         for each in () if found else lineage_of(self._root):  # It may have moved.
             found = found or _look_up(each.__module__, name)
         if found is None:
-            return self.stand_in(f"{module}.{name}" if module else name, "define it, or import its module at the start")
+            alternatives = ", or import its module at startup, or keep the old name as an alias if it was renamed"
+            return self.stand_in(f"{module}.{name}" if module else name, alternatives)
         return found
 
-    def stand_in(self, name: str, advice: str) -> type:
+    def stand_in(self, name: str, alternatives: str = "") -> type:
         """Returns a placeholder for something that this version lacks. ``check_lost`` fails if the state keeps it."""
         found = type(name, (Lost,), {})
-        text = f"the snapshot needs {name}, which this version of the program lacks: {advice}"
+        text = (
+            f"the snapshot needs {name}, which this version of the program lacks: install a newer version{alternatives}"
+        )
         self._lost.append((ref(found), text))
         return found
 

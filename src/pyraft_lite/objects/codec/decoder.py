@@ -199,14 +199,14 @@ class Decoder:
         try:
             return kind[name] if isinstance(name, str) else kind(name)
         except (KeyError, ValueError):
-            advice = "if it was renamed, add the old name as an alias"
-            return self._names.stand_in(f"{kind.__qualname__}.{name}", advice)
+            alternatives = ", or keep the old name as an alias if it was renamed"
+            return self._names.stand_in(f"{kind.__qualname__}.{name}", alternatives)
 
     def _factory(self, kind: type | None, name: str, depth: int) -> Any:
         owner = kind or self._root
         renamed, removed = changes_of(owner)
         if name in self._marks.get(owner, ()) and name not in {*fields_of(owner), *renamed, *removed}:
-            return self._names.stand_in(f"the factory of {owner.__qualname__}.{name}", "install a newer version")
+            return self._names.stand_in(f"the factory of {owner.__qualname__}.{name}")
         return self._names.factory_at(kind, name, depth)
 
     def _shaped(self, value: list[Any]) -> Any:
