@@ -4,6 +4,7 @@ import os
 import pty
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -34,6 +35,13 @@ def node(tmp_path: Path) -> Path:
     store.write(StoreWrite(entries=commands(1, 9)))
     store.close()
     return tmp_path / "node"
+
+
+def test_a_child_process_inherits_no_file_of_a_store(node: Path) -> None:
+    with closing(JournaledStore(node, "A")):
+        files = subprocess.check_output(["ls", "-l", "/proc/self/fd/"], close_fds=False, text=True)
+    assert str(node) not in files
+    assert "data.mdb" not in files  # The lock file is in memory.
 
 
 def test_modules_of_the_company_may_write_to_stdout_and_stderr(node: Path) -> None:

@@ -83,6 +83,16 @@ def check_same_file(descriptor: int, path: Path) -> None:
         raise StorageError(f"{path} was deleted or replaced while the node runs")
 
 
+def close_on_exec(path: Path) -> None:
+    """Keeps child processes from inheriting the open descriptors of ``path``, if the system lists descriptors."""
+    file = path.stat()
+    with contextlib.suppress(OSError):
+        for descriptor in map(int, os.listdir("/dev/fd")):
+            with contextlib.suppress(OSError):  # Closed since the listing.
+                if os.path.samestat(os.fstat(descriptor), file):
+                    os.set_inheritable(descriptor, False)
+
+
 @contextlib.contextmanager
 def lock_directory(directory: Path) -> Iterator[BinaryIO]:
     """Locks ``directory``, which is created with mode 0700 if missing, and yields the lock's file.
