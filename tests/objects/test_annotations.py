@@ -84,6 +84,52 @@ def test_a_node_with_an_unknown_annotation_does_not_start() -> None:
         ObjectMachine(Misspelt)
 
 
+UNIMPORTED = """
+from __future__ import annotations
+import attrs, msgspec, typing
+from dataclasses import dataclass
+from pyraft_lite import Replicated, command
+if typing.TYPE_CHECKING:
+    from decimal import Decimal
+{record}
+    price: Decimal | None
+class Child(Item): ...
+@dataclass
+class Shop(Replicated):
+    total: {field} = None
+    @command
+    def add(self, item: {parameter}) -> {result}: ...
+"""
+RECORDS = [
+    "@dataclass\nclass Item:",
+    "@attrs.define\nclass Item:",
+    *(f"class Item({base}):" for base in ("msgspec.Struct", "typing.NamedTuple", "typing.TypedDict")),
+]
+
+
+@pytest.mark.parametrize(
+    ("parts", "place"),
+    [
+        ({"field": "Decimal | None"}, "Shop.total"),
+        ({"parameter": "Decimal | None"}, "the parameter item of Shop.add"),
+        ({"result": "Decimal | None"}, "the result of Shop.add"),
+        ({"parameter": "Child"}, "Item.price"),
+        *(({"record": each, use: "list[Item]"}, "Item.price") for each in RECORDS for use in ("parameter", "result")),
+    ],
+)
+def test_the_error_for_an_unimported_name_locates_the_annotation(
+    monkeypatch: pytest.MonkeyPatch, parts: dict[str, str], place: str
+) -> None:
+    module: Any = ModuleType("shop")
+    monkeypatch.setitem(sys.modules, module.__name__, module)
+    valid = {"record": RECORDS[0], "field": "None", "parameter": "int", "result": "int"}
+    exec(UNIMPORTED.format(**valid | parts), module.__dict__)
+    with pytest.raises(NameError, match=r"name 'Decimal' is not defined.*TYPE_CHECKING") as caught:
+        ObjectMachine(module.Shop)
+    assert f"the annotation 'Decimal | None' of {place}:" in str(caught.value)
+    assert caught.value.name == "Decimal"
+
+
 @pytest.mark.parametrize(
     ("decorator", "lines", "error"),
     [

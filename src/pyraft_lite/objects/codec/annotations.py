@@ -12,9 +12,10 @@ from functools import reduce
 from operator import or_
 from pathlib import Path, PosixPath, PurePath, PurePosixPath
 from types import UnionType
-from typing import Any, get_args, get_origin, get_type_hints
+from typing import Any, get_args, get_origin
 
 from pyraft_lite.objects.codec.forms import ANY, DATA, OWN, Form, Layout, Option, Shape
+from pyraft_lite.objects.codec.hints import hints_of
 from pyraft_lite.objects.codec.records import changes_of, fields_of, is_model, is_record
 from pyraft_lite.objects.codec.standard import MAPPINGS, NAMES, SCALARS, SEQUENCES, TEXTS, unfrozen
 
@@ -174,7 +175,7 @@ class Schema:
             return Layout(members=[*kind.__members__], bits=bits)
         if _is_wrapper(kind):
             return Layout(is_text=not hasattr(kind, "get_secret_value") and kind.__name__ != "NameEmail")
-        hints = _hints_of(kind)
+        hints = _field_hints(kind)
         fields, optional = fields_of(kind), scope._replace(has_alternative=True)
         with_default = {name for name, field in fields.items() if field.default is not None}
         forms = {name: self._form(hint, optional if name in with_default else scope) for name, hint in hints.items()}
@@ -199,12 +200,12 @@ class Schema:
         return Layout(forms, [name for name in fields if name not in with_default], renamed, sorted(removed), late)
 
 
-def _hints_of(kind: Any) -> dict[str, Any]:
+def _field_hints(kind: Any) -> dict[str, Any]:
     """Returns the annotations of the fields of a class."""
     if is_model(kind):
         kind.model_rebuild(raise_errors=False)  # Resolves the names of classes that are defined below it.
         return {name: info.annotation for name, info in kind.model_fields.items()}
-    hints = get_type_hints(kind, include_extras=True)
+    hints = hints_of(kind, include_extras=True)
     names = fields_of(kind) if is_record(kind) else getattr(kind, "_fields", hints)
     return {name: hints.get(name, Any) for name in names}
 

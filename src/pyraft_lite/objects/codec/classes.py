@@ -10,11 +10,12 @@ from dataclasses import MISSING, Field, fields, is_dataclass
 from functools import cached_property
 from itertools import chain, islice
 from types import CodeType, FunctionType
-from typing import Any, cast, get_args, get_type_hints
+from typing import Any, cast, get_args
 from weakref import ref
 
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.base import Base
+from pyraft_lite.objects.codec.hints import hints_of
 from pyraft_lite.objects.codec.records import attributes_of, changes_of, fields_of, generic_of, is_model, stored_fields
 from pyraft_lite.objects.codec.standard import STANDARD
 
@@ -158,7 +159,7 @@ class Names:
             waiting += get_args(hint)
             if isinstance(hint, type) and hint not in found.values():
                 found[hint.__qualname__] = hint
-                waiting += get_type_hints(hint).values() if stored_fields(hint) else ()
+                waiting += hints_of(hint).values() if stored_fields(hint) else ()
                 waiting += [each.annotation for each in cast(Any, hint).model_fields.values()] if is_model(hint) else ()
         return found
 

@@ -18,6 +18,8 @@ from weakref import WeakKeyDictionary
 
 import msgspec
 
+from pyraft_lite.objects.codec.hints import evaluating
+
 MODEL_SLOTS = ("__pydantic_fields_set__", "__pydantic_extra__", "__pydantic_private__")
 """The attributes that a pydantic model has besides its fields."""
 
@@ -105,7 +107,9 @@ def _fields(kind: Any) -> Iterator[tuple[str, Field]]:
             is_info = hasattr(each.default, "get_default")  # pydantic.Field() in a dataclass.
             yield each.name, _model_field(each.default) if is_info else _field(each.default, each.default_factory)
     elif issubclass(kind, msgspec.Struct):
-        for found in msgspec.structs.fields(kind):
+        with evaluating(kind):
+            declared = msgspec.structs.fields(kind)
+        for found in declared:
             yield found.name, _field(found.default, found.default_factory, msgspec.NODEFAULT)
     for each in getattr(kind, "__attrs_attrs__", ()):
         default, nothing = each.default, sys.modules["attr"].NOTHING

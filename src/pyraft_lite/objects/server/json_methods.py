@@ -3,9 +3,10 @@
 import inspect
 import json
 import re
-from typing import Any, get_type_hints
+from typing import Any
 
 from pyraft_lite.objects.codec.exceptions import unpack_exception
+from pyraft_lite.objects.codec.hints import hints_of
 from pyraft_lite.objects.codec.json_values import JsonType, parse
 from pyraft_lite.objects.messages import RESPONSE_DROPPED, ExactResponse
 from pyraft_lite.objects.methods import Method
@@ -23,7 +24,7 @@ class JsonMethod:
         signature = inspect.signature(method.function)
         _, *parameters = signature.parameters.values()
         self._required = [each.name for each in parameters if each.default is each.empty]
-        plain, hints = (get_type_hints(method.function, include_extras=extras) for extras in (False, True))
+        plain, hints = (hints_of(method.function, include_extras=extras) for extras in (False, True))
         shown = [each.replace(annotation=plain.get(each.name, each.empty)) for each in parameters]
         signature = signature.replace(parameters=shown, return_annotation=plain.get("return", signature.empty))
         query = MethodDescription.LOCAL_QUERY if method.is_local else MethodDescription.QUERY

@@ -9,11 +9,12 @@ import base64
 import zlib
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import Any, get_args, get_origin, get_type_hints
+from typing import Any, get_args, get_origin
 
 import msgspec
 
 from pyraft_lite.core.errors import StorageError
+from pyraft_lite.objects.codec.hints import hints_of
 from pyraft_lite.objects.codec.records import fields_of
 from pyraft_lite.objects.messages import ClusterVersion, Member
 
@@ -96,7 +97,7 @@ def check_state(kind: type, data: bytes) -> None:
     Raises:
         TypeError: A field does not match its annotation.
     """
-    hints = get_type_hints(kind)
+    hints = hints_of(kind)
     for name, value in _decode(data, type=dict[str, msgspec.Raw]).items():
         try:
             _check_type(value, hints[name])

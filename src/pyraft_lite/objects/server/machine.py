@@ -9,7 +9,7 @@ import logging
 import threading
 from collections.abc import Callable, Sized
 from copy import copy
-from typing import Any, BinaryIO, TypeVar, get_type_hints
+from typing import Any, BinaryIO, TypeVar
 
 import msgspec
 from msgspec.msgpack import Decoder
@@ -21,6 +21,7 @@ from pyraft_lite.core.errors import IncompatibleError, RaftError, StorageError
 from pyraft_lite.objects.base import ALL_CALLS, NO_CALLS, QUERIES, Base, Log
 from pyraft_lite.objects.codec.arguments import NO_ARGUMENTS, check_nesting, is_legacy
 from pyraft_lite.objects.codec.classes import check_declaration
+from pyraft_lite.objects.codec.hints import hints_of
 from pyraft_lite.objects.codec.state import StateCodec
 from pyraft_lite.objects.errors import UpgradeNeededError
 from pyraft_lite.objects.messages import (
@@ -104,7 +105,7 @@ class ObjectMachine:
         self.timed = [each for each in self.methods.values() if each.every]
         self.nesting = find_nesting(kind, self.methods)
         self._kind = kind
-        get_type_hints(kind)  # Fails if an annotation is invalid.
+        hints_of(kind)  # Fails if an annotation is invalid.
         self._is_interrupted = False
         self._index = self._term = 0  # Of the last entry that this process has applied.
         self.runner = Runner(self.methods, lambda command: self.on_interrupt(self._index, command))

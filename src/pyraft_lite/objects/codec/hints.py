@@ -1,0 +1,44 @@
+"""Evaluates annotations, and explains the error if one uses an undefined name."""
+
+import inspect
+import re
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from typing import Any, get_type_hints
+
+if sys.version_info >= (3, 14):
+    from annotationlib import Format
+
+    _annotations_of = partial(inspect.get_annotations, format=Format.STRING)
+else:
+    _annotations_of = inspect.get_annotations
+
+
+def hints_of(owner: Any, *, include_extras: bool = False) -> dict[str, Any]:
+    """Returns the evaluated annotations of a class or function."""
+    with evaluating(owner):
+        return get_type_hints(owner, include_extras=include_extras)
+
+
+@contextmanager
+def evaluating(owner: Any) -> Iterator[None]:
+    """Adds the place and the fix to a NameError from the annotations of a class or function."""
+    try:
+        yield
+    except NameError as error:
+        fix = "import or define it at the top level of the module, not under TYPE_CHECKING"
+        raise NameError(f"cannot evaluate {_locate(owner, error.name)}: {error}; {fix}", name=error.name) from None
+
+
+def _locate(owner: Any, missing: str | None) -> str:
+    for each in reversed(getattr(owner, "__mro__", [owner])):
+        for name, hint in _annotations_of(each).items():
+            text = str(getattr(hint, "__forward_arg__", hint))
+            if missing in re.findall(r"(?<![\w.])\w+", text):
+                if isinstance(each, type):
+                    return f"the annotation {text!r} of {each.__qualname__}.{name}"
+                part = "result" if name == "return" else f"parameter {name}"
+                return f"the annotation {text!r} of the {part} of {each.__qualname__}"
+    return f"an annotation of {owner.__qualname__}"  # The name is inside a type alias.
