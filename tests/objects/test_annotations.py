@@ -2,9 +2,11 @@
 
 import sys
 from dataclasses import dataclass, field
-from types import ModuleType
-from typing import Any, Generic, TypeVar
+from types import ModuleType, new_class
+from typing import Any, Generic, NamedTuple, TypeVar
 
+import msgspec
+import pydantic
 import pytest
 
 from pyraft_lite import Replicated, command
@@ -141,6 +143,7 @@ def test_the_error_for_an_unimported_name_locates_the_annotation(
             r"Task\.jobs is both a field and a method: rename one",
         ),
         ("@dataclass(frozen=True)", "jobs: int = 0", "Task must not be frozen, since commands change it"),
+        ("import attrs\n@attrs.frozen", "jobs: int = 0", "Task must not be frozen, since commands change it"),
     ],
 )
 def test_a_node_with_a_mistake_in_its_class_does_not_start(decorator: str, lines: str, error: str) -> None:
@@ -148,3 +151,31 @@ def test_a_node_with_a_mistake_in_its_class_does_not_start(decorator: str, lines
     exec(f"{decorator}\nclass Task(Replicated):\n    {lines}", names)
     with pytest.raises(TypeError, match=f"^{error}"):
         ObjectMachine(names["Task"])
+
+
+@pytest.mark.parametrize("base", [pydantic.BaseModel, msgspec.Struct])
+@pytest.mark.parametrize("order", [1, -1])
+def test_a_model_or_struct_is_rejected_as_a_replicated_class(base: type, order: int) -> None:
+    with pytest.raises(TypeError, match=r"^Task cannot be both .*: use a dataclass, an attrs class or a plain class"):
+        new_class("Task", (Replicated, base)[::order])
+
+
+class Lenient(pydantic.BaseModel, arbitrary_types_allowed=True): ...
+
+
+class Empty(NamedTuple): ...
+
+
+@pytest.mark.parametrize("base", [Lenient, Empty, dict])
+@pytest.mark.filterwarnings("ignore:in Tally, Replicated.__repr__ hides")
+def test_unusual_bases_that_worked_in_0_11_still_work(base: Any) -> None:
+    class Tally(Replicated, base):
+        count: int = 0
+
+        @command
+        def add(self) -> int:
+            self.count += 1
+            return self.count
+
+    with Tally.in_memory() as tally:
+        assert [tally.add(), tally.add()] == [1, 2]

@@ -62,8 +62,11 @@ def make_proxy(kind: type, client: Any) -> Any:
     if not fields:  # It is not a dataclass.
         hints = {name: hint for each in reversed(kind.__mro__) for name, hint in inspect.get_annotations(each).items()}
         fields = [name for name, hint in hints.items() if not re.search("ClassVar|Final", str(hint))]
-    members: dict[str, Any] = {name: _RemoteField(kind, name) for name in (*fields, "log")}
-    members |= {"__module__": kind.__module__, "__qualname__": kind.__qualname__, "__doc__": kind.__doc__}
-    proxy: Any = object.__new__(type(kind)(kind.__name__, (Proxy, kind), members))
+    members = {"__module__": kind.__module__, "__qualname__": kind.__qualname__, "__doc__": kind.__doc__}
+    subclass: Any = type(kind)(kind.__name__, (Proxy, kind), members)
+    for name in (*fields, "log"):  # Not in the class body, which pydantic would reject.
+        setattr(subclass, name, _RemoteField(kind, name))
+    # This skips the program's ``__new__``. A base such as ``dict`` rules out ``object.__new__``.
+    proxy = next(each.__new__ for each in kind.__mro__ if inspect.isbuiltin(vars(each).get("__new__")))(subclass)
     vars(proxy)["_client"] = client
     return proxy

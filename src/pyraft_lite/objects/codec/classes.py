@@ -199,7 +199,8 @@ def check_declaration(kind: type) -> None:
             raise TypeError(f"{place} needs a default")
         if getattr(field.default, "__qualname__", "").endswith(f".{field.name}"):
             raise TypeError(f"{place} is both a field and a method: rename one of them")
-    if is_dataclass(kind) and kind.__dataclass_params__.frozen:  # type: ignore[attr-defined]
+    is_frozen_attrs = getattr(kind.__setattr__, "__name__", "") == "_frozen_setattrs"  # attrs has no public test.
+    if is_frozen_attrs or (is_dataclass(kind) and kind.__dataclass_params__.frozen):  # type: ignore[attr-defined]
         raise TypeError(f"{kind.__name__} must not be frozen, since commands change it")
 
 
