@@ -232,10 +232,10 @@ def test_the_warning_names_the_post_init_of_attrs():
         size: int
 
         def __attrs_post_init__(self):
-            self.lock = threading.Lock()
+            self._lock = threading.Lock()
 
     with pytest.warns(RuntimeWarning, match="and __attrs_post_init__ runs again"):
-        assert arrives(Guarded, Guarded(1)).lock
+        assert arrives(Guarded, Guarded(1))._lock
 
 
 @pytest.mark.parametrize(
