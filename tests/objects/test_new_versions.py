@@ -170,7 +170,7 @@ def test_a_constant_that_a_version_lacks_is_named(upgrade):
         state.a = vars(sys.modules["versions"])["Kind"].A
 
     lines = f"class Kind(Enum):\n    A = 1\n{TASK}a: Any = None"
-    with pytest.raises(StorageError, match=r"needs Kind\.A, which this version .*: if it was renamed, add the old"):
+    with pytest.raises(StorageError, match=r"needs Kind\.A, which this version .* alias if it was renamed"):
         upgrade(lines, lines.replace("A = 1", "B = 1"), choose)
     assert upgrade(lines, lines.replace("A = 1", "B = A = 1"), choose).a.name == "B"
 

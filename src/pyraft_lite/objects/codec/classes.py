@@ -84,10 +84,8 @@ class Names:
     def stand_in(self, name: str, alternatives: str = "") -> type:
         """Returns a placeholder for something that this version lacks. ``check_lost`` fails if the state keeps it."""
         found = type(name, (Lost,), {})
-        text = (
-            f"the snapshot needs {name}, which this version of the program lacks: install a newer version{alternatives}"
-        )
-        self._lost.append((ref(found), text))
+        text = f"the snapshot needs {name}, which this version of the program lacks: install a newer version"
+        self._lost.append((ref(found), text + alternatives))
         return found
 
     @property
