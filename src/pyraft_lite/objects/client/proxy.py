@@ -67,6 +67,7 @@ def make_proxy(kind: type, client: Any) -> Any:
     for name in (*fields, "log"):  # Not in the class body, which pydantic would reject.
         setattr(subclass, name, _RemoteField(kind, name))
     # This skips the program's ``__new__``. A base such as ``dict`` rules out ``object.__new__``.
-    proxy = next(each.__new__ for each in kind.__mro__ if inspect.isbuiltin(vars(each).get("__new__")))(subclass)
+    new: Any = next(vars(each)["__new__"] for each in kind.__mro__ if inspect.isbuiltin(vars(each).get("__new__")))
+    proxy = new(subclass)
     vars(proxy)["_client"] = client
     return proxy
