@@ -10,11 +10,12 @@ from dataclasses import MISSING, Field, fields, is_dataclass
 from functools import cached_property
 from itertools import chain, islice
 from types import CodeType, FunctionType
-from typing import Any, cast, get_args, get_type_hints
+from typing import Any, cast, get_args
 from weakref import ref
 
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.base import Base
+from pyraft_lite.objects.codec.hints import hints_of
 from pyraft_lite.objects.codec.records import attributes_of, changes_of, fields_of, generic_of, is_model, stored_fields
 from pyraft_lite.objects.codec.standard import STANDARD
 
@@ -76,14 +77,15 @@ class Names:
         for each in () if found else lineage_of(self._root):  # It may have moved.
             found = found or _look_up(each.__module__, name)
         if found is None:
-            return self.stand_in(f"{module}.{name}" if module else name, "define it, or import its module at the start")
+            alternatives = ", or import its module at startup, or keep the old name as an alias if it was renamed"
+            return self.stand_in(f"{module}.{name}" if module else name, alternatives)
         return found
 
-    def stand_in(self, name: str, advice: str) -> type:
+    def stand_in(self, name: str, alternatives: str = "") -> type:
         """Returns a placeholder for something that this version lacks. ``check_lost`` fails if the state keeps it."""
         found = type(name, (Lost,), {})
-        text = f"the snapshot needs {name}, which this version of the program lacks: {advice}"
-        self._lost.append((ref(found), text))
+        text = f"the snapshot needs {name}, which this version of the program lacks: install a newer version"
+        self._lost.append((ref(found), text + alternatives))
         return found
 
     @property
@@ -155,7 +157,7 @@ class Names:
             waiting += get_args(hint)
             if isinstance(hint, type) and hint not in found.values():
                 found[hint.__qualname__] = hint
-                waiting += get_type_hints(hint).values() if stored_fields(hint) else ()
+                waiting += hints_of(hint).values() if stored_fields(hint) else ()
                 waiting += [each.annotation for each in cast(Any, hint).model_fields.values()] if is_model(hint) else ()
         return found
 
@@ -195,7 +197,8 @@ def check_declaration(kind: type) -> None:
             raise TypeError(f"{place} needs a default")
         if getattr(field.default, "__qualname__", "").endswith(f".{field.name}"):
             raise TypeError(f"{place} is both a field and a method: rename one of them")
-    if is_dataclass(kind) and kind.__dataclass_params__.frozen:  # type: ignore[attr-defined]
+    is_frozen_attrs = getattr(kind.__setattr__, "__name__", "") == "_frozen_setattrs"  # attrs has no public test.
+    if is_frozen_attrs or (is_dataclass(kind) and kind.__dataclass_params__.frozen):  # type: ignore[attr-defined]
         raise TypeError(f"{kind.__name__} must not be frozen, since commands change it")
 
 

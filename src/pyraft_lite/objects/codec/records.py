@@ -18,6 +18,8 @@ from weakref import WeakKeyDictionary
 
 import msgspec
 
+from pyraft_lite.objects.codec.hints import evaluating
+
 MODEL_SLOTS = ("__pydantic_fields_set__", "__pydantic_extra__", "__pydantic_private__")
 """The attributes that a pydantic model has besides its fields."""
 
@@ -63,9 +65,16 @@ def is_record(kind: type) -> bool:
     return is_dataclass(kind) or issubclass(kind, msgspec.Struct) or hasattr(kind, "__attrs_attrs__") or is_model(kind)
 
 
+def post_init_name(kind: type) -> str:
+    """Returns the name of the method that completes a new record. The class need not have it."""
+    is_attrs = hasattr(kind, "__attrs_attrs__") and "__dataclass_fields__" not in vars(kind)
+    names = ("__attrs_post_init__", "__post_init__") if is_attrs else ("__post_init__", "__attrs_post_init__")
+    return next((name for name in names if hasattr(kind, name)), names[0])
+
+
 def post_init_of(kind: type) -> Callable[[Any], object] | None:
     """Returns the method that completes a new record, if there is one."""
-    return getattr(kind, "__post_init__", None) or getattr(kind, "__attrs_post_init__", None)
+    return getattr(kind, post_init_name(kind), None)
 
 
 def generic_of(kind: Any) -> Any:
@@ -98,7 +107,9 @@ def _fields(kind: Any) -> Iterator[tuple[str, Field]]:
             is_info = hasattr(each.default, "get_default")  # pydantic.Field() in a dataclass.
             yield each.name, _model_field(each.default) if is_info else _field(each.default, each.default_factory)
     elif issubclass(kind, msgspec.Struct):
-        for found in msgspec.structs.fields(kind):
+        with evaluating(kind):
+            declared = msgspec.structs.fields(kind)
+        for found in declared:
             yield found.name, _field(found.default, found.default_factory, msgspec.NODEFAULT)
     for each in getattr(kind, "__attrs_attrs__", ()):
         default, nothing = each.default, sys.modules["attr"].NOTHING
