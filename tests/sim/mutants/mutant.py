@@ -30,7 +30,7 @@ class Mutant:
         seed_takes: About how many seconds each seed takes.
     """
 
-    seed_takes: ClassVar[float] = 0.3
+    seed_takes: ClassVar[float] = 0.7
     name: str
     what: str
     rules: tuple[str, ...]
