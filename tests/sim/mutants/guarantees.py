@@ -294,7 +294,7 @@ def the_first_node_restores_alone(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Formation, "_decide", decide)
 
 
-@shop_mutant("R26", "G4", "G10")
+@shop_mutant("R26", "G4", "G10", budget=60)
 def a_staged_backup_is_not_named(patch: pytest.MonkeyPatch) -> None:
     """A node without the backup bootstraps an empty cluster, which the others join."""
     original = Formation._decide_among_empty_nodes
