@@ -24,7 +24,7 @@ DISK_MIB = 256
 RECOVERY = 20.0
 """Seconds in which clients must succeed again after a fault, and the cluster must be healthy."""
 
-EARLIER = "1a09c4d"
+EARLIER = "a7f528e"
 """The last release, from which all nodes are upgraded at first."""
 
 SITE = """
