@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import os
 from collections.abc import Callable, Generator
 
 import pytest
@@ -48,7 +49,17 @@ def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
             item.add_marker(pytest.mark.xdist_group(item.module.__name__))
 
 
+def has_memory_for_files() -> bool:
+    """Returns whether /dev/shm can hold the files of the tests, among which are programs."""
+    if not os.access("/dev/shm", os.W_OK):
+        return False
+    memory = os.statvfs("/dev/shm")
+    return memory.f_bavail * memory.f_frsize >= 8 << 30 and not memory.f_flag & os.ST_NOEXEC
+
+
 def pytest_configure(config: pytest.Config) -> None:
+    if has_memory_for_files():  # On a shared disk, one test's writes delay the fsyncs of others, and leaders step down.
+        os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", "/dev/shm")
     engines.chosen = config.getoption("--grpc-engine")
     config.addinivalue_line("markers", "virtual_time: time passes only while the event loop is idle")
 

@@ -41,10 +41,10 @@ STEADY = (
 
 ALONE = (
     *("--heartbeat_timeout", "100ms"),
-    *("--election_timeout", "100ms"),
+    *("--election_timeout", "1s"),
     *("--leader_lease_timeout", "100ms"),
 )
-"""For a cluster of one node, whose leadership nothing can disturb."""
+"""For a cluster of one node, which elects itself at once. It steps down if a write takes an election timeout (R18)."""
 
 HAMMER_LINE = re.compile(
     r'read_at_index:\d+ best_words:"éénduizend negenhonderdnegenennegentig" '

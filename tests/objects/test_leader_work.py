@@ -142,7 +142,7 @@ def test_work_that_suppresses_cancellation_is_reported_and_never_runs_twice(capl
 def node(tmp_path):
     address = f"127.0.0.1:{free_ports(1)[0]}"
     begin_cluster(tmp_path, address, address)
-    timeouts = dict.fromkeys(["heartbeat_timeout", "election_timeout", "leader_lease_timeout"], 0.2)
+    timeouts = {"heartbeat_timeout": 0.2, "leader_lease_timeout": 0.2, "election_timeout": 10}  # For slow writes (R18).
     return partial(Counter.node, address, data=tmp_path, **timeouts)
 
 
