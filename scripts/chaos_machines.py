@@ -15,6 +15,7 @@ from random import Random
 
 from pyraft_lite.sim import Violation
 from pyraft_lite.sim.faults import Fault, Kind
+from tests.archives import unpack
 from tests.interop.mixed_cluster import GO_PEER, LOG_NODE
 
 NODES = 5
@@ -132,7 +133,7 @@ class Cluster:
             programs = [partial(word_node, program=[str(GO_PEER), "--fsm", "log"])] * go + [python] * (NODES - go)
         else:
             run("git", "archive", "--output", directory / "earlier.tar", EARLIER, "src")
-            shutil.unpack_archive(directory / "earlier.tar", directory / "earlier", filter="data")
+            unpack(directory / "earlier.tar", directory / "earlier")
             sources = directory / "earlier/src"
         self.machines = [Machine(number, directory, program, sources) for number, program in enumerate(programs)]
         self.target = ",".join(each.address for each in self.machines)

@@ -9,7 +9,6 @@ import shutil
 import signal
 import subprocess
 import sys
-import tarfile
 import tempfile
 import threading
 import time
@@ -40,6 +39,7 @@ from pyraft_lite.storage import FileSnapshotStore
 from pyraft_lite.storage.backups import open_backup
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
+from tests.archives import unpack
 from tests.timing import growing_timeouts
 
 
@@ -140,8 +140,7 @@ def test_each_restore_of_a_backup_issues_higher_tokens(addresses, tmp_path):
 
 def test_a_snapshot_directory_is_a_backup(saved, addresses, tmp_path):
     file, value = saved
-    with tarfile.open(file) as archive:
-        archive.extractall(tmp_path, filter="data")
+    unpack(file, tmp_path)
     (directory,) = tmp_path.glob("*-*-*")
     directory.rename(tmp_path / "any name")
     with node(addresses[0], data=tmp_path / "a", restore=tmp_path / "any name") as counter:

@@ -12,6 +12,7 @@ import pytest
 from pyraft_lite import UpgradeNeededError, call_timeout
 from pyraft_lite.locks import Locks
 from pyraft_lite.testing import LocalCluster
+from tests.archives import unpack
 from tests.compat.till import Payment, Price, Till
 from tests.docs.walk_through import ROOT
 
@@ -24,7 +25,7 @@ def old_sources(tmp_path):
     command = ["git", "archive", "--output", archive, RELEASE, "src"]
     if not shutil.which("git") or subprocess.run(command, cwd=ROOT, capture_output=True, check=False).returncode:
         pytest.skip("needs the repository's history")
-    shutil.unpack_archive(archive, tmp_path / "old", filter="data")
+    unpack(archive, tmp_path / "old")
     return tmp_path / "old/src"
 
 
