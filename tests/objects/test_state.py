@@ -117,7 +117,7 @@ class Cents(int):
         *(OrderedDict(b=1, a=2), Counter("aab"), defaultdict(int, a=1), deque((1, 2), 3), bytearray(b"x"), range(3)),
         *(Colour.RED, Unit.METRE, Access.READ | Access.WRITE, {Colour.RED: [Colour.RED]}),
         *(datetime(2026, 1, 2, tzinfo=UTC), datetime(2026, 10, 25, 2, fold=1, tzinfo=ZoneInfo("Europe/Paris"))),
-        *(date(2026, 1, 2), time(1), timedelta(1), Decimal("1.50"), Fraction(1, 3), UUID(int=5), Path("/a")),
+        *(date(2026, 1, 2), time(1), timedelta(1), Decimal("1.50"), Fraction(1, 3), UUID(int=5), Path("/a"), Path()),
         *(ip_address("::1"), 1 + 2j, Dog("a", [Animal("b")]), Slotted([1]), Frozen(1), Struct(2), Place(3)),
         *(Bag(a=1), Cents(5), int, Animal),
         *(

@@ -26,6 +26,7 @@ from pyraft_lite.objects.codec.records import (
     is_record,
     post_init_of,
 )
+from pyraft_lite.objects.codec.standard import TEXTS
 
 _CONTAINERS = frozenset((list, dict))
 _SET_THEMSELVES = ("attr._make", "pydantic.main", "pydantic.root_model")
@@ -250,8 +251,9 @@ class Decoder:
         self._objects.append(None)
         parts = self._rest(value)
         kind, args = next(parts), next(parts)
+        is_call = value[0] == tags.CALL or kind in TEXTS  # ``Path()`` has no arguments, but needs its ``__init__``.
         try:
-            self._objects[number] = found = kind(*args) if value[0] == tags.CALL else kind.__new__(kind, *args)
+            self._objects[number] = found = kind(*args) if is_call else kind.__new__(kind, *args)
         except TypeError as error:  # From a NamedTuple, for example.
             text = f"the snapshot has a {kind.__qualname__} that this version of the program cannot construct: {error}"
             raise StorageError(text) from None
