@@ -92,6 +92,7 @@ def main(data: Path) -> None:
         for name in names.split():
             if hasattr(module, name):
                 delattr(module, name)
+    os.process_cpu_count = os.cpu_count  # As on macOS. From Python 3.13, that of Linux calls sched_getaffinity.
 
     import grpc_lite
     import pyraft_lite

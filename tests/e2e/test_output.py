@@ -86,7 +86,8 @@ def test_the_last_lines_are_written_before_the_process_ends(end: str) -> None:
 
 def test_a_forked_process_writes_too() -> None:
     reader, writer = os.pipe()
-    fork = "if os.fork(): os.wait()\nelse:\n    print('child', flush=True)\n    os._exit(0)"
+    fork = "import warnings\nwarnings.simplefilter('ignore', DeprecationWarning)\n"  # Of a fork with threads.
+    fork += "if os.fork(): os.wait()\nelse:\n    print('child', flush=True)\n    os._exit(0)"
     with open(reader, "rb") as lines, start(fork, writer):
         assert lines.read() == b"child\n"
 
