@@ -133,11 +133,13 @@ class Digests(msgspec.Struct, array_like=True, frozen=True, tag=6):
 
     Attributes:
         release: Identifies the source code of the leader's class.
+        filled: The fields that the leader has filled with their defaults. Release 0.12.0 ignores them, and logs none.
     """
 
     check: int
     slice: bytes
     release: int
+    filled: dict[str, int] = {}
 
 
 class Overrule(msgspec.Struct, array_like=True, frozen=True, tag=7):

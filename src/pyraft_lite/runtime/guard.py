@@ -105,6 +105,11 @@ class Guard:
         """Whether the node takes a snapshot when it stops cleanly."""
         return False
 
+    @property
+    def passive_entries(self) -> int:
+        """The number of applied entries that only compare the replicas. They make no snapshot due."""
+        return 0
+
     def stepping_down(self, successor: str) -> AbstractAsyncContextManager[str]:
         """Returns the context in which a leader gives up its role. It yields the id of the successor; "": any voter."""
         return nullcontext(successor)

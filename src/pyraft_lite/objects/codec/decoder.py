@@ -57,6 +57,8 @@ class Decoder:
         target: Receives the attributes of the root.
         marks: The fields that have their defaults, by class.
         writers: The root and those of its bases that may have written the parts.
+        filled: Receives the fields that the parts lack, and that get their defaults: ``tags`` for a field of the root,
+            otherwise ``Row.points``.
     """
 
     def __init__(
@@ -66,7 +68,9 @@ class Decoder:
         target: object = None,
         marks: Mapping[type, Set[str]] | None = None,
         writers: Sequence[type] = (),
+        filled: set[str] | None = None,
     ) -> None:
+        self._filled = set() if filled is None else filled
         self._writers = writers
         self._names, self._root, self._marks = names, type(target), marks or {}
         self._parts = parts
@@ -216,7 +220,12 @@ class Decoder:
     def _new_shape(self, kind: type | None, known: Sequence[str], names: Sequence[str]) -> Shape:
         if kind is None:
             self._home = home_of(self._root, self._writers, known)
-        return _shape(self._marks, kind or self._root, known, names)
+        shape = _shape(self._marks, kind or self._root, known, names)
+        self._note_filled(kind, shape.defaults)
+        return shape
+
+    def _note_filled(self, kind: type | None, names: Sequence[str]) -> None:
+        self._filled.update(f"{kind.__qualname__}.{name}" if kind else name for name in names)
 
     def _object(self, shape: Shape, value: list[Any], start: int) -> Any:
         kind, names, defaults, is_simple = shape
@@ -257,9 +266,11 @@ class Decoder:
         except TypeError as error:  # From a NamedTuple, for example.
             text = f"the snapshot has a {kind.__qualname__} that this version of the program cannot construct: {error}"
             raise StorageError(text) from None
+        if isinstance(found, tuple) and (added := getattr(kind, "_fields", ())[len(args) :]):
+            self._note_filled(kind, added)
         state, items, pairs = parts
-        if state is not None:
-            _set_state(found, state, self._marks)
+        if state is not None and (added := _set_state(found, state, self._marks)):
+            self._note_filled(kind, added)
         if items:
             found.extend(items)
         if pairs:
@@ -293,29 +304,35 @@ def _shape(marks: Mapping[type, Set[str]], kind: type, known: Sequence[str], nam
     return Shape(kind, today, defaults, is_simple)
 
 
-def _set_state(target: Any, state: Any, marks: Mapping[type, Set[str]]) -> None:
-    """Sets the state of an object as ``copy`` does."""
+def _set_state(target: Any, state: Any, marks: Mapping[type, Set[str]]) -> Sequence[str]:
+    """Sets the state of an object as ``copy`` does. Returns the fields that got their defaults."""
     if hasattr(target, "__setstate__"):
         target.__setstate__(state)
         if getattr(target.__setstate__, "__module__", "") in _SET_THEMSELVES and type(state) is dict:
-            _update_fields(target, state, marks)
-        return
+            return _update_fields(target, state, marks)
+        return ()
     for attributes in state if type(state) is tuple else (state,):
         for name, each in (attributes or {}).items():
             object.__setattr__(target, name, each)
+    return ()
 
 
-def _update_fields(target: Any, state: dict[str, Any], marks: Mapping[type, Set[str]]) -> None:
-    """Applies today's fields to a pydantic model or an attrs class with slots, which store themselves."""
+def _update_fields(target: Any, state: dict[str, Any], marks: Mapping[type, Set[str]]) -> Sequence[str]:
+    """Applies today's fields to a pydantic model or an attrs class with slots, which store themselves.
+
+    Returns the fields that got their defaults.
+    """
     kind, others = type(target), {}
     if is_model(kind):
         others = {**state}
         state = {**others.pop("__dict__")}
         if state.keys() == fields_of(kind).keys() and not kind.__private_attributes__:
-            return
+            return ()
         vars(target).clear()
     elif state.keys() == fields_of(kind).keys() or not is_record(kind):
-        return
+        return ()
     known = [name for name in state if not isinstance(getattr(kind, name, None), cached_property)]
-    names = _shape(marks, kind, [name for name in known if not (others and name.startswith("_"))], [*state]).names
-    fill(target, {name: each for name, each in zip(names, state.values(), strict=True) if name is not None} | others)
+    shape = _shape(marks, kind, [name for name in known if not (others and name.startswith("_"))], [*state])
+    values = zip(shape.names, state.values(), strict=True)
+    fill(target, {name: each for name, each in values if name is not None} | others)
+    return shape.defaults

@@ -24,6 +24,9 @@ class StateCodec:
     An attribute that ``__post_init__`` makes and that cannot be stored, such as a logger, is made again for a decoded
     object.
 
+    Attributes:
+        filled: The fields that got their defaults in the last decoded object; see :class:`Decoder`.
+
     Raises:
         TypeError: One of its fields cannot be stored.
     """
@@ -35,6 +38,7 @@ class StateCodec:
         self._made = self._find_made(example)
         self._sizes = {name: _sizes_of(value) for name, value in self._made.items()}
         self._constants = self._encode_constants()
+        self.filled: set[str] = set()
 
     def encode(self, state: Base, check: Callable[[], object] = bool, *, marks: bool = False) -> tuple[bytes, ...]:
         """Returns the parts of the encoded object, which are MessagePack. Calls ``check`` again and again.
@@ -88,14 +92,17 @@ class StateCodec:
             object.__delattr__(state, name)
         attributes = new.keys() - fields_of(self._kind).keys()
         marked = self._decode_marks(parts[-1], attributes, home_of(self._kind, writers, ())) if marks else {}
+        self.filled = set()
         try:
-            Decoder(self._names, parts, state, marked, writers).decode()
+            Decoder(self._names, parts, state, marked, writers, self.filled).decode()
         except Exception as error:
             if not isinstance(error, StorageError):  # The program's ``__hash__`` may have failed on a stand-in.
                 self._names.check_lost()
             raise
         self._names.check_lost()
         missing = new.keys() - _state_of(state).keys()  # Among them those that are new in this version.
+        if not fields_of(self._kind):  # Its attributes are its fields.
+            self.filled |= missing - self._made.keys()
         for name, value in (new | _state_of(state)).items():
             with suppress(AttributeError):  # The order must be that of a node that has replayed the log instead.
                 object.__delattr__(state, name)

@@ -9,6 +9,7 @@ import logging
 import threading
 from collections.abc import Callable, Sized
 from copy import copy
+from math import inf
 from typing import Any, BinaryIO, TypeVar
 
 import msgspec
@@ -39,6 +40,7 @@ from pyraft_lite.objects.messages import (
     decode_response,
 )
 from pyraft_lite.objects.methods import Method, methods_of
+from pyraft_lite.objects.server.filled import OTHERS, UNSEEN, Filled
 from pyraft_lite.objects.server.idempotency import IdempotencyKeys
 from pyraft_lite.objects.server.legacy import Announcement, add_tag, to_member
 from pyraft_lite.objects.server.nesting import find_nesting
@@ -81,6 +83,10 @@ class ObjectMachine:
         members: The latest announcement of each node, by id.
         keys: The idempotency keys.
         state: The object.
+        filled: Its fields that were filled with their defaults.
+        refusal: Why the state must answer no query; "" if it may.
+        term: The term of the last entry that this process has applied, apart from checks.
+        replays_to: The end of the log when the node started.
         version: The cluster version in effect.
         codec: Encodes and decodes the object.
         runner: Runs the methods of the object.
@@ -107,8 +113,10 @@ class ObjectMachine:
         self._kind = kind
         hints_of(kind)  # Fails if an annotation is invalid.
         self._is_interrupted = False
-        self._index = self._term = 0  # Of the last entry that this process has applied.
-        self.runner = Runner(self.methods, lambda command: self.on_interrupt(self._index, command))
+        self._index = self.term = 0
+        self.replays_to: float = inf
+        self.refusal = ""
+        self.runner = Runner(self.methods, lambda command: self.on_interrupt(self._index, command), self._may_interrupt)
         self.lock = threading.RLock()  # Unlike a plain lock, it knows its owner.
         self.is_busy = False
         self.last_runs: dict[str, int] = {}
@@ -116,8 +124,17 @@ class ObjectMachine:
         self.on_interrupt: Callable[[int, str], None] = lambda index, command: None
         self.on_restore: Callable[[], None] = lambda: None
         state = kind()
-        self._install(Contents(version, 0.0, {}, {}, {}, None, state), StateCodec(state))
+        self._install(Contents(version, 0.0, {}, {}, {}, None, state, {OTHERS: UNSEEN}), StateCodec(state))
         state.log = _log(0, 0.0)
+
+    def _may_interrupt(self) -> bool:
+        """Returns whether ``--max_command_time`` applies to the current command (G19).
+
+        Before cluster version 4, the log cannot say that a command was interrupted. So a command may finish if it is
+        replayed, or if a member has a release without the limit: it may have been acknowledged.
+        """
+        has_legacy_member = any(each.version < ClusterVersion.EXACT_CALLS for each in [*self.members.values()])
+        return self.version is ClusterVersion.EXACT_CALLS or not (has_legacy_member or self._index <= self.replays_to)
 
     def check(self, name: str, arguments: msgspec.Raw, *, is_command: bool) -> Method:
         """Checks a call before it runs or enters the log, and returns its method.
@@ -177,7 +194,7 @@ class ObjectMachine:
             self.on_check(entry, command)
             return _encode(Response())
         self._time, self._time_from = max(self._time, entry.appended_at / NANOSECONDS), system.monotonic()
-        self._index, self._term = entry.index, entry.term
+        self._index, self.term = entry.index, entry.term
         self._sessions.end_idle(self._time)
         self.keys.expire(self._time)
         if not is_command:
@@ -253,7 +270,8 @@ class ObjectMachine:
 
     def snapshot(self) -> ObjectSnapshot:
         sessions, keys = self._sessions.by_token, self.keys.stored
-        contents = Contents(self.version, self._time, sessions, self.members, self._timers, keys, self.state)
+        members, timers = self.members, self._timers
+        contents = Contents(self.version, self._time, sessions, members, timers, keys, self.state, self.filled)
         return ObjectSnapshot(contents, self.codec, self._check_interrupted)
 
     def restore(self, source: BinaryIO) -> None:
@@ -276,6 +294,7 @@ class ObjectMachine:
         self.version, self.members, self._timers = found.version, found.members, found.timers
         self._time, self._time_from = found.time, system.monotonic()
         self.state: Base = found.state
+        self.filled: Filled = found.filled
         self._sessions: Sessions = Sessions(found.sessions)
         self.keys: IdempotencyKeys = IdempotencyKeys(found.keys)
         self.on_restore()
@@ -306,7 +325,7 @@ class ObjectMachine:
         self._index, self._time = index, time
         self.last_runs[method.name] = index
         log = self.state.log = _log(index, time, ALL_CALLS if self.version >= ClusterVersion.EXACT_CALLS else NO_CALLS)
-        response = self.runner.run(method, self.state, arguments, self._term, is_legacy=is_legacy(data))
+        response = self.runner.run(method, self.state, arguments, self.term, is_legacy=is_legacy(data))
         log._may_call = QUERIES
         return response
 

@@ -42,15 +42,18 @@ class Runner:
     Args:
         methods: The commands and queries, by name.
         on_interrupt: Receives the name of a command that was interrupted.
+        may_interrupt: Says whether the current command may be interrupted. A different thread calls it.
 
     Attributes:
         calls: Counts the runs of each method.
         is_proposer: Says whether this node proposed the commands of a term, and so answers their callers.
     """
 
-    def __init__(self, methods: dict[str, Method], on_interrupt: Callable[[str], None]) -> None:
+    def __init__(
+        self, methods: dict[str, Method], on_interrupt: Callable[[str], None], may_interrupt: Callable[[], bool]
+    ) -> None:
         self.calls = {name: MethodCalls("command" if each.is_command else "query") for name, each in methods.items()}
-        self._commands, self._queries = Watchdog(), Watchdog()  # They may run on different threads.
+        self._commands, self._queries = Watchdog(may_interrupt), Watchdog()  # They may run on different threads.
         self.inspector = Inspector()
         self.is_proposer: Callable[[int], bool] = lambda term: False
         self._on_interrupt = on_interrupt

@@ -14,7 +14,7 @@ from grpc_lite import system
 from grpc_lite.messages import MAX_MESSAGE_BYTES
 from grpc_lite.server.interface import CallContext, HandlerRegistry
 from grpc_lite.status import CallError, Status
-from pyraft_lite.core.errors import RaftError
+from pyraft_lite.core.errors import NotLeaderError, RaftError
 from pyraft_lite.objects.codec.arguments import NO_ARGUMENTS
 from pyraft_lite.objects.codec.forms import MismatchError
 from pyraft_lite.objects.errors import UpgradeNeededError
@@ -205,11 +205,13 @@ class ObjectService:
         await self._raft.read_index()
 
     def _run_query(self, method: Method, query: Command) -> bytes:
+        self._check_refusal()
         return limit_response(self.machine.query(method, query.arguments, self._raft.applied_index), "query")
 
     async def watch(self, request: bytes, context: object) -> AsyncIterator[bytes]:
         watch: Watch = _decode(request, Watch)
         self._check(watch)
+        self._check_refusal()
         async with aclosing(self._watched.follow(watch)) as results:
             async for index, response in results:
                 yield msgspec.msgpack.encode((index, limit_response(response, "query")))
@@ -219,6 +221,10 @@ class ObjectService:
 
     def state(self, request: bytes, context: object) -> AsyncIterator[bytes]:
         return self._guard.state(_decode(request, Fetch))
+
+    def _check_refusal(self) -> None:
+        if self.machine.refusal:
+            raise NotLeaderError(self.machine.refusal)  # Clients then try the other nodes.
 
     def _check(self, query: Command | Watch) -> Method:
         if query.method == READ_INDEX.name and isinstance(query, Command) and query.arguments == NO_ARGUMENTS:

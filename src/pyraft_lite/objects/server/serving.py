@@ -58,6 +58,7 @@ async def serving(
     node = Node(options, machine)
     comparison = Comparison(machine, options.state_checks, lambda: node.raft.last_index)  # Before the log is replayed.
     async with _with_way_out(options), machine.runner.watching(options.max_command_time), node:
+        machine.replays_to = node.raft.last_index
         machine.runner.is_proposer = lambda term: node.raft.state is State.LEADER and node.raft.term == term
         me = options.raft
         listed = options.peers or options.join or ((me.local_address,) if options.bootstrap or options.restore else ())

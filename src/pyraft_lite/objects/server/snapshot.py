@@ -17,6 +17,7 @@ from pyraft_lite.objects.inheritance import service_names
 from pyraft_lite.objects.messages import ClusterVersion, Member
 from pyraft_lite.objects.methods import methods_of
 from pyraft_lite.objects.server import legacy
+from pyraft_lite.objects.server.filled import UNSEEN, Filled, join_timers, split_timers
 from pyraft_lite.objects.server.idempotency import StoredKeys
 from pyraft_lite.objects.server.sessions import Session
 from pyraft_lite.runtime.fsm import Sink
@@ -33,6 +34,7 @@ class Contents(NamedTuple):
 
     Attributes:
         timers: The number of the last run of each timed command.
+        filled: The fields of the state that were filled with their defaults.
     """
 
     version: ClusterVersion
@@ -42,6 +44,7 @@ class Contents(NamedTuple):
     timers: dict[str, int]
     keys: StoredKeys | None
     state: Any
+    filled: Filled
 
 
 class _Cluster(NamedTuple):
@@ -59,7 +62,8 @@ class ObjectSnapshot:
     """
 
     def __init__(self, contents: Contents, codec: StateCodec, check: Callable[[], object]) -> None:
-        version, time, sessions, members, timers, keys, state = contents
+        version, time, sessions, members, timers, keys, state, filled = contents
+        timers = join_timers(timers, filled)
         self._unchecked = type(state) if version is ClusterVersion.FIRST else None
         is_legacy = version < ClusterVersion.EXACT_CALLS
         if version is ClusterVersion.FIRST:
@@ -107,12 +111,14 @@ def read_snapshot(snapshot: bytes, kind: type, codec: StateCodec) -> Contents:
     version = next((each for each in _HEADS if _HEADS[each] == _decode(head)), ClusterVersion.FIRST)
     is_first, is_legacy = version is ClusterVersion.FIRST, version < ClusterVersion.EXACT_CALLS
     found = _Cluster(*legacy.decode_announcements(cluster)) if is_legacy else _decode(cluster, type=_Cluster)
+    timers, filled = split_timers(found.timers)
     if is_first:
         state = legacy.decode_state(kind, _decode(head), parts[0])
     else:
         state = codec.decode(parts, marks=not is_legacy, writers=_writers(kind, found))
+        filled |= dict.fromkeys(codec.filled, UNSEEN)
     clients = _decode(sessions, type=dict[int, Session])
-    return Contents(version, _decode(time), clients, found.members, found.timers, found.keys, state)
+    return Contents(version, _decode(time), clients, found.members, timers, found.keys, state, filled)
 
 
 def _writers(kind: type, cluster: _Cluster) -> list[type]:

@@ -30,9 +30,14 @@ class CallInterrupted(BaseException):
 
 
 class Watchdog:
-    """Watches calls that run one at a time. The calling thread takes no lock, which an interruption could leak."""
+    """Watches calls that run one at a time. The calling thread takes no lock, which an interruption could leak.
 
-    def __init__(self) -> None:
+    Args:
+        may_interrupt: Says whether the current call may be interrupted once it has exceeded the limit.
+    """
+
+    def __init__(self, may_interrupt: Callable[[], bool] = lambda: True) -> None:
+        self._may_interrupt = may_interrupt
         self._call: tuple[str, int] | None = None  # Its name and thread. Each call has a new tuple.
         self._interrupted: tuple[str, int] | None = None
         self._is_armed = False
@@ -82,7 +87,7 @@ class Watchdog:
                     is_logged = True
                     stack = "".join(traceback.format_stack(sys._current_frames().get(thread), 10)).rstrip()
                     logger.warning("%s is slow and blocks this node (--max_command_time=%gs):\n%s", name, limit, stack)
-                if is_overdue and _CAN_INTERRUPT:
+                if is_overdue and _CAN_INTERRUPT and self._may_interrupt():
                     self._interrupt(call)
 
     def _cpu_time(self, call: tuple[str, int]) -> float:

@@ -151,8 +151,9 @@ class Machine:
 
     @property
     def snapshot(self) -> bytes:
-        """What a snapshot of the state machine would contain."""
-        return frozen(self.fsm)
+        """What a snapshot of the state machine would contain, apart from when this node has filled in defaults."""
+        with patch.object(self.fsm, "filled", {}) if isinstance(self.fsm, ObjectMachine) else nullcontext():
+            return frozen(self.fsm)
 
     @property
     def runs_by_itself(self) -> bool:

@@ -9,20 +9,32 @@ import msgspec
 
 from grpc_lite import system
 from pyraft_lite.core.entry import Entry
-from pyraft_lite.objects.codec.digests import BUDGET, Round, Slice, compare
+from pyraft_lite.objects.codec.digests import Round, Slice, compare
 from pyraft_lite.objects.messages import Check, CheckEntry, ClusterVersion, Digests, Overrule
+from pyraft_lite.objects.server.checks.peers import Report
 from pyraft_lite.objects.server.checks.release import release_of
+from pyraft_lite.objects.server.filled import adopt, find_owners, find_younger, mark_seen
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.runtime.guard import Difference
 
 CURRENT = 32
 """A node always computes the checks among so many last entries of its log."""
 
-LAGGING_RATE = 20 * BUDGET
-"""The cost per second that a node spends on older checks: a tenth of its time. It skips the others."""
+LAGGING_SHARE, MAX_CREDIT = 0.1, 0.05
+"""The part of its time that a node spends on older checks, and the seconds that it may save up. It skips the others."""
+
+SECONDS_PER_COST = 1e-7
+
+REST, MAX_REST = 30, 60.0
+"""After a slice, a node starts no other for so many times its duration, but at most for so many seconds."""
 
 INTERRUPTION = "(interruption)"
 """Stands among the wrong fields of a node for whatever an interrupted command has left."""
+
+DEFAULTS = "(defaults)"
+"""Stands there for the fields that differ since this node or the leader has filled them with their defaults."""
+
+CUT = "this node has interrupted a command that may have been acknowledged, so it accepts no calls"
 
 logger = logging.getLogger("node")
 
@@ -32,7 +44,7 @@ class Walk:
     """A round of checks on this node.
 
     Attributes:
-        index: The entry at which it started.
+        index, term: The entry at which it started.
         slices: The share and the digests of each check so far.
         skipped: The fields that are no longer compared, each with the reason.
         different: The fields that differ.
@@ -40,6 +52,7 @@ class Walk:
     """
 
     index: int
+    term: int
     state: object
     round: Round
     slices: list[tuple[int, Slice]] = field(default_factory=list)
@@ -73,8 +86,11 @@ class Comparison:
         difference: How this node differs; None if it does not, as far as it knows.
         logged_term: The term of the last digests that this node has compared.
         history: The latest differences, including the current one.
-        interrupted: A command that this node or the leader has interrupted, until the node is repaired.
-        is_outrun: This node has interrupted a command that the leader finished.
+        interrupted: The commands that this node or the leader has interrupted, by index, until the node is repaired.
+        is_outrun: This node has interrupted a command that a leader may have finished.
+        led_terms: The terms in which this process has been the leader.
+        entries: The number of entries of checks that this process has applied.
+        rests_until: When this node may start its next slice.
         on_difference: Called when a difference is found.
     """
 
@@ -84,24 +100,26 @@ class Comparison:
         self.mode = mode
         self.release = release_of(type(machine.state))
         self.history: deque[Difference] = deque(maxlen=20)
-        self.count = self.logged_term = 0
+        self.count = self.logged_term = self.entries = 0
+        self.led_terms: set[int] = set()
         self.difference: Difference | None = None
         self.wrong: set[str] = set()
         self.on_difference: Callable[[], object] = lambda: None
         self.checked_at = system.monotonic()
-        self._credit = 0.0
+        self._credit = self.rests_until = 0.0
         self.reset("")
         Round(machine.state)  # The first one may run the constructor, whose failure must not stop a running node.
-        machine.on_check, machine.on_interrupt = self._apply, self._interrupt
+        machine.on_check, machine.on_interrupt = self._apply, self._cut
         machine.on_restore = lambda: self.reset("replaced by a snapshot from the leader")
 
     def reset(self, resolution: str, index: int = 0) -> None:
         """Forgets what was known about the state, which counts as correct at ``index``."""
         self.walk: Walk | None = None
         self.finished: Walk | None = None
-        self.compared = self.matched = 0
-        self.interrupted: Overrule | None = None
-        self.is_outrun = self._is_overruled = False
+        self.compared = self.matched = index
+        self.interrupted: dict[int, Overrule] = {}
+        self._may_be_finished: dict[int, bool] = {}  # For each own interruption that no leader has confirmed.
+        self.is_outrun, self.machine.refusal = False, ""
         self._latest: _Latest | None = None
         self._equal_at: dict[str, int] = {}  # By field.
         self._origin = index
@@ -119,7 +137,7 @@ class Comparison:
     def needs_repair(self) -> bool:
         """An interruption is repaired in every mode, since the nodes themselves have caused the difference."""
         is_possible = self.difference is not None and self.machine.version is ClusterVersion.EXACT_CALLS
-        return is_possible and (self.mode == "repair" or self.interrupted is not None)
+        return is_possible and (self.mode == "repair" or bool(self.interrupted))
 
     @property
     def is_unchanged(self) -> bool:
@@ -142,6 +160,15 @@ class Comparison:
         """Returns the fields in which two slices are known to differ."""
         return compare(first, second, type(self.machine.state))[0] if first and second else []
 
+    def weigh(self, report: Report) -> int:
+        """Returns -1 if a node has defaults where this one has data, otherwise 1 in the reverse case, otherwise 0."""
+        own = self.slice_at(self._latest.index) if self._latest else None
+        is_known = DEFAULTS in self.wrong | report.wrong  # The first slice may not show it.
+        within = None if is_known else find_owners(self.differing(own, report.slice), own)
+        if find_younger(report.filled, self.machine.filled, within):
+            return -1
+        return bool(find_younger(self.machine.filled, report.filled, within)) and INTERRUPTION not in report.wrong
+
     def is_logged(self, found: Slice | None, fields: Sequence[str]) -> bool:
         """Returns whether these fields are still as the last digests in the log say."""
         return found is not None and all(found.parts[name].digest == self._logged.get(name) for name in fields)
@@ -154,41 +181,54 @@ class Comparison:
         for share, before in walk.slices[: 1 if is_spot else None]:
             if self.finished is not walk or not self.is_unchanged or self.difference:
                 return
-            yield self.differing(again.advance(share), before)
+            yield self.differing(self._advance(again, share), before)
 
     def diverge(self, fields: Sequence[str], index: int, cause: str, *, is_rollout: bool = False) -> None:
         """Records that these fields differ at the entry ``index``, though no digests in the log show it."""
+        self.wrong.update(fields)
         self._diverge(fields, index, self.machine.last_runs, cause, is_rollout=is_rollout)
 
     # -- entries ------------------------------------------------------------------------------------------------------
 
     def _apply(self, entry: Entry, check: CheckEntry) -> None:
+        self.entries += 1
         if isinstance(check, Overrule):
-            self._interrupt(check.index, check.command, "the leader")
-            self._is_overruled = True
+            self._may_be_finished.pop(check.index, None)
+            self._interrupt(check, "the leader")
         elif isinstance(check, Digests):
             # A leader that has interrupted the command logs no digests until it has overruled the other nodes.
-            self.is_outrun |= bool(self.interrupted and self.interrupted.index < check.check and not self._is_overruled)
+            self._may_be_finished |= {index: True for index in self._may_be_finished if index < check.check}
+            self._update_refusal()
+            if check.release == self.release:
+                mark_seen(self.machine.filled, check.filled, entry.index)
             self._compare(entry, check)
         elif self.mode != "off":
             self._compute(entry, check)
 
     def _compute(self, entry: Entry, check: Check) -> None:
         now, state = system.monotonic(), self.machine.state
-        self._credit, self.checked_at = min(self._credit + (now - self.checked_at) * LAGGING_RATE, 10 * BUDGET), now
-        walk = self.walk if check.round else Walk(entry.index, state, Round(state, is_spot=check.round is None))
+        self._credit, self.checked_at = min(self._credit + (now - self.checked_at) * LAGGING_SHARE, MAX_CREDIT), now
+        is_spot = check.round is None
+        walk = self.walk if check.round else Walk(entry.index, entry.term, state, Round(state, is_spot=is_spot))
         may_skip = not check.is_urgent and self._last_index() - entry.index > CURRENT
         if walk is None or check.round not in (None, 0, walk.index) or (may_skip and self._credit < 0):
-            if check.round is not None:
+            if not is_spot:
                 self.walk = self.finished = None
             return
-        if check.round is not None:
+        if not is_spot:
             self.walk = walk
         spent = sum(walk.round.costs.values())
-        walk.slices.append((check.share, walk.round.advance(check.share)))
+        walk.slices.append((check.share, self._advance(walk.round, check.share)))
         walk.is_waiting = True
-        self._credit = max(self._credit - (sum(walk.round.costs.values()) - spent), -10 * BUDGET)
+        estimate = (sum(walk.round.costs.values()) - spent) * SECONDS_PER_COST  # In the simulator, work takes no time.
+        self._credit = max(self._credit, -MAX_CREDIT) - max(estimate, system.monotonic() - now)
         self._latest = _Latest(entry.index, entry.term, walk, {**self.machine.last_runs})
+
+    def _advance(self, round: Round, share: int) -> Slice:
+        """Computes a slice. Its cost does not bound its duration: for example, an integer of any size counts as one."""
+        began, found = system.monotonic(), round.advance(share)
+        self.rests_until = began + min(REST * (system.monotonic() - began), MAX_REST)
+        return found
 
     def _compare(self, entry: Entry, logged: Digests) -> None:
         if self._latest is None or (self._latest.index, self._latest.term) != (logged.check, entry.term):
@@ -203,6 +243,10 @@ class Comparison:
         walk.skipped = skipped | walk.skipped
         if different := [name for name in different if name not in walk.skipped]:
             walk.different.update(different)
+            for name in different:
+                filled, within = self.machine.filled, find_owners([name], own)
+                is_filled = find_younger(filled, logged.filled, within) or find_younger(logged.filled, filled, within)
+                self.wrong.add(DEFAULTS if is_filled else name)
             self._diverge(different, logged.check, self._latest.last_runs, is_rollout=logged.release != self.release)
         elif not (walk.different or walk.skipped):
             self.matched = logged.check
@@ -212,15 +256,28 @@ class Comparison:
         self._equal_at |= dict.fromkeys(done - walk.skipped.keys() - walk.different, walk.index)
         if walk is self.walk and len(done) == len(theirs.parts):
             self.walk, self.finished = None, walk
+            if walk.term == entry.term:
+                unequal = find_owners([*walk.different, *walk.skipped], *(each for _, each in walk.slices))
+                adopt(self.machine.filled, logged.filled, entry.index, unequal)
             found = None if self.interrupted else self.difference
             if found and all(self._equal_at.get(name, 0) > found.last for name in self.wrong) and not walk.different:
                 self.resolve("equal again")
 
-    def _interrupt(self, index: int, command: str, node: str = "this node") -> None:
-        self.interrupted, self._is_overruled = Overrule(index, command), False
-        text = f"{node} has interrupted the command {command} at entry {index}"
+    def _cut(self, index: int, command: str) -> None:
+        """Only the process that has proposed a command knows that its caller got no result (G19)."""
+        self._may_be_finished[index] = self.machine.term not in self.led_terms
+        self._interrupt(Overrule(index, command), "this node")
+
+    def _interrupt(self, found: Overrule, node: str) -> None:
+        self.interrupted[found.index] = found
+        text = f"{node} has interrupted the command {found.command} at entry {found.index}"
         self.wrong.add(INTERRUPTION)
-        self._record(Difference(system.unix_time(), (), index, index, (command,), text))
+        self._record(Difference(system.unix_time(), (), found.index, found.index, (found.command,), text))
+        self._update_refusal()
+
+    def _update_refusal(self) -> None:
+        self.is_outrun = any(self._may_be_finished.values())
+        self.machine.refusal = CUT if self.is_outrun and self.needs_repair else ""
 
     def _diverge(
         self, fields: Sequence[str], last: int, runs: Mapping[str, int], cause: str = "", *, is_rollout: bool = False
@@ -231,7 +288,6 @@ class Comparison:
         if first == 1 and not commands:
             ran = "no commands since this node's snapshot"
         cause = "the nodes ran different releases" if is_rollout else cause
-        self.wrong.update(fields)
         subject = f"the field {fields[0]} differs" if len(fields) == 1 else f"the fields {', '.join(fields)} differ"
         text = f"{subject} after entries {min(first, last)} to {last} ({ran}){cause and '; '}{cause}"
         self._record(Difference(system.unix_time(), fields, min(first, last), last, commands, text, is_rollout))

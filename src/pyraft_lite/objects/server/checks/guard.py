@@ -3,12 +3,13 @@
 import asyncio
 import logging
 from collections.abc import AsyncIterator
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, suppress
 
 import msgspec
 
 from grpc_lite import system
 from pyraft_lite.core.errors import NotLeaderError, RaftError
+from pyraft_lite.core.messages import Peer
 from pyraft_lite.node.node import Node
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.inheritance import service_names
@@ -24,6 +25,9 @@ from pyraft_lite.runtime.guard import DivergedError, Findings, Guard, Outcome
 
 HISTORY = 86_400
 """Seconds for which the status lists a difference."""
+
+REPAIR_GRACE = 0.25
+"""Seconds for which a node that differs delays its report. It applies no entries while it fetches a state."""
 
 logger = logging.getLogger("node")
 
@@ -47,7 +51,7 @@ class StateGuard(Guard):
             try:
                 if self._raft.state is State.LEADER and not self.leadership.is_confirmed:
                     self.leadership.confirm()
-                elif self._obstacle:
+                elif self._obstacle or self._rounds.is_resting:
                     continue
                 elif self._raft.state is not State.LEADER:
                     await self._rounds.follow()
@@ -97,27 +101,35 @@ class StateGuard(Guard):
         """Snapshots of older cluster versions mark no defaults, so they would prevent a rollback of the class."""
         return self.comparison.machine.version is ClusterVersion.EXACT_CALLS
 
+    @property
+    def passive_entries(self) -> int:
+        return self.comparison.entries
+
     def stepping_down(self, successor: str) -> AbstractAsyncContextManager[str]:
         return self.leadership.stepping_down(successor)
 
     # -- the methods that peers call ----------------------------------------------------------------------------------
 
     async def compare(self, question: Question) -> bytes:
+        self._check_cluster(question.cluster)
         comparison = self.comparison
         if question.wants_round and not (comparison.finished and question.index < comparison.finished.index):
             self._rounds.is_wanted = True
-        if comparison.difference is None:
-            await self._raft.wait_applied(question.index)
-        if question.takes_state:
-            await self._repair.refresh()
         if question.is_urgent:
             self._repair.hurry()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(REPAIR_GRACE):
+                await self._raft.wait_applied(question.index)
+        if comparison.difference is None:
+            await self._raft.wait_applied(question.index)
         compared, own = None if comparison.mode == "off" else comparison.compared, comparison.slice_at(question.index)
-        report = Report(frozenset(comparison.wrong), compared, comparison.matched, comparison.release, own)
+        wrong, filled = frozenset(comparison.wrong), comparison.machine.filled
+        report = Report(wrong, compared, comparison.matched, comparison.release, own, comparison.is_outrun, filled)
         return msgspec.msgpack.encode(report)
 
     async def state(self, request: Fetch) -> AsyncIterator[bytes]:
         """Sends a fresh snapshot, since a stored one may lack a change that no command has made."""
+        self._check_cluster(request.cluster)
         self.allow_snapshot()
         await self._raft.wait_applied(request.index)
         await self.leadership.admit_query()
@@ -127,3 +139,8 @@ class StateGuard(Guard):
             raise RaftError("the leader has changed, or has not checked its own state yet")
         async for part in send_state(*frozen):
             yield part
+
+    def _check_cluster(self, cluster: str) -> None:
+        """A node of a different cluster may have the address of a member, as after the reuse of a pod's IP (R21)."""
+        if self._raft.me.is_foreign_to(Peer(cluster_id=cluster)):
+            raise RaftError(f"{self._raft.id} belongs to a different cluster")

@@ -1,18 +1,21 @@
-"""Decides whose state wins when the leader changes (G14, G15)."""
+"""Decides whose state wins when the leader changes (G14, G15, G19)."""
 
 import asyncio
 import logging
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager, suppress
+from math import inf
 
 import msgspec
 
 from pyraft_lite.core.configuration import Server
-from pyraft_lite.core.errors import DiskFullError, NotLeaderError, RaftError, TransferError
+from pyraft_lite.core.effects import RoleChanged
+from pyraft_lite.core.errors import NotLeaderError, RaftError, TransferError
 from pyraft_lite.objects.messages import ClusterVersion
-from pyraft_lite.objects.server.checks.comparison import INTERRUPTION, Comparison
-from pyraft_lite.objects.server.checks.peers import Peers, Question, Report
+from pyraft_lite.objects.server.checks.comparison import CUT, DEFAULTS, Comparison
+from pyraft_lite.objects.server.checks.peers import RETRY_INTERVAL, Peers, Question, Report
 from pyraft_lite.objects.server.checks.rounds import WITHOUT_COMMAND, Rounds
+from pyraft_lite.objects.server.filled import UNSEEN
 from pyraft_lite.runtime import Raft, State
 
 ANSWER_TIMEOUT = 1.0
@@ -21,9 +24,13 @@ ANSWER_TIMEOUT = 1.0
 STEP_DOWN_TIMEOUT = 2.0
 """Seconds that a leader holds commands while it waits for a successor with its state."""
 
-RETRY_INTERVAL = 0.05
+HANDOVER_TIME = 0.4
+"""Seconds for which it holds them after that. A removal may wait much longer, for a new voter that catches up."""
 
-_OUTRUN = "no node that finished the command answers: start one, or restart this one with a higher --max_command_time"
+_OUTRUN = (
+    "no node that finished the command answers: start one, or restart this one with a higher --max_command_time; "
+    "if the command never finishes, install a release in which it raises an exception"
+)
 
 logger = logging.getLogger("node")
 
@@ -40,7 +47,12 @@ class Leadership:
         self._confirming: asyncio.Task[None] | None = None
         self._error: RaftError | None = None
         self._stepping_down = asyncio.Lock()
-        raft.observe(lambda change: change.state is State.LEADER and self.confirm())
+        raft.observe(self._role_changed)
+
+    def _role_changed(self, change: RoleChanged) -> None:
+        if change.state is State.LEADER:
+            self._comparison.led_terms.add(change.term)
+            self.confirm()
 
     @property
     def is_confirmed(self) -> bool:
@@ -88,6 +100,8 @@ class Leadership:
             await asyncio.wait([self.confirm()], timeout=2 * ANSWER_TIMEOUT)
             if not self._comparison.needs_repair:
                 return
+            if isinstance(self._error, NotLeaderError):
+                raise self._error.with_traceback(None)
             await asyncio.sleep(RETRY_INTERVAL)
 
     # -- a new leader -------------------------------------------------------------------------------------------------
@@ -105,16 +119,18 @@ class Leadership:
 
     async def _decide(self, term: int) -> None:
         raft, comparison = self._raft, self._comparison
-        if not self._is_checked or comparison.has_just_matched(term - 1):
+        if not self._is_checked or comparison.has_just_matched(term - 1) or comparison.is_outrun:
             await raft.read_index()  # Applies the entries of previous leaders, which may change both conditions.
         version = comparison.machine.version
         # After a transfer, the previous leader has just checked this node.
         if (self._is_checked and not comparison.has_just_matched(term - 1)) or comparison.needs_repair:
-            index = await self._rounds.spot_check()
+            # A leader that refuses calls comes here again and again, and must not fill its log.
+            index = raft.applied_index if comparison.is_outrun else await self._rounds.spot_check()
             if fields := next(comparison.look_again(is_spot=True), None):
                 comparison.diverge(fields, index, WITHOUT_COMMAND)
             reports = await self._collect_reports(index)
-            if raft.term != term:
+            richer = [server for server in reports if comparison.weigh(reports[server]) > 0]
+            if raft.term != term or (richer and await self._yield_to(richer[0])):
                 return
             if comparison.difference is None and (fields := self._find_outvoted(index, reports)):
                 is_rollout = any(each.release != comparison.release for each in reports.values())
@@ -130,17 +146,23 @@ class Leadership:
         timeout = STEP_DOWN_TIMEOUT if differs else ANSWER_TIMEOUT
         opponents = len(self._peers.voters)  # The nodes that may still agree against this one.
         has_ally = False
+        needs_all = UNSEEN in comparison.machine.filled.values()  # Any one voter may have the data.
         async with self._peers.ask_all(self._peers.voters, Question(index), timeout) as answers:
             async for server, report in answers:
                 if report is not None:
                     reports[server] = report
-                counts = report is not None and not report.differs
+                counts = report is not None and self._counts(report)
                 opposes = bool(report and counts and comparison.differing(own, report.slice))
                 opponents -= not opposes
                 has_ally |= counts and not opposes
-                if counts if differs else has_ally and opponents < self._majority:
+                is_decided = counts if differs else has_ally and opponents < self._majority
+                if (is_decided and not needs_all) or (report is not None and comparison.weigh(report) > 0):
                     break
         return reports
+
+    def _counts(self, report: Report) -> bool:
+        """Returns whether a node has a say about this leader's state."""
+        return not report.differs and self._comparison.weigh(report) >= 0
 
     @property
     def _majority(self) -> int:
@@ -153,7 +175,7 @@ class Leadership:
         clients have seen this node's state since.
         """
         comparison, own = self._comparison, self._comparison.slice_at(index)
-        counted = {server: report for server, report in reports.items() if not report.differs}
+        counted = {server: report for server, report in reports.items() if self._counts(report)}
         against = {server: x for server, x in counted.items() if comparison.differing(own, x.slice)}
         is_alone = len(against) == len(counted) and comparison.logged_term > self._confirmed[0]
         for theirs in against.values():
@@ -167,29 +189,42 @@ class Leadership:
         return []
 
     async def _prevail(self, reports: dict[Server, Report]) -> bool:
-        """Transfers leadership to a node with a better state. If there is none, keeps this state, and returns True."""
+        """Transfers leadership to a node with a better state. If there is none, keeps this state, and returns True.
+
+        Raises:
+            NotLeaderError: This state must not be kept, since it may lack a part of an acknowledged command.
+        """
         comparison = self._comparison
         assert comparison.difference is not None
         better = [
             server
             for server, report in sorted(reports.items(), key=lambda each: len(each[1].wrong))
-            if report.wrong < comparison.wrong or (comparison.is_outrun and INTERRUPTION not in report.wrong)
+            if not report.is_outrun
+            and (comparison.is_outrun or (report.wrong < comparison.wrong and comparison.weigh(report) >= 0))
         ]
         if better:
-            logger.warning("transferring leadership to %s, which has a better state", better[0].id)
-            with suppress(TransferError):  # The core has logged it.
-                await self._raft.leadership_transfer(better[0].id)
+            await self._yield_to(better[0])
             return False
-        if comparison.is_outrun and comparison.difference.obstacle != _OUTRUN:
-            comparison.difference.obstacle = _OUTRUN
-            logger.error("this leader accepts no calls: %s", _OUTRUN)
-        if comparison.is_outrun or len(reports) + 1 < self._majority:
+        if comparison.is_outrun:
+            if comparison.difference.obstacle != _OUTRUN:
+                logger.error("%s; %s", CUT, _OUTRUN)
+            comparison.difference.obstacle, comparison.difference.is_rollout = _OUTRUN, False
+            raise NotLeaderError(f"{CUT}; {_OUTRUN}")  # Clients retry, since such a node may soon answer.
+        # Defaults overwrite no data, so they need no majority.
+        if len(reports) + 1 < self._majority and comparison.wrong != {DEFAULTS}:
             return False
-        if comparison.interrupted is not None:
-            await self._raft.apply(msgspec.msgpack.encode(comparison.interrupted))
+        for each in [*comparison.interrupted.values()]:
+            await self._raft.apply(msgspec.msgpack.encode(each))
         comparison.reset("kept as the leader's state, since no node that answers has a better one")
         self._raft.supervise("storing the leader's state", self._store())
         return True
+
+    async def _yield_to(self, server: Server) -> bool:
+        """Returns whether the transfer has succeeded."""
+        logger.warning("transferring leadership to %s, which has a better state", server.id)
+        with suppress(TransferError):  # The core has logged it.
+            await self._raft.leadership_transfer(server.id)
+        return self._raft.state is not State.LEADER
 
     async def _store(self) -> None:
         """Takes a snapshot, so that the next start does not replay the entries at which this node differed."""
@@ -205,57 +240,41 @@ class Leadership:
         """See :meth:`Guard.stepping_down`.
 
         Raises:
-            TransferError: No successor is known to have this node's state.
+            TransferError: Every successor that answers has diverged.
         """
         candidates = [each for each in self._peers.voters if successor in ("", each.id)]
-        if not self._is_checked or not candidates or asyncio.current_task() is self._confirming:
+        if not (self._is_checked and candidates and self.is_confirmed):  # Until then, clients have seen nothing.
             yield successor
             return
-        deadline = asyncio.get_running_loop().time() + STEP_DOWN_TIMEOUT
-        async with self._stepping_down:
-            problems = dict.fromkeys(candidates, "has not answered")
-            try:
-                async with asyncio.timeout_at(deadline):
-                    successor = await self._choose(problems)
-            except TimeoutError:
-                raise _no_successor(problems) from None
-            except DiskFullError:
-                pass  # The next leader's own check remains.
+        with ExitStack() as hold:
+            await self._stepping_down.acquire()
+            hold.callback(self._stepping_down.release)
+            successor = await self._choose(candidates) or successor
+            hold.callback(asyncio.get_running_loop().call_later(HANDOVER_TIME, hold.close).cancel)
             yield successor
 
-    async def _choose(self, problems: dict[Server, str]) -> str:
-        """Returns the id of a node in ``problems`` that has this node's state, and notes there why others do not."""
-        await self._wait_confirmed()
-        check = digests = 0
-        async with self._rounds.lock:
-            while True:
-                if not check:
-                    check = await self._rounds.spot_check()
-                    digests = await self._rounds.publish(check)
-                reports = {}
-                async with self._peers.ask_all([*problems], Question(digests, True), STEP_DOWN_TIMEOUT) as answers:
+    async def _choose(self, candidates: list[Server]) -> str:
+        """Returns the id of the candidate whose state is closest to this node's; "" if none answers in time."""
+        reports: dict[Server, Report] = {}
+        with suppress(TimeoutError, RaftError):  # For example a full disk. The next leader's own check remains.
+            if self._raft.stop_requested_at == inf:  # A node that stops has no time for its backlog.
+                await self._raft.read_index()
+            async with asyncio.timeout(STEP_DOWN_TIMEOUT), self._rounds.lock:
+                check = await self._rounds.spot_check()
+                question = Question(await self._rounds.publish(check), is_urgent=True)
+                async with self._peers.ask_all(candidates, question, STEP_DOWN_TIMEOUT, self._may_succeed) as answers:
                     async for server, report in answers:
                         if report is not None and not report.differs and report.matched >= check:
                             return server.id
                         if report is not None:
                             reports[server] = report
-                            problems[server] = "differs" if report.differs else "was not compared"
-                for server, report in reports.items():  # No node has all fields in common with this one.
-                    if not report.differs and (report.compared is None or report.compared >= check):
-                        await self._share_state(server, report, digests)
-                        return server.id
-                if not reports:
-                    raise _no_successor(problems)
-                if not all(each.differs for each in reports.values()):
-                    check = 0  # A node has taken a snapshot that may predate the check.
-                await asyncio.sleep(RETRY_INTERVAL)
+        if fit := [server for server in reports if self._may_succeed(reports[server])]:
+            return fit[0].id
+        if reports:
+            reasons = ", ".join(f"{server.id} differs" for server in reports)
+            raise TransferError(f"cannot transfer leadership, since no voter is known to have this state: {reasons}")
+        logger.warning("stepping down, though no voter has compared its state with this node's in time")
+        return ""
 
-    async def _share_state(self, server: Server, report: Report, index: int) -> None:
-        """Lets a successor of a different release take this state, since it cannot tell whether it has it already."""
-        if report.release != self._comparison.release and self._raft.freeze_time < STEP_DOWN_TIMEOUT / 8:
-            await self._peers.ask(server.address, Question(index, takes_state=True), STEP_DOWN_TIMEOUT / 2)
-
-
-def _no_successor(problems: dict[Server, str]) -> TransferError:
-    reasons = ", ".join(f"{server.id} {problem}" for server, problem in problems.items())
-    return TransferError(f"cannot transfer leadership, since no voter is known to have this state: {reasons}")
+    def _may_succeed(self, report: Report) -> bool:
+        return not report.differs or self._comparison.weigh(report) > 0

@@ -11,33 +11,39 @@ from grpc_lite.status import CallError
 from pyraft_lite.core.configuration import Server
 from pyraft_lite.objects.codec.digests import Slice
 from pyraft_lite.objects.routes import Routes, unary
+from pyraft_lite.objects.server.filled import Filled
 from pyraft_lite.runtime import Raft
 from pyraft_lite.runtime.transport import TransportError
+
+RETRY_INTERVAL = 0.05
 
 
 class Question(msgspec.Struct, array_like=True, frozen=True):
     """The request of ``Compare``.
 
     Attributes:
-        index: The node answers when it has applied this entry, or knows that it differs.
+        index: The node answers when it has applied this entry. If it knows that it differs, it waits only briefly.
         is_urgent: The leader is about to step down, so a node that differs skips its backoff.
         wants_round: The caller has not been compared, so an idle leader starts a round, unless ``index`` shows that
             the caller lags.
-        takes_state: The node first takes the leader's state, if it can.
+        takes_state: Ignored. Only release 0.12.0 sets it.
+        cluster: The id of the caller's cluster. Release 0.12.0 sends none.
     """
 
     index: int = 0
     is_urgent: bool = False
     wants_round: bool = False
     takes_state: bool = False
+    cluster: str = ""
 
 
 class Report(msgspec.Struct, array_like=True, frozen=True):
     """The response of ``Compare``.
 
     Attributes:
-        wrong, compared, matched, release: See ``Comparison``. A node that runs no checks has ``compared`` None.
+        wrong, compared, matched, release, is_outrun: See ``Comparison``. Without checks, ``compared`` is None.
         slice: The node's digests, if the entry is a check that it has computed.
+        filled: See ``ObjectMachine``.
     """
 
     wrong: frozenset[str]
@@ -45,6 +51,8 @@ class Report(msgspec.Struct, array_like=True, frozen=True):
     matched: int
     release: int
     slice: Slice | None
+    is_outrun: bool = False
+    filled: Filled = {}
 
     @property
     def differs(self) -> bool:
@@ -56,10 +64,12 @@ class Fetch(msgspec.Struct, array_like=True, frozen=True):
 
     Attributes:
         index: The snapshot must include this entry.
+        cluster: As in :class:`Question`.
     """
 
     term: int
     index: int
+    cluster: str = ""
 
 
 Answer = tuple[Server, Report | None]
@@ -86,6 +96,7 @@ class Peers:
 
     async def ask(self, address: str, question: Question, timeout: float) -> Report | None:
         """Returns the report of a node; None if it gives none within ``timeout`` seconds."""
+        question = msgspec.structs.replace(question, cluster=self._raft.me.cluster_id)
         try:
             send, request = unary(self._channel(address)), msgspec.msgpack.encode(question)
             return msgspec.msgpack.decode(await self.routes.call(send, "Compare", request, timeout), type=Report)
@@ -94,18 +105,34 @@ class Peers:
 
     @asynccontextmanager
     async def ask_all(
-        self, servers: Sequence[Server], question: Question, timeout: float
+        self,
+        servers: Sequence[Server],
+        question: Question,
+        timeout: float,
+        is_final: Callable[[Report], bool] = lambda _: True,
     ) -> AsyncIterator[AsyncIterator[Answer]]:
-        """Yields the answers as they arrive, so that a dead node delays no decision that does not depend on it."""
-        arrived: asyncio.Queue[Answer] = asyncio.Queue()
+        """Yields the answers as they arrive, so that a dead node delays no decision that does not depend on it.
+
+        A node is asked again until its report ``is_final``, or it gives none.
+        """
+        arrived: asyncio.Queue[Answer | None] = asyncio.Queue()
 
         async def ask(server: Server) -> None:
             self._raft.tell_commit(server.id)
-            arrived.put_nowait((server, await self.ask(server.address, question, timeout)))
+            while (report := await self.ask(server.address, question, timeout)) and not is_final(report):
+                arrived.put_nowait((server, report))
+                await asyncio.sleep(RETRY_INTERVAL)
+            arrived.put_nowait((server, report))
+            arrived.put_nowait(None)
+
+        async def answers() -> AsyncIterator[Answer]:
+            for _ in servers:
+                while answer := await arrived.get():
+                    yield answer
 
         calls = [self._raft.supervise("comparing states", ask(server)) for server in servers]
         try:
-            yield (await arrived.get() for _ in servers)
+            yield answers()
         finally:
             for call in calls:
                 call.cancel()

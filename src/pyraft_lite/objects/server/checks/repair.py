@@ -1,4 +1,4 @@
-"""Replaces the state of a follower that differs (G13)."""
+"""Replaces the state of a follower that differs with the leader's, unless that would erase data (G13, G19)."""
 
 import asyncio
 import logging
@@ -15,20 +15,17 @@ import msgspec
 from grpc_lite import system
 from grpc_lite.client.channel import Channel
 from grpc_lite.status import CallError
-from pyraft_lite.core.configuration import Server
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.core.messages import SnapshotMeta
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.server.checks.comparison import Comparison
-from pyraft_lite.objects.server.checks.peers import Fetch, Peers, Question
+from pyraft_lite.objects.server.checks.peers import Fetch, Peers
+from pyraft_lite.objects.server.filled import UNSEEN, find_younger
 from pyraft_lite.runtime import Raft, State
 from pyraft_lite.runtime.fsm import FSMSnapshot, Sink
 from pyraft_lite.runtime.guard import Difference, Replacement
 from pyraft_lite.storage.backups import write_backup
 from pyraft_lite.storage.files import CHUNK_BYTES, make_directory
-
-SOURCE_TIMEOUT = 0.25
-"""Seconds that a node waits for a matching follower, before it takes the leader's state."""
 
 STALL_TIMEOUT = 10.0
 """Seconds, besides the time for a snapshot, after which a node gives up on a silent source."""
@@ -38,6 +35,11 @@ MIN_BACKOFF, MAX_BACKOFF = 1.0, 16.0
 
 BACKOFF_FACTOR = 30
 """For each follower, the backoff is at least so many times the duration of a snapshot, which delays the source."""
+
+_RELEASE_LACKS = "which the leader's release lacks: finish the upgrade, or roll it back"
+_LEADER_HAS_FILLED = (
+    "where the leader has defaults: to use these values, transfer leadership to {}; otherwise replace it"
+)
 
 logger = logging.getLogger("node")
 
@@ -54,7 +56,7 @@ class Repair:
     """Repairs this node whenever it differs and follows a leader.
 
     Attributes:
-        is_tried: A repair has succeeded since the start, or has failed only because the releases differ.
+        is_tried: A repair has succeeded since the start, or has failed only because of a rollout or a rollback.
     """
 
     def __init__(self, raft: Raft, comparison: Comparison, peers: Peers, options: NodeOptions):
@@ -74,15 +76,6 @@ class Repair:
         """Ends the backoff, unless the last attempt has just failed."""
         if system.monotonic() > self._failed_at + MIN_BACKOFF / 2:
             self._skips_backoff.set()
-
-    async def refresh(self) -> None:
-        """Takes the leader's state, though this node is not known to differ."""
-        try:
-            if self._follows and self._comparison.difference is None:
-                await self._raft.replace_state(partial(self._fetch, from_leader=True))
-                logger.info("copied the leader's state, since different releases cannot be compared")
-        except (RaftError, CallError) as error:
-            logger.warning("could not copy the state of the leader, which runs a different release: %s", error)
 
     async def run(self) -> None:
         raft, backoff, resumed_at = self._raft, 0.0, 0.0
@@ -110,8 +103,7 @@ class Repair:
                 self._saved = difference
             # An election interrupts the backup.
             if self._follows and self._raft.term == term and self._comparison.difference is difference:
-                # After a failure, the source may be the cause.
-                await self._raft.replace_state(partial(self._fetch, from_leader=bool(difference.obstacle)))
+                await self._raft.replace_state(self._fetch)
         except (RaftError, CallError) as error:
             self.is_tried |= difference.is_rollout
             self._failed_at = system.monotonic()
@@ -129,11 +121,10 @@ class Repair:
         logger.warning("saved the state of this node as %s", path)
         return True
 
-    async def _fetch(self, index: int, *, from_leader: bool) -> Replacement:
-        raft = self._raft
-        peer = (None if from_leader else await self._find_matching(index)) or raft.leader
-        name, address = peer.id, peer.address
-        timeout, request = STALL_TIMEOUT + 3 * raft.freeze_time, msgspec.msgpack.encode(Fetch(raft.term, index))
+    async def _fetch(self, index: int) -> Replacement:
+        raft, machine = self._raft, self._comparison.machine
+        name, address, timeout = raft.leader.id, raft.leader.address, STALL_TIMEOUT + 3 * raft.freeze_time
+        request = msgspec.msgpack.encode(Fetch(raft.term, index, raft.me.cluster_id))
         parts: list[bytes] = []
         try:
             # A connection of its own, since a large state would delay Raft's requests.
@@ -146,28 +137,21 @@ class Repair:
         index, data = msgspec.msgpack.decode(parts[0]), b"".join(parts[1:])
         parts.clear()
         try:
-            loaded = await asyncio.to_thread(self._comparison.machine.load, data)
+            contents, codec = await asyncio.to_thread(machine.load, data)
         except Exception as error:  # The application's code runs, such as ``__post_init__``.
             raise RaftError(f"cannot restore the state of {name}: {error}") from error
+        if (lost := find_younger(contents.filled, machine.filled)) and (difference := self._comparison.difference):
+            self.is_tried, difference.is_rollout = True, all(contents.filled[each] == UNSEEN for each in lost)
+            advice = _RELEASE_LACKS if difference.is_rollout else _LEADER_HAS_FILLED
+            raise RaftError(f"it would erase {', '.join(lost)}, {advice.format(raft.id)}")
 
         def install() -> None:
             self._comparison.resolve(f"repaired with the state of {name}")
-            self._comparison.machine.install(*loaded)
+            machine.install(contents, codec)
             self._comparison.reset("", index)
             self.is_tried = True
 
         return Replacement(index, install, _Fetched(data))
-
-    async def _find_matching(self, index: int) -> Server | None:
-        """Returns a follower that has matched the leader since the difference arose. Its snapshot delays no client."""
-        raft, comparison = self._raft, self._comparison
-        since = max(comparison.compared, comparison.interrupted.index if comparison.interrupted else 1)
-        followers = [x for x in raft.configuration if x.id != raft.id and x.address != raft.leader.address]
-        async with self._peers.ask_all(followers, Question(index), SOURCE_TIMEOUT) as answers:
-            async for server, report in answers:
-                if report is not None and not report.differs and report.matched >= since:
-                    return server
-        return None
 
 
 async def _wait(event: asyncio.Event, seconds: float) -> None:

@@ -13,6 +13,7 @@ from pyraft_lite.objects.codec.digests import Round, choose_share
 from pyraft_lite.objects.messages import Check, Digests
 from pyraft_lite.objects.server.checks.comparison import Comparison
 from pyraft_lite.objects.server.checks.peers import Peers, Question
+from pyraft_lite.objects.server.filled import without_others
 from pyraft_lite.runtime import Raft
 
 SLICE_INTERVAL = 0.25
@@ -52,6 +53,11 @@ class Rounds:
     def interval(self) -> float:
         """Seconds until the next slice."""
         return URGENT_INTERVAL if self._is_hurried else SLICE_INTERVAL
+
+    @property
+    def is_resting(self) -> bool:
+        """The last slice took so long that the next one must wait, unless an operator does."""
+        return system.monotonic() < self._comparison.rests_until and not (self.is_urgent or self._is_hurried)
 
     @property
     def _is_hurried(self) -> bool:
@@ -121,10 +127,11 @@ class Rounds:
         Raises:
             RaftError: This node no longer leads, or must not vouch for its state.
         """
-        own = self._comparison.slice_at(index)
-        if own is None or self._comparison.needs_repair:
+        comparison, own = self._comparison, self._comparison.slice_at(index)
+        if own is None or comparison.needs_repair:
             raise RaftError("this node has no digests that others may rely on")
-        return await self._append(Digests(index, msgspec.msgpack.encode(own), self._comparison.release))
+        filled = without_others(comparison.machine.filled)
+        return await self._append(Digests(index, msgspec.msgpack.encode(own), comparison.release, filled))
 
     def _first_share(self) -> int:
         walk = self._comparison.walk  # Even an unfinished round shows which fields are large.

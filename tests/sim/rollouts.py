@@ -1,0 +1,385 @@
+"""The oracle for G19: plays a rollout of a correct class with state checks and without, and compares the two runs."""
+
+import asyncio
+import itertools
+from collections.abc import Awaitable, Callable, Collection
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, field
+from functools import partial
+from random import Random
+from types import ModuleType
+from typing import NamedTuple
+
+from pyraft_lite.core import State
+from pyraft_lite.core.errors import RaftError, TransferError
+from pyraft_lite.objects.server import serving
+from pyraft_lite.runtime import Raft
+from pyraft_lite.sim import Violation
+from pyraft_lite.testing.simulation import play
+from pyraft_lite.testing.world.cluster import RECOVERY_TIMEOUT, STALL, World
+from pyraft_lite.testing.world.machines import Machine
+from tests.sim.ledger import no_traceback
+from tests.sim.releases import CHANGES, NEW_PRICES, releases, sources_of
+from tests.sim.stories.harness import changed
+
+MAX_HOLD = 2.5
+"""Seconds for which checks may hold commands."""
+
+ELECTION = 2.0
+"""Seconds by which an election may take longer in one run than in the other."""
+
+LAG = 5.0
+"""Seconds for which a lagging node applies nothing."""
+
+SAMPLE = 0.05
+
+Fact = tuple[str, int, int]
+"""What a command has stored: the kind, the key and the value."""
+
+
+class Step(NamedTuple):
+    """What the operator does next, or what goes wrong.
+
+    Attributes:
+        action: A method of :class:`Rollout`.
+        node: The number of the node to which it applies.
+        other: A second node, or a release.
+    """
+
+    action: str
+    node: int
+    other: int | str = 0
+
+    def __str__(self) -> str:
+        return f"{self.action} n{self.node} {self.other}"
+
+
+class Plan(NamedTuple):
+    """A rollout.
+
+    Attributes:
+        changes_command: The release also changes the prices that a command stores.
+        is_busy: A client calls all the time, not only between the steps.
+    """
+
+    change: str
+    changes_command: bool
+    size: int
+    is_busy: bool
+    steps: list[Step]
+
+
+@dataclass
+class Record:
+    """What happened in one run.
+
+    Attributes:
+        acknowledged: The facts that clients were told.
+        surviving, served: Those that some node has in the end, and those that the leader has.
+        pause: The longest call, in seconds.
+        hold: The longest time for which a leader without a backlog admitted no command.
+        planned, elections: The changes of leader that the steps have asked for, and all of them.
+        rejections: Why transfers and removals failed.
+    """
+
+    world: World
+    acknowledged: set[Fact] = field(default_factory=set)
+    surviving: set[Fact] = field(default_factory=set)
+    served: set[Fact] = field(default_factory=set)
+    pause: float = 0.0
+    hold: float = 0.0
+    planned: int = 0
+    elections: int = 0
+    rejections: list[str] = field(default_factory=list)
+
+
+def draw_plan(seed: int) -> Plan:
+    """Returns the rollout of a seed. Half of the seeds have a change after which nodes fill in defaults."""
+    random = Random(f"rollout {seed}")
+    names = [name for name, each in CHANGES.items() if each.has_default == bool(seed % 2)]
+    name = names[seed // 2 % len(names)]
+    size = random.choice((3, 3, 5))
+    order = random.sample(range(size), size)
+    rolls_back = CHANGES[name].may_roll_back and random.random() < 0.7
+    upgraded = order[: random.randrange(1, size)] if rolls_back else order
+    restored = random.sample(upgraded, len(upgraded)) if rolls_back else []
+    steps = [Step("demote", random.randrange(size))] if size == 5 and random.random() < 0.5 else []
+    mishaps = ["lag", "lag", "backlog", "crash", "restart", "remove", "replace", "migrate"]
+    for node, release in [*((each, "new") for each in upgraded), *((each, "old") for each in restored)]:
+        steps.append(Step("stop" if random.random() < 0.8 else "kill", node, release))
+        if random.random() < 0.8:
+            steps.append(Step("lead", node if random.random() < 0.6 else random.randrange(size)))
+        if random.random() < 0.6:
+            steps.append(Step(random.choice(mishaps), *random.sample(range(size), 2)))
+    changes_command = CHANGES[name].new == NEW_PRICES or random.random() < 0.3
+    return Plan(name, changes_command, size, random.random() < 0.5, steps)
+
+
+def run_rollout(seed: int, only: Collection[int] | None = None) -> World:
+    """Plays the rollout of a seed in both modes, and returns the world with checks.
+
+    Args:
+        only: The numbers of the steps to play; None: all. The steps that change a release are always played.
+
+    Raises:
+        Violation: The checks did harm.
+    """
+    plan = draw_plan(seed)
+    steps = [x for number, x in enumerate(plan.steps) if only is None or number in only or isinstance(x.other, str)]
+    return compare_modes(plan._replace(steps=steps), seed)
+
+
+def compare_modes(plan: Plan, seed: int = 0) -> World:
+    """The same as :func:`run_rollout`, for any plan."""
+    with releases(**sources_of(CHANGES[plan.change], changes_command=plan.changes_command)) as modules:
+        off, repair = (Rollout(plan, modules, mode).play(seed) for mode in ("off", "repair"))
+    if harms := find_harms(plan, off, repair):
+        text = f"{plan.change}{', and change a command' * plan.changes_command}: {'; '.join(harms)}"
+        raise Violation("G19", f"{text}; steps: {', '.join(map(str, plan.steps))}")
+    return repair.world
+
+
+def find_harms(plan: Plan, off: Record, repair: Record) -> list[str]:
+    """Returns how the run with checks is worse than the one without."""
+    promised = {x for x in repair.acknowledged if not (plan.changes_command and x[0] == "price")}
+    always = {each for each in promised if each[0] in ("price", "migrated")}  # No release lacks these fields.
+    cut = {each for each in off.acknowledged - off.served if each[0] == "migrated"}
+    harms = {
+        "lost": (always | promised & off.surviving) - repair.surviving,
+        "no longer served": (always | promised & off.served) - repair.served,
+        "cut without checks": cut,
+    }
+    found = [f"{what}: {sorted(facts)[:5]}" for what, facts in harms.items() if facts]
+    if plan.changes_command:  # Its nodes do diverge, and the checks protect the leader's results.
+        return found
+    if repair.hold > max(off.hold, MAX_HOLD + SAMPLE):
+        found.append(f"commands were held for {repair.hold:.2f} s")
+    if repair.pause > off.pause + MAX_HOLD + ELECTION:
+        found.append(f"a call took {repair.pause:.1f} s instead of {off.pause:.1f} s")
+    if len(repair.rejections) > len(off.rejections):
+        found.append(f"rejected: {repair.rejections}")
+    # A new leader may pass its role on once, if it has a default or a part of a command where a voter has the data.
+    may_yield = CHANGES[plan.change].has_default or any(each.action == "migrate" for each in plan.steps)
+    extra = [each.elections - each.planned for each in (off, repair)]
+    if extra[1] > max(extra[0], 0) + may_yield * repair.planned:
+        found.append(f"{extra[1]} unplanned changes of leader instead of {extra[0]}")
+    return found
+
+
+class Rollout:
+    """One run of a plan. Its operator follows the advice of the status."""
+
+    def __init__(self, plan: Plan, modules: dict[str, ModuleType], mode: str) -> None:
+        self._plan, self._modules = plan, modules
+        flags = {"state_checks": mode, "apply_on_loop": True, "trailing_logs": 10_000}
+        self._programs = {name: changed(partial(serving.run, modules[name].Shop), **flags) for name in ("old", "new")}
+        self._keys = itertools.count(1)
+        self._has_raised_limit = False
+        self._is_refusal_due = False
+
+    def play(self, seed: int) -> Record:
+        with no_traceback():
+            world = play(self._run, [*self._programs.values()], self._plan.size, seed)
+        for error in world.loop.errors:
+            raise Violation("NoException", str(error)) from error.get("exception")
+        return self._record
+
+    async def _run(self, world: World) -> None:
+        record = self._record = Record(world)
+        self._world = world
+        await world.form()
+        async with self._modules["old"].Shop.connect(world.target, timeout=100) as self._shop:
+            await asyncio.sleep(1)
+            await self._sell()
+            record.planned = self._count_elections()
+            tasks = [asyncio.create_task(each) for each in (self._watch_holds(), self._keep_busy())]
+            for step in self._plan.steps:
+                other = world.machines[step.other] if isinstance(step.other, int) else step.other
+                try:
+                    async with asyncio.timeout(RECOVERY_TIMEOUT * 2):
+                        await getattr(self, step.action)(world.machines[step.node], other)
+                        await self._sell()
+                except TimeoutError:
+                    raise Violation("Liveness", f"the step {step} does not finish; {world.describe()}") from None
+                await asyncio.sleep(1.5)
+            for task in tasks:
+                task.cancel()
+                with suppress(asyncio.CancelledError):
+                    await task
+            await self._settle()
+        record.elections = self._count_elections()
+        record.surviving = {fact for each in world.machines for fact in each.fsm.state.facts()}
+        record.served = {*world.leader.fsm.state.facts()}
+
+    async def _settle(self) -> None:
+        """Waits until no node differs. Makes a node the leader if it has kept data that the leader lacks."""
+        world = self._world
+        for _ in range(40):
+            await asyncio.sleep(3)
+            differing = {each: found for each in world.machines if (found := each.raft.guard.comparison.difference)}
+            if not differing:
+                return
+            for node in [each for each in differing if "transfer leadership to" in differing[each].obstacle][:1]:
+                await self._operate(lambda raft, node=node: raft.add_voter(node.id, node.address))
+                await self.lead(node)
+        raise Violation("G12", f"nodes still differ: {[*differing.values()]}")
+
+    # -- observing ----------------------------------------------------------------------------------------------------
+
+    async def _sell(self) -> None:
+        record, began = self._record, self._world.loop.now
+        facts = await self._shop.sell(next(self._keys))
+        record.acknowledged.update(facts)
+        if not self._is_refusal_due:
+            record.pause = max(record.pause, self._world.loop.now - began)
+
+    async def _keep_busy(self) -> None:
+        while self._plan.is_busy:
+            await self._sell()
+            await asyncio.sleep(0.7)
+
+    async def _watch_holds(self) -> None:
+        since: dict[tuple[Raft, int], float] = {}
+        while True:
+            now = self._world.loop.now
+            holding = [(raft, raft.term) for raft in self._rafts if _holds(raft) and not self._is_refusal_due]
+            since = {each: since.get(each, now) for each in holding}
+            self._record.hold = max([self._record.hold, *(now - began for began in since.values())])
+            await asyncio.sleep(SAMPLE)
+
+    @property
+    def _rafts(self) -> list[Raft]:
+        return [each.raft for each in self._world.machines if each.raft]
+
+    def _count_elections(self) -> int:
+        processes = [each for machine in self._world.machines for each in machine.processes]
+        return sum(sum(each.parts["raft"].elections.values()) for each in processes)
+
+    # -- operating ----------------------------------------------------------------------------------------------------
+
+    async def _leader(self) -> Machine:
+        await self._world.wait_for(lambda: any(each.term_start for each in self._rafts))
+        return self._world.leader
+
+    async def _operate(self, operation: Callable[[Raft], Awaitable[object]]) -> None:
+        leader = await self._leader()
+        try:
+            # A cancellation would never reach a process that has exited.
+            await asyncio.shield(self._world.loop.create_task(operation(leader.raft), context=leader.process.context))
+        except TransferError as error:
+            self._record.rejections.append(str(error))
+        except RaftError:  # The leader has just changed.
+            await asyncio.sleep(0.5)
+            await self._operate(operation)
+
+    async def _plan_change(self, node: Machine) -> None:
+        self._record.planned += node is await self._leader()
+
+    async def _start(self, *nodes: Machine) -> None:
+        for node in nodes:
+            node.start()
+            node.process.parts["has_raised_limit"] = self._has_raised_limit
+        await self._world.wait_for(lambda: all(each.raft for each in nodes))
+
+    def _pause_applying(self, node: Machine) -> None:
+        lag = ExitStack()
+        lag.enter_context(node.raft._fsm.paused())
+        self._world.loop.call_later(LAG, lag.close, context=node.process.context)
+
+    # -- the steps ----------------------------------------------------------------------------------------------------
+
+    async def stop(self, node: Machine, release: str) -> None:
+        await self._plan_change(node)
+        node.process.parts["node"].stop()
+        await self._world.wait_for(lambda: not node.process.is_alive)
+        node.program = self._programs[release] if release else node.program
+        await self._start(node)
+
+    async def kill(self, node: Machine, release: str) -> None:
+        await self._plan_change(node)
+        node.kill()
+        node.program = self._programs[release] if release else node.program
+        await self._start(node)
+
+    async def restart(self, node: Machine, _: Machine) -> None:
+        await self.stop(node, "")
+
+    async def crash(self, _: Machine, __: Machine) -> None:
+        await self.kill(await self._leader(), "")
+
+    async def lead(self, node: Machine, _: Machine | None = None) -> None:
+        leader = await self._leader()
+        if leader is not node and leader.raft.configuration.is_voter(node.id):
+            await self._world.wait_for(lambda: node.raft.leader.address)
+            self._record.planned += 1
+            await self._operate(
+                lambda raft: asyncio.sleep(0) if raft is node.raft else raft.leadership_transfer(node.id)
+            )
+
+    async def demote(self, node: Machine, _: Machine) -> None:
+        await self._plan_change(node)
+        await self._operate(lambda raft: raft.demote_voter(node.id))
+
+    async def lag(self, node: Machine, successor: Machine) -> None:
+        """Leadership moves while one node applies nothing."""
+        self._pause_applying(node)
+        await asyncio.gather(self.lead(successor), self._sell(), asyncio.sleep(LAG))
+
+    async def backlog(self, successor: Machine, _: Machine) -> None:
+        """Leadership moves while all nodes are behind with their commands."""
+        for node in self._world.machines:
+            self._pause_applying(node)
+        calls = asyncio.gather(self._sell(), self._sell(), asyncio.sleep(LAG))
+        await asyncio.sleep(0.2)
+        await asyncio.gather(self.lead(successor), calls)
+
+    async def remove(self, _: Machine, __: Machine) -> None:
+        """Removes the leader, and adds it again."""
+        node = await self._leader()
+        self._record.planned += 1
+        await self._operate(lambda raft: raft.remove_server(node.id))
+        await asyncio.gather(self._sell(), asyncio.sleep(4))
+        await self._start(node)
+        await self._operate(lambda raft: raft.add_voter(node.id, node.address))
+
+    async def replace(self, node: Machine, other: Machine) -> None:
+        """Removes the leader while a new voter catches up."""
+        node = other if node is await self._leader() else node
+        await self._operate(lambda raft: raft.demote_voter(node.id))
+        node.process.slowness = 5 * STALL
+        self._world.loop.call_later(LAG, setattr, node.process, "slowness", 1)
+        await self._sell()
+        adding = asyncio.create_task(self._operate(lambda raft: raft.add_voter(node.id, node.address)))
+        await asyncio.sleep(0.1)
+        await asyncio.gather(adding, self.remove(node, other))
+
+    async def migrate(self, node: Machine, other: Machine) -> None:
+        """Runs a long command under a raised limit. Then all nodes lose power, and start with the usual limit."""
+        world, self._is_refusal_due = self._world, True
+        await world.wait_for(lambda: world.is_settled)
+        for each in world.machines:
+            each.process.parts["has_raised_limit"] = True
+        self._record.acknowledged.update(await self._shop.migrate())
+        await asyncio.sleep(3 * (node.host < other.host))  # Without a pause, the log has no digests after it.
+        await self._restart_all()
+        await asyncio.sleep(8)
+        differences = [each.guard.comparison.difference for each in self._rafts]
+        if any(each and "--max_command_time" in each.obstacle for each in differences):
+            self._has_raised_limit = True
+            await self._restart_all()
+        await self._sell()
+        await asyncio.sleep(1)
+        self._is_refusal_due = False
+
+    async def _restart_all(self) -> None:
+        self._record.planned += 1
+        for node in self._world.machines:
+            node.kill()
+        await self._start(*self._world.machines)
+
+
+def _holds(raft: Raft) -> bool:
+    """Returns whether a leader admits no commands, though it has applied all entries that could delay them."""
+    leadership = getattr(raft.guard, "leadership", None)
+    is_current = raft.term_start <= raft.commit_index == raft.applied_index
+    return bool(raft.state is State.LEADER and leadership and is_current and not leadership.is_open)
