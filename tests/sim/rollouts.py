@@ -2,7 +2,8 @@
 
 import asyncio
 import itertools
-from collections.abc import Awaitable, Callable, Collection
+import logging
+from collections.abc import Awaitable, Callable
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -16,11 +17,11 @@ from pyraft_lite.objects.server import serving
 from pyraft_lite.runtime import Raft
 from pyraft_lite.sim import Violation
 from pyraft_lite.testing.simulation import play
-from pyraft_lite.testing.world.cluster import RECOVERY_TIMEOUT, STALL, World
+from pyraft_lite.testing.world.cluster import RECOVERY_TIMEOUT, World
 from pyraft_lite.testing.world.machines import Machine
 from tests.sim.ledger import no_traceback
 from tests.sim.releases import CHANGES, NEW_PRICES, releases, sources_of
-from tests.sim.stories.harness import changed
+from tests.sim.stories.harness import changed, until
 
 MAX_HOLD = 2.5
 """Seconds for which checks may hold commands."""
@@ -32,6 +33,8 @@ LAG = 5.0
 """Seconds for which a lagging node applies nothing."""
 
 SAMPLE = 0.05
+
+logger = logging.getLogger("rollout")
 
 Fact = tuple[str, int, int]
 """What a command has stored: the kind, the key and the value."""
@@ -115,18 +118,13 @@ def draw_plan(seed: int) -> Plan:
     return Plan(name, changes_command, size, random.random() < 0.5, steps)
 
 
-def run_rollout(seed: int, only: Collection[int] | None = None) -> World:
+def run_rollout(seed: int) -> World:
     """Plays the rollout of a seed in both modes, and returns the world with checks.
-
-    Args:
-        only: The numbers of the steps to play; None: all. The steps that change a release are always played.
 
     Raises:
         Violation: The checks did harm.
     """
-    plan = draw_plan(seed)
-    steps = [x for number, x in enumerate(plan.steps) if only is None or number in only or isinstance(x.other, str)]
-    return compare_modes(plan._replace(steps=steps), seed)
+    return compare_modes(draw_plan(seed), seed)
 
 
 def compare_modes(plan: Plan, seed: int = 0) -> World:
@@ -170,7 +168,7 @@ class Rollout:
     """One run of a plan. Its operator follows the advice of the status."""
 
     def __init__(self, plan: Plan, modules: dict[str, ModuleType], mode: str) -> None:
-        self._plan, self._modules = plan, modules
+        self._plan, self._modules, self._mode = plan, modules, mode
         flags = {"state_checks": mode, "apply_on_loop": True, "trailing_logs": 10_000}
         self._programs = {name: changed(partial(serving.run, modules[name].Shop), **flags) for name in ("old", "new")}
         self._keys = itertools.count(1)
@@ -194,6 +192,7 @@ class Rollout:
             record.planned = self._count_elections()
             tasks = [asyncio.create_task(each) for each in (self._watch_holds(), self._keep_busy())]
             for step in self._plan.steps:
+                logger.info("%s: %s", self._mode, step)
                 other = world.machines[step.other] if isinstance(step.other, int) else step.other
                 try:
                     async with asyncio.timeout(RECOVERY_TIMEOUT * 2):
@@ -345,12 +344,13 @@ class Rollout:
     async def replace(self, node: Machine, other: Machine) -> None:
         """Removes the leader while a new voter catches up."""
         node = other if node is await self._leader() else node
-        await self._operate(lambda raft: raft.demote_voter(node.id))
-        node.process.slowness = 5 * STALL
-        self._world.loop.call_later(LAG, setattr, node.process, "slowness", 1)
-        await self._sell()
+        await self._operate(lambda raft: raft.remove_server(node.id))
+        await asyncio.gather(self._sell(), asyncio.sleep(4))
+        await self._start(node)
         adding = asyncio.create_task(self._operate(lambda raft: raft.add_voter(node.id, node.address)))
-        await asyncio.sleep(0.1)
+        await until(lambda: any(each.term_start and each._core.role.membership.learner for each in self._rafts))
+        node.process.pause()
+        self._world.loop.call_later(LAG, node.process.resume, context=self._world.loop.outside)
         await asyncio.gather(adding, self.remove(node, other))
 
     async def migrate(self, node: Machine, other: Machine) -> None:

@@ -25,7 +25,7 @@ LAGGING_SHARE, MAX_CREDIT = 0.1, 0.05
 
 SECONDS_PER_COST = 1e-7
 
-REST, MAX_REST = 30, 60.0
+REST, MAX_REST = 50, 60.0
 """After a slice, a node starts no other for so many times its duration, but at most for so many seconds."""
 
 INTERRUPTION = "(interruption)"
@@ -264,9 +264,12 @@ class Comparison:
                 self.resolve("equal again")
 
     def _cut(self, index: int, command: str) -> None:
-        """Only the process that has proposed a command knows that its caller got no result (G19)."""
-        self._may_be_finished[index] = self.machine.term not in self.led_terms
+        self._may_be_finished[index] = not self.is_proposer()
         self._interrupt(Overrule(index, command), "this node")
+
+    def is_proposer(self) -> bool:
+        """Returns whether this process has proposed the current command. Only it knows what the caller got (G19)."""
+        return self.machine.term in self.led_terms
 
     def _interrupt(self, found: Overrule, node: str) -> None:
         self.interrupted[found.index] = found

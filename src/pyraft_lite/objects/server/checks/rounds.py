@@ -51,8 +51,9 @@ class Rounds:
 
     @property
     def interval(self) -> float:
-        """Seconds until the next slice."""
-        return URGENT_INTERVAL if self._is_hurried else SLICE_INTERVAL
+        """Seconds until the next slice, or until the next look at a long rest."""
+        rest = min(self._comparison.rests_until - system.monotonic(), ROUND_INTERVAL)
+        return URGENT_INTERVAL if self._is_hurried else max(SLICE_INTERVAL, rest)
 
     @property
     def is_resting(self) -> bool:
