@@ -1,4 +1,4 @@
-"""Nodes and clients of 0.11.0, from the repository's history, work with today's."""
+"""Nodes and clients of 0.11.0 and 0.12.0, from the repository's history, work with today's."""
 
 import os
 import shutil
@@ -11,18 +11,23 @@ import pytest
 
 from pyraft_lite import UpgradeNeededError, call_timeout
 from pyraft_lite.locks import Locks
+from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.testing import LocalCluster
 from tests.archives import unpack
 from tests.compat.till import Payment, Price, Till
 from tests.docs.walk_through import ROOT
-
-RELEASE = "1a09c4d"
+from tests.objects import diverging_shop
+from tests.objects.test_checks import verified_states
 
 
 @pytest.fixture
 def old_sources(tmp_path):
+    return sources_of("1a09c4d", tmp_path)
+
+
+def sources_of(release, tmp_path):
     archive = tmp_path / "old.tar"
-    command = ["git", "archive", "--output", archive, RELEASE, "src"]
+    command = ["git", "archive", "--output", archive, release, "src"]
     if not shutil.which("git") or subprocess.run(command, cwd=ROOT, capture_output=True, check=False).returncode:
         pytest.skip("needs the repository's history")
     unpack(archive, tmp_path / "old")
@@ -35,8 +40,8 @@ class Shop(Till, Locks):
 
 
 class MixedCluster(LocalCluster):
-    def __init__(self, directory: Path, old_sources: Path):
-        super().__init__(Till, directory, size=2)
+    def __init__(self, directory: Path, old_sources: Path, kind: type = Till):
+        super().__init__(kind, directory, size=2)
         self.old = {*self.nodes}
         self.sources = old_sources
 
@@ -104,3 +109,41 @@ def test_adding_a_base_is_a_rolling_upgrade(tmp_path, old_sources):
                 shop.acquire("stock")
         cluster.pay_with_old_client()
         assert (shop.count(Payment(1)), shop.count(Payment(2))) == (1, 3)
+
+
+def test_transfers_and_repairs_work_in_both_directions_with_0_12(tmp_path):
+    kind, orders = diverging_shop.Shop, []
+    cluster = MixedCluster(tmp_path / "nodes", sources_of("053da39", tmp_path), kind)
+    cluster.flags += tuple(f"--{name}_timeout=2s" for name in ("heartbeat", "election", "leader_lease"))
+    with cluster, kind.connect(cluster.addresses, 30) as shop:
+        cluster.upgrade("b")
+        verified_states(cluster)
+        for leader, follower in ("ab", "ba"):
+            cluster.lead(leader)
+            orders.append(shop.order("tea"))
+            assert verified_states(cluster) == [(orders, 0)] * 2
+            assert "repaired with the state of" in cluster.nodes[follower].log.read_text()
+        cluster.lead("a")
+
+
+def test_0_12_passes_on_which_fields_were_filled(tmp_path):
+    machine, file = ObjectMachine(Till), tmp_path / "snapshot"
+    machine.filled = {"payments": 7}
+    with file.open("wb") as sink:
+        machine.snapshot().persist(sink)
+    program = f"""
+from pyraft_lite.objects.server.machine import ObjectMachine
+from tests.compat.till import Till
+machine = ObjectMachine(Till)
+assert not hasattr(machine, "filled")
+with open({str(file)!r}, "rb") as source:
+    machine.restore(source)
+with open({str(file)!r}, "wb") as sink:
+    machine.snapshot().persist(sink)
+"""
+    path = os.pathsep.join(map(str, (sources_of("053da39", tmp_path), ROOT)))
+    subprocess.run([sys.executable, "-c", program], env=os.environ | {"PYTHONPATH": path}, check=True)
+    restored = ObjectMachine(Till)
+    with file.open("rb") as source:
+        restored.restore(source)
+    assert restored.filled == {"payments": 7}

@@ -1,5 +1,7 @@
 """A replicated class with common mistakes, for real nodes."""
 
+import os
+import time
 import uuid
 from dataclasses import dataclass, field
 
@@ -24,8 +26,19 @@ class Shop(Replicated):
 
     @command
     def spin(self) -> None:
+        if os.environ.get("SPIN_IS_DISABLED"):  # Stands for a corrected release.
+            raise ValueError("disabled")
         while True:
             self.turns += 1
+
+    @command
+    def migrate(self) -> int:
+        for _ in range(60):
+            end = time.thread_time() + 0.01
+            while time.thread_time() < end:
+                pass
+            self.turns += 1
+        return self.turns
 
     @query(local=True)
     def read(self) -> tuple[list[str], int]:

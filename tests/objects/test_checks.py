@@ -8,7 +8,7 @@ import msgspec
 import pytest
 from click.testing import CliRunner
 
-from pyraft_lite import CommandError
+from pyraft_lite import CommandError, OutcomeUnknownError, call_timeout, idempotency_key
 from pyraft_lite.admin import raftadmin
 from pyraft_lite.objects.messages import Command, decode_response
 from pyraft_lite.objects.server.checks.release import release_of
@@ -18,8 +18,8 @@ from tests.programs import run_program
 from tests.walkthroughs.test_runbooks import blocks, is_alert
 
 
-def local_cluster(directory, *flags):
-    cluster = LocalCluster(Shop, directory)
+def local_cluster(directory, *flags, size=3):
+    cluster = LocalCluster(Shop, directory, size)
     cluster.flags += (*(f"--{name}_timeout=2s" for name in ("heartbeat", "election", "leader_lease")), *flags)
     return cluster
 
@@ -65,6 +65,46 @@ def test_an_endless_command_is_interrupted_and_all_nodes_agree(tmp_path):
         assert first[1] > 0
         assert others == [first] * 2
         assert missing_symptoms(cluster, "Poison command") == []
+
+
+def status_of(cluster):
+    return CliRunner().invoke(raftadmin.main, [cluster.addresses, "status"]).output
+
+
+def test_the_runbook_recovers_a_single_node_that_was_killed_in_an_endless_command(tmp_path, monkeypatch):
+    with local_cluster(tmp_path, size=1) as cluster, Shop.connect(cluster.addresses, timeout=30) as shop:
+        with idempotency_key("first"):  # Waits for the newest cluster version.
+            order = shop.order("tea")
+        cluster.operate("a", "Snapshot")
+        with pytest.raises(OutcomeUnknownError), call_timeout(1):
+            shop.spin()
+        cluster.wait_for(lambda: "spin is slow" in cluster.nodes["a"].log.read_text(), "the command runs")
+        cluster.kill("a")
+        cluster.start("a", "--max_command_time", "100ms")
+        cluster.wait_for(lambda: "no node that finished the command answers" in status_of(cluster), "it refuses")
+        cluster.kill("a")
+        monkeypatch.setenv("SPIN_IS_DISABLED", "1")
+        cluster.start("a")
+        assert shop.read() == ([order], 0)
+        cluster.wait_for(lambda: "healthy" in status_of(cluster), "it has recovered")
+
+
+def test_an_embedded_node_answers_no_local_query_with_half_of_an_acknowledged_command(tmp_path):
+    with local_cluster(tmp_path, "--state_checks", "off", size=1) as cluster:
+        # The key waits for the newest cluster version.
+        with Shop.connect(cluster.addresses, timeout=30) as shop, idempotency_key("first"):
+            assert shop.migrate() == 60
+        cluster.kill("a")
+
+    def node(limit):
+        return Shop.node(cluster.addresses, data=tmp_path / "a", state_checks="off", max_command_time=limit, timeout=30)
+
+    with node("50ms") as shop:
+        cluster.wait_for(lambda: "a higher --max_command_time" in status_of(cluster), "it refuses")
+        with pytest.raises(TimeoutError, match="may have been acknowledged"), call_timeout(3):
+            shop.read()
+    with node("60s") as shop:
+        assert shop.migrate() == 120
 
 
 def test_a_release_is_the_source_of_the_modules_that_the_class_uses(tmp_path, monkeypatch):

@@ -9,8 +9,10 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import reduce
+from itertools import count
 from random import Random
 from types import SimpleNamespace
+from unittest.mock import patch
 from uuid import RFC_4122, UUID
 
 import pytest
@@ -18,7 +20,7 @@ import pytest
 from pyraft_lite import CallInterrupted, CommandError, Replicated, command, query
 from pyraft_lite.objects import base
 from pyraft_lite.objects.codec.arguments import NO_ARGUMENTS
-from pyraft_lite.objects.messages import decode_response
+from pyraft_lite.objects.messages import ClusterVersion, Member, decode_response
 from pyraft_lite.objects.server import watchdog
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.objects.server.watchdog import Watchdog
@@ -51,6 +53,14 @@ class Tree(Replicated):
                 spin()
         if not swallows:
             spin()
+
+    @command
+    def work_until_overdue(self) -> str:
+        """Finishes once the watchdog has twice had the chance to interrupt it."""
+        with patch.object(Watchdog, "_cpu_time", side_effect=count(0, 1000)) as looks:
+            while looks.call_count < 4:
+                time.sleep(0.001)
+        return "finished"
 
     @command
     def find(self, name: str) -> str:
@@ -101,6 +111,18 @@ async def test_a_looping_command_is_interrupted_and_reported(swallows):
     assert name == "CommandError"
     assert "--max_command_time allows; a part of it may have taken effect" in text
     assert interrupted == [(2, "loop")]
+
+
+@pytest.mark.parametrize(
+    ("replays_to", "member", "is_interrupted"),
+    [(0, ClusterVersion.EXACT_CALLS, True), (9, ClusterVersion.EXACT_CALLS, False), (0, ClusterVersion.TIMERS, False)],
+)
+async def test_a_command_that_0_11_may_have_acknowledged_finishes(replays_to, member, is_interrupted):
+    log = Log(ObjectMachine(Tree, ClusterVersion.FIRST))
+    log.machine.replays_to, log.machine.members["a"] = replays_to, Member("a", member, {})
+    async with log.machine.runner.watching(0.02):
+        outcome = log.call(1, "work_until_overdue")
+    assert outcome[0] == "CommandError" if is_interrupted else outcome == "finished"
 
 
 async def test_looping_queries_and_conditions_are_interrupted_but_not_reported(caplog):

@@ -16,6 +16,9 @@ from pyraft_lite.testing.world.loop import PROCESS
 UNITS = ("kg", ("g", "mg"))
 """A constant that the state shares until a restart."""
 
+FINISHING: set[int] = set()
+"""The migrations for which an operator has raised the limit."""
+
 
 class Handling(Flag):
     COLD = auto()
@@ -53,11 +56,6 @@ def awkward_value(number: int, previous: Any) -> Any:
 
 
 @dataclass
-class Parcel:
-    price: int
-
-
-@dataclass
 class Depot(Replicated):
     orders: dict[int, int] = field(default_factory=dict)
     """How often each order was placed."""
@@ -67,7 +65,6 @@ class Depot(Replicated):
     stock: defaultdict[int, int] = field(default_factory=lambda: defaultdict(int))
     steps: dict[int, str] = field(default_factory=dict)
     shelves: dict[int, Any] = field(default_factory=dict)
-    parcels: list[Parcel] = field(default_factory=list)
     vault: list[str] = field(default_factory=list)
     """No command touches it."""
 
@@ -106,11 +103,6 @@ class Depot(Replicated):
         self.fees += 100
         return self.fees
 
-    @command
-    def pack(self) -> int:
-        self.parcels.append(Parcel(100))
-        return 100
-
     @query
     def count(self, item: int) -> int:
         return self.stock[item]
@@ -119,7 +111,7 @@ class Depot(Replicated):
     def migrate(self, number: int, slow_hosts: list[str]) -> None:
         """Exceeds ``--max_command_time`` on these hosts, each at a different point."""
         host = self.steps[number] = PROCESS.get().host
-        if host in slow_hosts:
+        if host in slow_hosts and number not in FINISHING:
             raise CallInterrupted
         self.steps[number] = "done"
 

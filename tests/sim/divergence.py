@@ -6,6 +6,7 @@ from collections.abc import Collection
 from contextlib import suppress
 from functools import partial
 from random import Random
+from unittest.mock import patch
 
 from pyraft_lite import CommandError, OutcomeUnknownError
 from pyraft_lite.core import State
@@ -15,6 +16,7 @@ from pyraft_lite.sim import Violation
 from pyraft_lite.testing.simulation import FORMATION, draw_faults, draw_profile, play
 from pyraft_lite.testing.world.cluster import RECOVERY_TIMEOUT, World
 from pyraft_lite.testing.world.machines import Machine
+from tests.sim import depot as depot_module
 from tests.sim.depot import Corrected, Depot, Extended
 from tests.sim.ledger import check_no_alarm, no_traceback
 from tests.sim.stories.harness import changed
@@ -39,7 +41,7 @@ def run_depot(seed: int, only: Collection[int] | None = None, mistakes: Collecti
     simulation = DepotSimulation(seed, only, mistakes)
     newest = Corrected.Depot if "release" in simulation.mistakes else Extended.Depot
     programs = [changed(partial(serving.run, each), apply_on_loop=True) for each in (Depot, newest)]
-    with no_traceback():
+    with no_traceback(), patch.object(depot_module, "FINISHING", simulation.finishing):
         world = play(simulation.run, programs, simulation.size, seed)
     for error in world.loop.errors:
         raise Violation("NoException", str(error)) from error.get("exception")
@@ -79,6 +81,7 @@ class DepotSimulation:
         self._numbers = itertools.count(1)
         self._acknowledged: set[int] = set()
         self._excused: set[str] = set()
+        self.finishing: set[int] = set()
 
     async def run(self, world: World) -> None:
         self._world, loop = world, world.loop
@@ -86,6 +89,7 @@ class DepotSimulation:
         loop.call_at(self._end, world.repair, context=loop.outside)
         for number, machine in enumerate(world.machines, 1):
             loop.call_at(self._end * number / (self.size + 1), machine.upgrade, context=loop.outside)
+        operator = asyncio.create_task(self._raise_limits())
         async with asyncio.timeout(self._end + RECOVERY_TIMEOUT):
             await asyncio.gather(self._damage(), self._watch(), *(self._call() for _ in range(3)))
         await world.wait_for(lambda: world.is_settled and not world.operator.is_busy)
@@ -94,6 +98,7 @@ class DepotSimulation:
                 machine.upgrade()
                 await asyncio.sleep(5)
         await converge(world)
+        operator.cancel()
         state = world.machines[0].fsm.state
         if wrong := {x: state.orders.get(x) for x in {*state.orders, *self._acknowledged} if state.orders.get(x) != 1}:
             raise Violation("G13", f"orders did not run exactly once: {wrong}")
@@ -108,7 +113,6 @@ class DepotSimulation:
                 "set order": lambda _: depot.take_locker(),
                 "release": lambda _: depot.charge(),
                 "query": depot.count,
-                # If a leader finished it and lost its disk, only an operator could continue: see the stories.
                 "interruption": lambda number: depot.migrate(number, hosts),
             }
             calls = [mistakes[each] for each in self.mistakes if each in mistakes]
@@ -123,6 +127,19 @@ class DepotSimulation:
                     else:
                         await (depot.shelve(random.randrange(10_000)) if choice < 0.9 else depot.labels())
                 await asyncio.sleep(random.expovariate(1 / 0.3) if random.random() < 0.97 else 3)
+
+    async def _raise_limits(self) -> None:
+        """Follows the runbook if a leader keeps refusing calls, since the proposer of a migration has crashed."""
+        refusals = 0
+        while "interruption" in self.mistakes:
+            await asyncio.sleep(1)
+            running = [each for each in self._world.machines if each.raft]
+            refusals = (refusals + 1) * any(each.raft.term_start and each.fsm.refusal for each in running)
+            if refusals > 3:
+                self.finishing.update(range(next(self._numbers)))
+                for machine in running:
+                    machine.kill()
+                    machine.start()
 
     async def _damage(self) -> None:
         """Changes the state of one follower at a time."""

@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 from pydantic import BaseModel
 
-from pyraft_lite import Replicated, command
+from pyraft_lite import Replicated, command, query
 from tests.sim.releases import take_long
 
 class Size(Enum):
@@ -66,6 +66,14 @@ class Shop(Replicated):
         take_long()
         self.migrated += 1
         return [("migrated", -self.migrated // 2, 0)]
+
+    @query
+    def count_steps(self) -> int:
+        return self.migrated
+
+    @query(local=True)
+    def count_steps_here(self) -> int:
+        return self.migrated
 
     def facts(self):
         yield from (("price", key, price) for key, price in self.prices.items())

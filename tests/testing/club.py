@@ -3,7 +3,7 @@
 import time
 from dataclasses import dataclass, field
 
-from pyraft_lite import Replicated, command
+from pyraft_lite import CallInterrupted, Replicated, command
 
 
 @dataclass
@@ -21,6 +21,10 @@ class Club(Replicated):
     @command
     def choose_speaker(self) -> None:
         self.speakers.append(next(iter(self.members)))
+
+    @command
+    def take_too_long(self) -> None:
+        raise CallInterrupted
 
     @command
     def note_time(self) -> None:

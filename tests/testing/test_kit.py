@@ -5,14 +5,18 @@ from dataclasses import replace
 from io import BytesIO
 from random import Random
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
 from examples.counter import Counter
 from examples.jobs import JobQueue
+from pyraft_lite import CommandError
 from pyraft_lite.objects.client.calls import ObjectClient
 from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.runtime.snapshots import Snapshots
 from pyraft_lite.sim import Violation
+from pyraft_lite.sim.faults import Fault, Kind
 from pyraft_lite.testing import check_determinism, check_linearizability, checks, simulate, simulation
 from tests.sizes import size
 from tests.testing.club import Club
@@ -57,6 +61,18 @@ def test_a_simulation_finds_commands_that_use_a_clock() -> None:
         simulate(Club, note_time, 7)
     note, _ = found.value.__notes__
     assert note.startswith("To reproduce seed 7: pytest 'tests/testing/test_kit.py::test_a_simulation_finds_")
+
+
+def test_a_simulated_interruption_needs_no_operator(monkeypatch: pytest.MonkeyPatch) -> None:
+    crash = Fault(0, 0.5, Kind.BLACKOUT, 0.5, (0, 1, 2), True)
+    monkeypatch.setattr(simulation, "draw_faults", lambda _: [crash])
+    monkeypatch.setattr(Snapshots, "take", AsyncMock())  # So that the nodes replay the interruption.
+
+    async def exceed_limit(club: Club, random: Random) -> None:
+        with pytest.raises(CommandError, match="interrupted"):
+            await club.take_too_long()
+
+    assert simulate(Club, exceed_limit, 1) == Club()
 
 
 def test_a_restored_state_is_equal() -> None:

@@ -1,4 +1,4 @@
-"""Bugs in the checks and repairs of replicas. Each breaks one of the guarantees G12 to G16 of docs/rules.md."""
+"""Bugs in the checks and repairs of replicas. Each breaks one of the guarantees G12 to G16 and G19 of docs/rules.md."""
 
 from collections.abc import Callable
 from contextlib import nullcontext
@@ -16,6 +16,7 @@ from pyraft_lite.runtime import Raft
 from pyraft_lite.runtime.fsm_runner import FsmRunner
 from tests.sim.divergence import run_depot
 from tests.sim.mutants.mutant import Mutant, NodeMutant, mutant
+from tests.sim.rollouts import run_rollout
 from tests.sim.stories import depot_harness
 from tests.sim.stories import test_divergence as stories
 from tests.sim.stories import test_succession as succession
@@ -79,7 +80,7 @@ def digests_of_a_later_term_count(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Comparison, "_compare", compare)
 
 
-@told("G12", stories.test_an_idle_follower_notices_its_damage_and_spares_the_leader)
+@told("G12", stories.test_an_idle_follower_notices_its_damage_and_takes_the_state_of_the_leader)
 def an_idle_node_never_looks(patch: pytest.MonkeyPatch) -> None:
     """A change without a command goes unnoticed until the next command."""
     patch.setattr(rounds.Rounds, "_look", lambda _: [])
@@ -200,3 +201,16 @@ def a_stop_takes_no_snapshot(patch: pytest.MonkeyPatch) -> None:
 def a_follower_stops_before_the_commit(patch: pytest.MonkeyPatch) -> None:
     """The followers replay the last command with the new release, and outvote the leader."""
     patch.setattr(Node, "_apply_own_log", nothing)
+
+
+@found_by(run_rollout, "G19", budget=20)
+def a_repair_erases_a_field(patch: pytest.MonkeyPatch) -> None:
+    """A default that a leader has filled in replaces the data of the other nodes."""
+    for module in (comparison, repair):
+        patch.setattr(module, "find_younger", lambda *_: [])
+
+
+@found_by(run_rollout, "G19", budget=20)
+def a_replay_cuts_an_acknowledged_command(patch: pytest.MonkeyPatch) -> None:
+    """After a restart with a lower limit, half of a migration replaces its acknowledged result."""
+    patch.setattr(Comparison, "is_proposer", lambda _: True)

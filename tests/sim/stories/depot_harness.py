@@ -1,6 +1,6 @@
 """Helpers of stories with nodes of the depot, which diverge."""
 
-from contextlib import nullcontext
+from contextlib import ExitStack, contextmanager, nullcontext
 from functools import partial
 from unittest.mock import patch
 
@@ -81,6 +81,17 @@ async def elect(world, machine):
     """Lets a node win an election, without the checks of a leader that steps down."""
     with patch.object(world.leader.raft.guard, "stepping_down", nullcontext):
         assert not await operate(world.target, "LeadershipTransferToServer", id=machine.address)
+
+
+@contextmanager
+def lagging(*machines):
+    """Keeps nodes from applying entries within the block."""
+    with ExitStack() as ends:
+        for machine in machines:
+            pause = ExitStack()
+            pause.enter_context(machine.raft._fsm.paused())
+            ends.callback(machine.process.context.run, pause.close)  # Its own process applies the backlog.
+        yield
 
 
 def unable_to_load(machine):

@@ -101,15 +101,15 @@ async def test_a_follower_that_cannot_store_checks_asks_for_none(world, depot):
 
 
 @story()
-async def test_an_idle_follower_notices_its_damage_and_spares_the_leader(world, depot):
+async def test_an_idle_follower_notices_its_damage_and_takes_the_state_of_the_leader(world, depot):
     await asyncio.sleep(3)
-    damaged, intact = world.followers
+    damaged = world.followers[0]
     damaged.fsm.state.vault.append("damage")
     await converge(world)
     assert [each.vault for each in states(world)] == [[]] * 3
     (found,) = damaged.differences
     assert found.text.endswith("without a command")
-    assert found.resolution == f"repaired with the state of {intact.address}"
+    assert found.resolution == f"repaired with the state of {world.leader.address}"
 
 
 @story()
@@ -294,20 +294,6 @@ async def test_a_repair_is_abandoned_when_the_leader_changes(world, depot):
             await asyncio.sleep(0.5)
             assert damaged.fsm.state.vault == ["damage"]
     await converge(world)
-
-
-@story(newest=Extended.Depot)
-async def test_a_node_that_lacks_a_field_is_no_source(world, depot):
-    old, (first, second) = world.leader, world.followers
-    first.upgrade()
-    await asyncio.sleep(5)
-    assert not await operate(world.target, "LeadershipTransferToServer", id=first.address)
-    await depot.order(1)
-    first.fsm.state.notes.append("as if by a changed command")
-    second.upgrade()
-    await asyncio.sleep(2 * LONG_WAIT)
-    assert second.fsm.state.notes == first.fsm.state.notes != []
-    assert (len(second.differences), old.differences) == (1, [])
 
 
 def test_a_node_is_repaired_while_clients_fill_the_leader():

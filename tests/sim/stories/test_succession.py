@@ -7,19 +7,20 @@ from unittest.mock import patch
 import pytest
 
 from pyraft_lite import CommandError, OutcomeUnknownError, call_timeout
+from pyraft_lite.core.effects import Cause
 from pyraft_lite.node.node import STOP_TIMEOUT
 from pyraft_lite.objects.messages import ClusterVersion, Member
 from pyraft_lite.objects.server import serving
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
 from pyraft_lite.runtime.snapshots import Snapshots
 from pyraft_lite.testing.simulation import play
-from tests.sim import repacked_depot
 from tests.sim.depot import Corrected, Depot, Extended
 from tests.sim.divergence import converge
 from tests.sim.stories.depot_harness import (
     elect,
     findings,
     known_damage,
+    lagging,
     program,
     snapshot_error,
     states,
@@ -28,7 +29,7 @@ from tests.sim.stories.depot_harness import (
     story,
     unable_to_load,
 )
-from tests.sim.stories.harness import operate, remove, until
+from tests.sim.stories.harness import elected, operate, remove, until
 from tests.sizes import size
 
 pytestmark = pytest.mark.usefixtures("quick_formation")
@@ -231,34 +232,69 @@ async def test_a_stop_during_a_transfer_leaves_the_state(world, depot):
 
 
 @story()
-async def test_followers_that_apply_nothing_get_no_leadership(world, depot):
-    with world.followers[0].raft._fsm.paused(), world.followers[1].raft._fsm.paused():
-        await depot.draw(1)
-        assert "has not answered" in await operate(world.target, "LeadershipTransfer")
-    await depot.order(1)
+async def test_a_follower_that_is_repaired_during_the_check_succeeds_the_leader(world, depot):
+    damaged, slow = world.followers
+    with unable_to_load(damaged):
+        await known_damage(world, damaged)
+        await asyncio.sleep(8)  # Its backoff is now longer than the leader waits.
+        ticket = await depot.draw(1)
+        await asyncio.sleep(0.6)
+    with lagging(slow):
+        assert not await operate(world.target, "LeadershipTransfer")
+        await elected(world, slow)
+    assert world.leader is damaged
+    assert (damaged.fsm.state.tickets, damaged.fsm.state.vault) == ({1: ticket}, [])
 
 
 @story()
-async def test_a_follower_that_is_repaired_during_the_check_is_checked_again(world, depot):
-    leader, (damaged, other) = world.leader, world.followers
-    await asyncio.sleep(2)
-    rounds, repair, may_fetch = leader.raft.guard._rounds, damaged.raft.guard._repair, asyncio.Event()
-    publish = rounds.publish
-
-    async def publish_after_the_repair(index):
-        if not may_fetch.is_set():
-            await asyncio.sleep(0.1)
-            may_fetch.set()
-            await world.wait_for(lambda: damaged.differences[0].resolution)
-        return await publish(index)
-
-    with patch.object(repair, "_save_own_state", may_fetch.wait):
+async def test_a_leader_stays_if_the_only_follower_that_answers_differs(world, depot):
+    damaged, slow = world.followers
+    with unable_to_load(damaged), lagging(slow):
         await known_damage(world, damaged)
-        with patch.object(rounds, "lead"), patch.object(rounds, "publish", publish_after_the_repair):
-            ticket = await depot.draw(1)
-            assert not await operate(world.target, "LeadershipTransferToServer", id=damaged.address)
-    assert damaged.differences[0].resolution.endswith(other.address)
-    assert damaged.fsm.state.tickets == {1: ticket}
+        assert (await operate(world.target, "LeadershipTransfer")).endswith(f"state: {damaged.address} differs")
+        await depot.order(1)
+
+
+@story()
+async def test_a_leader_checks_its_successor_after_a_long_backlog(world, depot):
+    leader = world.leader
+    with lagging(leader):
+        drawing = asyncio.ensure_future(depot.draw(1))
+        await asyncio.sleep(0.1)
+        transferring = asyncio.create_task(transfer(world, leader))
+        await asyncio.sleep(4)
+    await transferring
+    leader.kill()
+    await depot.order(1)
+    await converge(world)
+    assert [each.tickets for each in states(world)] == [{1: await drawing}] * 2
+
+
+@story()
+async def test_a_leader_that_stops_does_not_wait_for_its_backlog(world, depot):
+    leader = world.leader
+    with lagging(leader):
+        ordering = asyncio.ensure_future(depot.order(1))
+        await asyncio.sleep(0.1)
+        leader.process.parts["node"].stop()
+        async with asyncio.timeout(2.5):
+            successor = await elected(world, leader)
+    await ordering
+    assert successor.raft.elections[Cause.TRANSFER] == 1
+
+
+@story(newest=Extended.Depot)
+async def test_a_leader_prefers_a_successor_that_matches_in_all_fields(world, depot):
+    upgraded, same = world.followers
+    await stop(world, upgraded)
+    upgraded.upgrade()
+    await asyncio.sleep(3)
+    with lagging(same):
+        transferring = asyncio.create_task(transfer(world, None))
+        await asyncio.sleep(1)
+    await transferring
+    await depot.order(1)
+    assert world.leader is same
 
 
 @story(newest=Corrected.Depot)
@@ -279,18 +315,6 @@ async def test_a_slow_last_snapshot_is_given_up_in_time(world, depot):
     with patch.object(follower.raft._fsm, "freeze", asyncio.Event().wait), patch.object(Snapshots, "wait_idle"):
         await stop(world, follower)
     assert 5 < world.loop.now - began < STOP_TIMEOUT
-
-
-@story(newest=repacked_depot.Depot)
-async def test_a_successor_that_cannot_be_compared_takes_the_state(world, depot):
-    acknowledged = []
-    for machine in (*world.followers, world.leader):
-        acknowledged.append(await depot.pack())
-        await stop(world, machine)
-        machine.upgrade()
-        await asyncio.sleep(5)
-    await converge(world)
-    assert [[each.price for each in state.parcels] for state in states(world)] == [acknowledged] * 3 == [[100] * 3] * 3
 
 
 def test_a_rollback_that_would_lose_data_stops_the_node():

@@ -1,0 +1,36 @@
+"""A node knows which fields it has filled with their defaults, also after a restart."""
+
+import pytest
+
+from pyraft_lite.objects.server.filled import UNSEEN
+from tests.objects.test_new_versions import TASK
+from tests.objects.test_rollback import HEADS, _module, run, save, start, with_jobs  # noqa: F401
+
+PLAIN = (
+    "class Task(Replicated):\n    def __init__(self):\n        self.kept = None\n        self.log_file = sys.stderr\n"
+)
+POINT = "class Job(NamedTuple):\n    name: int\n{}" + f"{TASK}kept: Any = None"
+
+RELEASES = {
+    **{
+        head: (with_jobs(head, "name: int"), with_jobs(head, "name: int", "size: int = 0"), "Job.size")
+        for head in HEADS
+    },
+    "named tuple": (POINT.format(""), POINT.format("    size: int = 0\n"), "Job.size"),
+    "root": (f"{TASK}kept: Any = None", f"{TASK}kept: Any = None\n    size: int = 0", "size"),
+    "root without fields": (f"import sys\n{PLAIN}", f"import sys\n{PLAIN}        self.size = 0", "size"),
+}
+
+
+@pytest.mark.parametrize("kind", RELEASES)
+def test_a_filled_field_is_remembered(kind):
+    old, new, name = RELEASES[kind]
+    machine = start(old)
+    run("state.kept = [Job(name=1)]" if "Job" in name else "", machine)
+    snapshot = save(machine)
+    assert start(old, snapshot).filled == {}
+    upgraded = start(new, snapshot)
+    assert upgraded.filled == {name: UNSEEN}
+    upgraded.filled[name] = 7
+    restarted = start(new, save(upgraded))
+    assert (restarted.filled, restarted._timers) == ({name: 7}, {})

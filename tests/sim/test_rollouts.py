@@ -1,0 +1,39 @@
+"""The oracle for G19 finds no harm, unless a known bug is put back. ``scripts/simulate --rollouts`` runs more seeds."""
+
+import re
+
+import pytest
+
+from pyraft_lite.sim import Violation
+from tests.docs.walk_through import ROOT
+from tests.sim.mutants import MUTANTS
+from tests.sim.releases import CHANGES
+from tests.sim.rollouts import Plan, Step, compare_modes, draw_plan, run_rollout
+from tests.sizes import size
+
+pytestmark = pytest.mark.usefixtures("quick_formation")
+
+CANARY = [Step("stop", 0, "new"), Step("stop", 1, "new"), Step("lead", 1), Step("stop", 0, "old"), Step("lead", 0)]
+
+
+def test_the_seeds_cover_each_compatible_change():
+    table = (ROOT / "docs/class-upgrades.md").read_text().partition("### Compatible changes")[2].partition("###")[0]
+    rows = {*re.findall(r"^\| (.+?) \|", table, re.MULTILINE)} - {"change"}
+    assert {CHANGES[draw_plan(seed).change].row for seed in range(30)} == rows
+
+
+@pytest.mark.parametrize("seed", range(size(2, 30)))
+def test_checks_do_no_harm(seed):
+    assert run_rollout(seed).log
+
+
+@pytest.mark.parametrize(
+    ("mutant", "steps", "harm"),
+    [
+        ("a_repair_erases_a_field", [*CANARY, Step("stop", 1, "old")], r"lost: \[\('tag', 1"),
+        ("a_replay_cuts_an_acknowledged_command", [Step("migrate", 1, 0)], r"lost: \[\('migrated'"),
+    ],
+)
+def test_a_known_bug_is_found(mutant, steps, harm):
+    with MUTANTS[mutant].put_back(), pytest.raises(Violation, match=harm):
+        compare_modes(Plan("remove a field", False, 3, False, steps))
