@@ -5,7 +5,6 @@ from dataclasses import replace
 from io import BytesIO
 from random import Random
 from typing import Any
-from unittest.mock import AsyncMock
 
 import pytest
 
@@ -13,8 +12,8 @@ from examples.counter import Counter
 from examples.jobs import JobQueue
 from pyraft_lite import CommandError
 from pyraft_lite.objects.client.calls import ObjectClient
+from pyraft_lite.objects.server.checks.leadership import Leadership
 from pyraft_lite.objects.server.machine import ObjectMachine
-from pyraft_lite.runtime.snapshots import Snapshots
 from pyraft_lite.sim import Violation
 from pyraft_lite.sim.faults import Fault, Kind
 from pyraft_lite.testing import check_determinism, check_linearizability, checks, simulate, simulation
@@ -66,7 +65,13 @@ def test_a_simulation_finds_commands_that_use_a_clock() -> None:
 def test_a_simulated_interruption_needs_no_operator(monkeypatch: pytest.MonkeyPatch) -> None:
     crash = Fault(0, 0.5, Kind.BLACKOUT, 0.5, (0, 1, 2), True)
     monkeypatch.setattr(simulation, "draw_faults", lambda _: [crash])
-    monkeypatch.setattr(Snapshots, "take", AsyncMock())  # So that the nodes replay the interruption.
+    prevail = Leadership._prevail
+
+    async def prevail_later(*arguments: Any) -> bool:  # So that the crash comes first.
+        await asyncio.sleep(0.5)
+        return await prevail(*arguments)
+
+    monkeypatch.setattr(Leadership, "_prevail", prevail_later)
 
     async def exceed_limit(club: Club, random: Random) -> None:
         with pytest.raises(CommandError, match="interrupted"):

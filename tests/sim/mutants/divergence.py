@@ -97,7 +97,7 @@ def a_repair_keeps_its_sessions(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ObjectMachine, "install", install)
 
 
-@told("G13", stories.test_commands_run_once_across_repairs_which_back_off)
+@told("G13", stories.test_commands_run_once_across_repairs)
 def a_node_applies_entries_during_its_repair(patch: pytest.MonkeyPatch) -> None:
     """The fetched state lacks commands that the node has applied meanwhile."""
 

@@ -132,6 +132,23 @@ def test_a_node_that_returns_with_the_data_keeps_it_until_the_operator_decides(c
     roll_out(tell, change)
 
 
+def test_a_majority_with_defaults_does_not_outvote_the_data():
+    async def tell(world, operator):
+        untouched, others = world.leader, world.followers
+        await operator.install("new", *others)
+        await stop(world, untouched)
+        await operator.install("old", *others)
+        with patch.object(world.leader.raft.guard._rounds, "lead"), patch.object(comparison.Comparison, "_compare"):
+            untouched.start()
+            await asyncio.sleep(3)
+            await elect(world, untouched)
+            await operator.sell(2)
+        await operator.check_complete()
+        assert (world.leader, untouched.differences) == (untouched, [])
+
+    roll_out(tell, "remove a field")
+
+
 def test_a_leader_that_knows_of_its_default_does_not_wait_for_lagging_voters():
     async def tell(world, operator):
         canary = world.followers[0]
@@ -185,6 +202,8 @@ def test_nodes_that_filled_a_field_at_different_times_repair_it_later():
         first, second, last = world.machines
         await operator.install("new", first, second)
         await operator.lead(next(each for each in (first, second) if each is not world.leader))
+        await operator.sell(2)
+        await asyncio.sleep(2)
         await operator.install("new", last)
         await operator.lead(last)
         for follower in world.followers:

@@ -209,7 +209,7 @@ async def test_a_repaired_node_has_the_responses_of_the_leader(world, depot):
 
 
 @story()
-async def test_commands_run_once_across_repairs_which_back_off(world, depot):
+async def test_commands_run_once_across_repairs(world, depot):
     count = size(30, 150)
 
     async def order(first):

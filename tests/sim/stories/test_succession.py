@@ -164,6 +164,7 @@ async def test_all_nodes_take_the_state_of_a_leader_that_interrupted_a_command(w
             await depot.migrate(len(slow), [each.host for each in slow])
         await converge(world)
     assert [each.steps for each in states(world)] == [{3: world.leader.host, 1: "done"}] * 3
+    assert all("this node has interrupted" in each.differences[0].text for each in world.machines)
 
 
 @story()
@@ -180,10 +181,13 @@ async def test_an_interruption_that_no_digest_shows_reaches_a_node_that_was_down
 
 @story()
 async def test_a_node_that_interrupted_what_the_leader_finished_never_wins(world, depot):
-    leader, followers = world.leader, world.followers
-    with unable_to_load(followers[0]), unable_to_load(followers[1]):
-        await depot.migrate(1, [each.host for each in followers])
+    """Not even the node that proposed the command, since a later leader may have answered a retry."""
+    proposer, (other, leader) = world.leader, world.followers
+    with unable_to_load(proposer), unable_to_load(other):
+        with suppress(CommandError):
+            await depot.migrate(1, [proposer.host, other.host])
         await asyncio.sleep(3)
+        assert world.leader is leader
         leader.kill()
     with pytest.raises((OutcomeUnknownError, TimeoutError)), call_timeout(size(8, 30)):
         await depot.order(1)
@@ -239,7 +243,8 @@ async def test_a_follower_that_is_repaired_during_the_check_succeeds_the_leader(
         await asyncio.sleep(8)  # Its backoff is now longer than the leader waits.
         ticket = await depot.draw(1)
         await asyncio.sleep(0.6)
-    with lagging(slow):
+    with lagging(slow), patch.object(damaged.raft.guard._repair, "_save_own_state", lambda: asyncio.sleep(1)):
+        damaged.raft.guard._repair._saved = None
         assert not await operate(world.target, "LeadershipTransfer")
         await elected(world, slow)
     assert world.leader is damaged
@@ -263,6 +268,7 @@ async def test_a_leader_checks_its_successor_after_a_long_backlog(world, depot):
         await asyncio.sleep(0.1)
         transferring = asyncio.create_task(transfer(world, leader))
         await asyncio.sleep(4)
+        assert world.leader is leader
     await transferring
     leader.kill()
     await depot.order(1)
