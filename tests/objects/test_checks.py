@@ -81,7 +81,7 @@ def test_the_runbook_recovers_a_single_node_that_was_killed_in_an_endless_comman
         cluster.wait_for(lambda: "spin is slow" in cluster.nodes["a"].log.read_text(), "the command runs")
         cluster.kill("a")
         cluster.start("a", "--max_command_time", "100ms")
-        cluster.wait_for(lambda: "no node that finished the command answers" in status_of(cluster), "it refuses")
+        cluster.wait_for(lambda: "this node accepts no calls" in status_of(cluster), "it refuses")
         cluster.kill("a")
         monkeypatch.setenv("SPIN_IS_DISABLED", "1")
         cluster.start("a")

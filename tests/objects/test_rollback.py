@@ -127,7 +127,9 @@ def test_a_new_field_is_ignored_only_while_it_has_its_default(default, change):
     after = save(new)
     old = start(OLD, before)
     assert vars(old.state) == {"kept": None}
-    assert save(start(with_extra(default), save(old))) == before
+    upgraded = start(with_extra(default), save(old))
+    assert upgraded.filled.pop("extra")
+    assert save(upgraded) == before
     with pytest.raises(StorageError, match=LACKS):
         start(OLD, after)
 

@@ -134,7 +134,7 @@ class DepotSimulation:
         while "interruption" in self.mistakes:
             await asyncio.sleep(1)
             running = [each for each in self._world.machines if each.raft]
-            refusals = (refusals + 1) * any(each.raft.term_start and each.fsm.refusal for each in running)
+            refusals = (refusals + 1) * any(each.raft.term_start and each.fsm.interruptions.refusal for each in running)
             if refusals > 3:
                 self.finishing.update(range(next(self._numbers)))
                 for machine in running:

@@ -67,6 +67,10 @@ class Shop(Replicated):
         self.migrated += 1
         return [("migrated", -self.migrated // 2, 0)]
 
+    @command
+    def count_tags(self) -> None:
+        self.migrated = len(getattr(self, "tags", ()))
+
     @query
     def count_steps(self) -> int:
         return self.migrated

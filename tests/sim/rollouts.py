@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 import logging
+import shutil
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
@@ -11,7 +12,6 @@ from random import Random
 from types import ModuleType
 from typing import NamedTuple
 
-from pyraft_lite.core import State
 from pyraft_lite.core.errors import RaftError, TransferError
 from pyraft_lite.objects.server import serving
 from pyraft_lite.runtime import Raft
@@ -80,7 +80,7 @@ class Record:
         acknowledged: The facts that clients were told.
         surviving, served: Those that some node has in the end, and those that the leader has.
         pause: The longest call, in seconds.
-        hold: The longest time for which a leader without a backlog admitted no command.
+        hold: The longest time for which leaders without a backlog admitted no command.
         planned, elections: The changes of leader that the steps have asked for, and all of them.
         rejections: Why transfers and removals failed.
     """
@@ -211,17 +211,31 @@ class Rollout:
         record.served = {*world.leader.fsm.state.facts()}
 
     async def _settle(self) -> None:
-        """Waits until no node differs. Makes a node the leader if it has kept data that the leader lacks."""
+        """Waits until no node differs. Decides between copies of a field if the status asks for that."""
         world = self._world
-        for _ in range(40):
+        for _ in range(20):
             await asyncio.sleep(3)
             differing = {each: found for each in world.machines if (found := each.raft.guard.comparison.difference)}
             if not differing:
                 return
-            for node in [each for each in differing if "transfer leadership to" in differing[each].obstacle][:1]:
-                await self._operate(lambda raft, node=node: raft.add_voter(node.id, node.address))
-                await self.lead(node)
+            if any("transfer leadership to" in each.obstacle for each in differing.values()):
+                await self._choose_copy()
         raise Violation("G12", f"nodes still differ: {[*differing.values()]}")
+
+    async def _choose_copy(self) -> None:
+        """Makes the node with the most facts the leader, or else replaces one node that differs from it."""
+        world = self._world
+        best = max((world.leader, *world.machines), key=lambda each: len([*each.fsm.state.facts()]))
+        if best is not world.leader:
+            await self._operate(lambda raft: raft.add_voter(best.id, best.address))
+            await self.lead(best)
+        else:
+            node = next(each for each in world.machines if each.raft.guard.comparison.difference)
+            node.kill()
+            shutil.rmtree(node.directory)
+            await self._start(node)
+            await world.wait_for(lambda: world.is_settled)
+        await asyncio.sleep(17)  # The longest backoff of a repair.
 
     # -- observing ----------------------------------------------------------------------------------------------------
 
@@ -238,12 +252,15 @@ class Rollout:
             await asyncio.sleep(0.7)
 
     async def _watch_holds(self) -> None:
-        since: dict[tuple[Raft, int], float] = {}
+        """Adds up the holds of successive leaders, until one admits commands."""
+        held = 0.0
         while True:
-            now = self._world.loop.now
-            holding = [(raft, raft.term) for raft in self._rafts if _holds(raft) and not self._is_refusal_due]
-            since = {each: since.get(each, now) for each in holding}
-            self._record.hold = max([self._record.hold, *(now - began for began in since.values())])
+            leaders = [each for each in self._rafts if each.term_start and hasattr(each.guard, "leadership")]
+            if self._is_refusal_due or any(each.guard.leadership.is_open for each in leaders):
+                held = 0.0
+            elif any(each.term_start <= each.commit_index == each.applied_index for each in leaders):  # No backlog.
+                held += SAMPLE
+            self._record.hold = max(self._record.hold, held)
             await asyncio.sleep(SAMPLE)
 
     @property
@@ -376,10 +393,3 @@ class Rollout:
         for node in self._world.machines:
             node.kill()
         await self._start(*self._world.machines)
-
-
-def _holds(raft: Raft) -> bool:
-    """Returns whether a leader admits no commands, though it has applied all entries that could delay them."""
-    leadership = getattr(raft.guard, "leadership", None)
-    is_current = raft.term_start <= raft.commit_index == raft.applied_index
-    return bool(raft.state is State.LEADER and leadership and is_current and not leadership.is_open)

@@ -99,7 +99,7 @@ class NodeClient(ObjectClient):
         if os.getpid() != self._connected_in:  # A fork's copy of the state is not updated.
             return await super().call(method, arguments, key)
         self._check_running()
-        if method.is_local and not self._service.machine.refusal:
+        if method.is_local and not self._service.machine.interruptions.refusal:
             response = self._service.machine.query(method, msgspec.Raw(arguments), self._node.raft.applied_index)
             return method.result_of(self._kind, decode_response(response))
         if not method.is_command:

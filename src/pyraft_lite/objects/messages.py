@@ -133,13 +133,13 @@ class Digests(msgspec.Struct, array_like=True, frozen=True, tag=6):
 
     Attributes:
         release: Identifies the source code of the leader's class.
-        filled: The fields that the leader has filled with their defaults. Release 0.12.0 ignores them, and logs none.
+        filled: The leader's copies of fields; see ``server/filled.py``. Release 0.12.0 ignores them, and logs None.
     """
 
     check: int
     slice: bytes
     release: int
-    filled: dict[str, int] = {}
+    filled: dict[str, int] | None = None
 
 
 class Overrule(msgspec.Struct, array_like=True, frozen=True, tag=7):

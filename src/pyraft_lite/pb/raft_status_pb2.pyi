@@ -448,6 +448,7 @@ class Findings(_message.Message):
     PROGRESS_FIELD_NUMBER: _builtins.int
     DIFFERENCES_FIELD_NUMBER: _builtins.int
     COUNT_FIELD_NUMBER: _builtins.int
+    REFUSAL_FIELD_NUMBER: _builtins.int
     outcome: _builtins.str
     """As in Comparison."""
     reason: _builtins.str
@@ -457,6 +458,8 @@ class Findings(_message.Message):
     """The finished part of the current round, from 0 to 1."""
     count: _builtins.int
     """The number of differences since the node started."""
+    refusal: _builtins.str
+    """Why the node accepts no calls, and the operator's next step; empty if it does."""
     @_builtins.property
     def differences(self) -> _containers.RepeatedCompositeFieldContainer[Global___Difference]:
         """Those of the last day, the oldest first. If the node differs, the last one says how."""
@@ -470,10 +473,11 @@ class Findings(_message.Message):
         progress: _builtins.float = ...,
         differences: _abc.Iterable[Global___Difference] | None = ...,
         count: _builtins.int = ...,
+        refusal: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["count", b"count", "differences", b"differences", "index", b"index", "outcome", b"outcome", "progress", b"progress", "reason", b"reason"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["count", b"count", "differences", b"differences", "index", b"index", "outcome", b"outcome", "progress", b"progress", "reason", b"reason", "refusal", b"refusal"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

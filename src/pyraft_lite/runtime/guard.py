@@ -58,6 +58,7 @@ class Findings:
         differences: Those of the last day, the oldest first. If the node differs, the last one says how.
         count: The number of differences since the start.
         is_ready: False from the first difference until the first repair.
+        refusal: Why the node accepts no calls, and the operator's next step; "" if it does.
     """
 
     outcome: Outcome
@@ -67,6 +68,7 @@ class Findings:
     differences: Sequence[Difference] = ()
     count: int = 0
     is_ready: bool = True
+    refusal: str = ""
 
 
 @dataclass(frozen=True, slots=True)

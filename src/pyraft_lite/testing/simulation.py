@@ -19,8 +19,8 @@ from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.inheritance import service_names
 from pyraft_lite.objects.replicated import Replicated
 from pyraft_lite.objects.server import serving
-from pyraft_lite.objects.server.checks.comparison import Comparison
 from pyraft_lite.objects.server.inspection import Inspector
+from pyraft_lite.objects.server.interruptions import Interruptions
 from pyraft_lite.sim import Profile, Violation
 from pyraft_lite.sim.explain import find_causes
 from pyraft_lite.sim.faults import Fault
@@ -140,7 +140,7 @@ class Run(Generic[C]):
     def __call__(self) -> None:
         """Runs the simulation. See :func:`simulate`."""
         # Without a time limit, only a command itself raises CallInterrupted, so no other node can have finished it.
-        with patch.object(Comparison, "is_proposer", lambda _: True):
+        with patch.object(Interruptions, "_has_led", lambda *_: True):
             play(self._run, self._programs, self.profile.voters, self._seed)
 
     async def _run(self, world: World) -> None:

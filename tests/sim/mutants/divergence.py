@@ -11,6 +11,7 @@ import pytest
 from pyraft_lite.node.node import Node
 from pyraft_lite.objects.messages import Overrule
 from pyraft_lite.objects.server.checks import comparison, guard, leadership, repair, rounds
+from pyraft_lite.objects.server.interruptions import Interruptions
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.runtime import Raft
 from pyraft_lite.runtime.fsm_runner import FsmRunner
@@ -170,7 +171,7 @@ def nodes_that_differ_are_counted(patch: pytest.MonkeyPatch) -> None:
 @told("G14", succession.test_a_node_that_interrupted_what_the_leader_finished_never_wins)
 def an_interrupted_node_wins(patch: pytest.MonkeyPatch) -> None:
     """A half-applied command replaces one that was acknowledged."""
-    patch.setattr(Comparison, "is_outrun", property(lambda _: False, lambda *_: None), raising=False)
+    patch.setattr(Interruptions, "_decide", lambda *_: None)
 
 
 @told("G14", succession.test_an_interruption_that_no_digest_shows_reaches_a_node_that_was_down)
@@ -179,7 +180,7 @@ def an_interruption_is_left_to_the_digests(patch: pytest.MonkeyPatch) -> None:
     original = Comparison._apply
 
     def apply(node: Comparison, entry, check) -> None:
-        if node.interrupted or not isinstance(check, Overrule):
+        if node.machine.interruptions.found or not isinstance(check, Overrule):
             original(node, entry, check)
 
     patch.setattr(Comparison, "_apply", apply)
@@ -207,10 +208,10 @@ def a_follower_stops_before_the_commit(patch: pytest.MonkeyPatch) -> None:
 def a_repair_erases_a_field(patch: pytest.MonkeyPatch) -> None:
     """A default that a leader has filled in replaces the data of the other nodes."""
     for module in (comparison, repair):
-        patch.setattr(module, "find_younger", lambda *_: [])
+        patch.setattr(module, "find_guarded", lambda *_: [])
 
 
 @found_by(run_rollout, "G19", budget=20)
 def a_replay_cuts_an_acknowledged_command(patch: pytest.MonkeyPatch) -> None:
     """After a restart with a lower limit, half of a migration replaces its acknowledged result."""
-    patch.setattr(Comparison, "is_proposer", lambda _: True)
+    patch.setattr(Interruptions, "_has_led", lambda *_: True)

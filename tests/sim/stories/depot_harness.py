@@ -1,5 +1,6 @@
 """Helpers of stories with nodes of the depot, which diverge."""
 
+import asyncio
 from contextlib import ExitStack, contextmanager, nullcontext
 from functools import partial
 from unittest.mock import patch
@@ -32,7 +33,7 @@ def story(size=3, newest=Depot, **changes):
                 await world.form()
                 async with Depot.connect(world.target, timeout=30) as depot:
                     await depot.order(0)
-                    await converge(world)
+                    await (asyncio.sleep(2) if changes.get("state_checks") == "off" else converge(world))
                     await tell(world, depot)
 
             assert not play(run, [program(**changes), program(newest, **changes)], size).loop.errors

@@ -1,6 +1,7 @@
 """State checks do not harm a correct class (G19). The oracle in ``tests/sim/rollouts.py`` plays random rollouts."""
 
 import asyncio
+import shutil
 from contextlib import nullcontext
 from unittest.mock import patch
 
@@ -17,7 +18,17 @@ from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
 from pyraft_lite.testing.simulation import play
 from tests.sim.divergence import converge
 from tests.sim.releases import CHANGES, releases, sources_of
-from tests.sim.stories.depot_harness import elect, findings, lagging, program, states, status, stop, story
+from tests.sim.stories.depot_harness import (
+    elect,
+    findings,
+    lagging,
+    program,
+    states,
+    status,
+    stop,
+    story,
+    unable_to_load,
+)
 from tests.sim.stories.harness import elected, operate
 
 pytestmark = pytest.mark.usefixtures("quick_formation")
@@ -86,7 +97,7 @@ def test_a_repair_does_not_erase_a_field_that_the_leader_lacks(change):
         await asyncio.sleep(3)
         for follower in world.followers:
             assert not operator.lacking(follower)
-            assert "which the leader's release lacks" in follower.differences[0].obstacle
+            assert "the leader's release lacks" in follower.differences[0].obstacle
             assert findings(follower).is_ready
         assert (await status(world)).health == ClusterResponse.HEALTHY
         await operator.install("old", canary)
@@ -110,21 +121,32 @@ def test_a_leader_with_a_default_yields_to_the_only_node_with_the_data(change):
     roll_out(tell, change)
 
 
+async def roll_back_without(world, operator, untouched):
+    """Lets two nodes fill in a default and serve it, while the node with the data is down."""
+    others = [each for each in world.machines if each is not untouched]
+    await operator.install("new", *others)
+    await stop(world, untouched)
+    await operator.install("old", *others, *others)
+
+
+async def check_kept(world, operator, untouched):
+    await asyncio.sleep(40)
+    found = await status(world)
+    assert found.health == ClusterResponse.DEGRADED
+    assert "to recover them, transfer leadership to" in found.verdict
+    assert not operator.lacking(untouched)
+    assert all(findings(each).is_ready for each in world.machines)
+
+
 @pytest.mark.parametrize("change", REMOVALS)
-def test_a_node_that_returns_with_the_data_keeps_it_until_the_operator_decides(change):
+def test_a_node_that_returns_with_the_data_keeps_it_and_replaces_unused_defaults(change):
     async def tell(world, operator):
-        untouched, others = world.leader, world.followers
-        await operator.install("new", *others)
-        await stop(world, untouched)
-        await operator.install("old", *others, *others)
-        await operator.sell(2)
+        untouched = world.leader
+        await roll_back_without(world, operator, untouched)
         untouched.start()
-        await asyncio.sleep(40)
-        found = await status(world)
-        assert found.health == ClusterResponse.DEGRADED
-        assert f"transfer leadership to {untouched.id}" in found.verdict
-        assert not operator.lacking(untouched)
-        assert findings(untouched).is_ready
+        await check_kept(world, operator, untouched)
+        with unable_to_load(untouched):  # A passing error does not change the advice.
+            await check_kept(world, operator, untouched)
         await operator.lead(untouched)
         assert world.leader is untouched
         await operator.check_complete()
@@ -132,17 +154,106 @@ def test_a_node_that_returns_with_the_data_keeps_it_until_the_operator_decides(c
     roll_out(tell, change)
 
 
-def test_a_majority_with_defaults_does_not_outvote_the_data():
+@pytest.mark.parametrize("keeps_old_values", [False, True])
+@pytest.mark.parametrize("change", REMOVALS[:2])
+def test_two_copies_that_clients_have_used_are_kept_until_the_operator_decides(change, keeps_old_values):
     async def tell(world, operator):
         untouched, others = world.leader, world.followers
-        await operator.install("new", *others)
-        await stop(world, untouched)
-        await operator.install("old", *others)
+        await roll_back_without(world, operator, untouched)
+        await operator.sell(2)
+        await asyncio.sleep(2)
+        untouched.start()
+        copies = [operator.acknowledged, {*others[0].fsm.state.facts()}]
+        for leader in (untouched, others[0]):
+            await check_kept(world, operator, untouched)
+            await elect(world, leader)
+        assert [{*each.facts()} for each in (untouched.fsm.state, others[1].fsm.state)] == copies
+        if keeps_old_values:
+            await asyncio.sleep(20)
+            await operator.lead(untouched)
+        for machine in others if keeps_old_values else [untouched]:
+            machine.kill()
+            shutil.rmtree(machine.directory)
+            machine.start()
+            await asyncio.sleep(20)
+        await converge_to(world, copies[0] if keeps_old_values else copies[1])
+
+    roll_out(tell, change)
+
+
+async def converge_to(world, facts):
+    await world.wait_for(lambda: [{*each.facts()} for each in states(world)] == [facts] * 3)
+    await asyncio.sleep(3)
+    assert (await status(world)).health == ClusterResponse.HEALTHY
+
+
+def test_an_empty_copy_is_kept_if_other_fields_differ_too():
+    async def tell(world, operator):
+        untouched, others = world.leader, world.followers
+        await roll_back_without(world, operator, untouched)
+        await operator.shop.count_tags()
+        await asyncio.sleep(2)
+        untouched.start()
+        await check_kept(world, operator, untouched)
+        await elect(world, untouched)
+        await check_kept(world, operator, untouched)
+        assert [each.fsm.state.migrated for each in (untouched, *others)] == [1, 0, 0]
+
+    roll_out(tell, "remove a field")
+
+
+@pytest.mark.parametrize("leading", ["old", "new"])
+def test_a_new_field_without_values_does_not_prevent_a_repair(leading):
+    async def tell(world, operator):
+        old, upgraded = world.leader, world.followers[0]
+        await operator.install("new", upgraded)
+        await operator.lead(upgraded)
+        await operator.sell(2)
+        if leading == "old":
+            await operator.lead(old)
+            await operator.sell(3)
+        await operator.check_complete()
+
+    roll_out(tell, "add an unused field", changes_command=True)
+
+
+def test_a_node_that_has_interrupted_a_command_takes_any_copy():
+    async def tell(world, operator):
+        await operator.install("new", *world.machines)
+        slow = world.followers[0]
+        slow.fsm.filled["tags"] = 7  # As if no round had finished since the upgrade.
+        for machine in world.machines:
+            machine.process.parts["has_raised_limit"] = machine is not slow
+        with patch.object(comparison, "adopt"):
+            await operator.sell(2)
+            operator.acknowledged.update(await operator.shop.migrate())
+            await operator.check_complete()
+
+    roll_out(tell, "add a field")
+
+
+def test_a_transfer_between_releases_with_a_lagging_voter_is_quick():
+    async def tell(world, operator):
+        upgraded, slow = world.followers
+        await operator.install("new", upgraded)
+        with lagging(slow):
+            async with asyncio.timeout(2):
+                assert not await operate(world.target, "LeadershipTransfer")
+                await operator.sell(2)
+        assert world.leader is upgraded
+
+    roll_out(tell, "add an unused field")
+
+
+def test_a_majority_with_defaults_does_not_outvote_the_data():
+    async def tell(world, operator):
+        untouched = world.leader
+        await roll_back_without(world, operator, untouched)
         with patch.object(world.leader.raft.guard._rounds, "lead"), patch.object(comparison.Comparison, "_compare"):
             untouched.start()
             await asyncio.sleep(3)
             await elect(world, untouched)
-            await operator.sell(2)
+            await asyncio.sleep(3)
         await operator.check_complete()
         assert (world.leader, untouched.differences) == (untouched, [])
 
@@ -238,7 +349,9 @@ def test_a_cluster_whose_replay_is_interrupted_refuses_calls_until_it_finishes(m
                 with pytest.raises(TimeoutError, match="may have been acknowledged"):
                     await call()
             assert world.leader.raft.last_index == before
-            assert "a higher --max_command_time" in (await status(world)).verdict
+            found = await status(world)
+            assert found.health == ClusterResponse.UNAVAILABLE
+            assert all(each in found.verdict for each in ("migrate", "a higher --max_command_time", "an exception"))
             await stop(world, *world.machines)  # No snapshot may keep the partial state.
             await restart(world, has_raised_limit=True)
             assert await shop.count_steps() == 2
@@ -272,6 +385,22 @@ async def test_an_endless_command_needs_no_operator_while_its_proposer_runs(worl
     assert {*map(type, await calls)} == {CommandError}
     await converge(world)
     assert [each.steps for each in states(world)] == [dict.fromkeys((1, 2), leader.host)] * 3
+
+
+@story(state_checks="off")
+async def test_a_proposer_does_not_overrule_a_later_leader_that_has_answered_a_retry(world, depot):
+    proposer, (finisher, other) = world.leader, world.followers
+    with lagging(proposer, other):
+        migrating = asyncio.ensure_future(depot.migrate(1, [proposer.host, other.host]))
+        await asyncio.sleep(0.2)
+        await elect(world, finisher)
+        world.loop.network.break_connections(proposer.host)
+        await migrating
+        finisher.kill()
+    await asyncio.sleep(10)
+    finisher.start()
+    await asyncio.sleep(1)
+    await world.wait_for(lambda: [each.steps for each in states(world)] == [{1: "done"}] * 3)
 
 
 @story()

@@ -297,7 +297,7 @@ async def test_a_leader_prefers_a_successor_that_matches_in_all_fields(world, de
     await asyncio.sleep(3)
     with lagging(same):
         transferring = asyncio.create_task(transfer(world, None))
-        await asyncio.sleep(1)
+        await asyncio.sleep(0.3)
     await transferring
     await depot.order(1)
     assert world.leader is same

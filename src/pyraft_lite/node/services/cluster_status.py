@@ -263,6 +263,7 @@ def findings_of(raft: Raft) -> Findings | None:
         progress=found.progress,
         differences=differences,
         count=found.count,
+        refusal=_shorten(found.refusal),
     )
 
 

@@ -7,7 +7,7 @@ import time
 from collections.abc import Mapping, Sequence
 
 from grpc_lite import system
-from pyraft_lite.admin.comparison import DIFFERENT
+from pyraft_lite.admin.comparison import DIFFERENT, find_leader
 from pyraft_lite.admin.phrases import ADD_IT, IF_BLOCKED, NO_CLUSTER, REMOVED
 from pyraft_lite.core.messages import Peer
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse, Difference, Member
@@ -61,6 +61,8 @@ def judge(members: Sequence[Member]) -> "tuple[ClusterResponse.Health.ValueType,
         return ClusterResponse.UNAVAILABLE, text
     if not has_leader:
         return ClusterResponse.UNAVAILABLE, "no leader: an election is under way; if this lasts, check the network"
+    if (leader := find_leader(members)) and (refusal := leader.node.findings.refusal):
+        return ClusterResponse.UNAVAILABLE, f"unavailable: the leader {leader.id} reports: {refusal}"
     lacks_voters = len(working) < len(voters)
     tolerated = f"tolerates {spare or 'no'} {'more ' if lacks_voters else ''}failure{'' if spare == 1 else 's'}"
     diverged, repairs = _divergences(members)

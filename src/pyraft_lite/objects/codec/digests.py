@@ -1,7 +1,7 @@
 """Computes digests of a state by value, in slices, so that nodes can compare their states while commands run.
 
 Slices end at the same values on all nodes: costs are counted, never measured, and depend neither on the order of a set
-nor on whether objects are shared. One unit of cost is about 0.1 microseconds.
+nor on whether objects are shared.
 """
 
 from collections import defaultdict
@@ -27,6 +27,9 @@ _ROOT = "(root)"
 
 BUDGET = 50_000
 """The cost of one slice."""
+
+SECONDS_PER_COST = 1e-7
+"""About how long one unit of cost takes."""
 
 _STEP = BUDGET // 5  # The most that a batch of values may cost.
 _BATCH = 256

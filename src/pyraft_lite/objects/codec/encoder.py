@@ -69,9 +69,14 @@ class Encoder:
         names: The names of the program's classes.
         check: Called for each chunk. It can raise an exception.
         marks: Whether ``encode_root`` appends the marks.
+        valued: Receives the opposite of the marks, the fields that hold more than their defaults: ``tags`` for a field
+            of the root, otherwise ``Row.points``.
     """
 
-    def __init__(self, names: Names, check: Callable[[], object] = bool, *, marks: bool = False) -> None:
+    def __init__(
+        self, names: Names, check: Callable[[], object] = bool, *, marks: bool = False, valued: set[str] | None = None
+    ) -> None:
+        self._valued = set() if valued is None else valued
         self._has_marks = marks
         self._fields_of = fields_of if marks else stored_fields
         self._marked: dict[
@@ -121,7 +126,7 @@ class Encoder:
             self._unmark(kind, attributes)
             root = self._define((kind, names), SHAPE, None, tuple(self._fields_of(kind)), names, *attributes.values())
             parts = self._finish(root)
-            return (*parts, self._encode_marks(kind)) if self._has_marks else parts
+            return (*parts, self._encode_marks(kind, names)) if self._has_marks else parts
 
     def close(self) -> None:
         """Frees the memory at once. The encoder refers to itself, so this would else need a garbage collection."""
@@ -326,12 +331,18 @@ class Encoder:
         if not is_default:
             self._marked[kind] = [each for each in self._marked[kind] if each[0] != name]
 
-    def _encode_marks(self, root: type) -> bytes:
+    def _encode_marks(self, root: type, attributes: Sequence[str]) -> bytes:
         """Omits fields whose values are also in other places, since a new default would not be shared."""
         marks = []
-        for kind in filter(fields_of, self._marked):
+        for kind in self._marked:
             names = [name for name, _ in self._marked[kind] if not any(map(self._is_shared, self._mutable[kind, name]))]
-            marks.append((None if kind is root else self._names.of(kind), names))
+            if fields_of(kind):
+                marks.append((None if kind is root else self._names.of(kind), names))
+            if kind is root:
+                self._valued.update({*attributes} - {*names})
+            else:
+                declared = getattr(kind, "_fields", ()) if issubclass(kind, tuple) else fields_of(kind)
+                self._valued.update(f"{kind.__qualname__}.{name}" for name in declared if name not in names)
         return _pack(marks)
 
     def _is_shared(self, value: object) -> bool:

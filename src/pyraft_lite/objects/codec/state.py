@@ -26,6 +26,7 @@ class StateCodec:
 
     Attributes:
         filled: The fields that got their defaults in the last decoded object; see :class:`Decoder`.
+        valued: The fields that held more than their defaults in the last object that was encoded with marks.
 
     Raises:
         TypeError: One of its fields cannot be stored.
@@ -39,6 +40,7 @@ class StateCodec:
         self._sizes = {name: _sizes_of(value) for name, value in self._made.items()}
         self._constants = self._encode_constants()
         self.filled: set[str] = set()
+        self.valued: set[str] = set()
 
     def encode(self, state: Base, check: Callable[[], object] = bool, *, marks: bool = False) -> tuple[bytes, ...]:
         """Returns the parts of the encoded object, which are MessagePack. Calls ``check`` again and again.
@@ -54,10 +56,12 @@ class StateCodec:
         attributes = {
             name: value for name, value in _state_of(state).items() if self._made.get(name, self) is not value
         }
+        valued: set[str] = set()
         try:
-            parts = Encoder(self._names, check, marks=marks).encode_root(state, attributes)
+            parts = Encoder(self._names, check, marks=marks, valued=valued).encode_root(state, attributes)
         except (TypeError, RecursionError) as error:
             raise TypeError(f"{find_path(self._names, state, attributes)}: {error}") from None
+        self.valued = valued
         self._check_made(state, parts)
         return parts
 

@@ -1,56 +1,69 @@
-"""Remembers which fields of a state were filled with their defaults, because a snapshot lacked them (G19).
+"""Tells apart the copies of a field that nodes have filled with its default, because a snapshot lacked it (G19).
 
-That happens in the upgrade that adds a field, and in the rollback of one that removed it. The values of such a field
-alone do not tell whether it has lost its data, so each node keeps a log index for it: the entry from which clients may
-have seen the field since it was filled. Of two copies that differ, the one with the lower index has the longer history.
+That happens in the upgrade that adds a field, and in the rollback of one that removed it. Each copy has an id: 0 if it
+was never filled, ``UNSEEN`` until a leader has served it, and from then on the log index at which that happened. Only
+an unseen copy may be overwritten with a different one.
 
 A field of the replicated class is named ``tags``, and one of a record ``Row.points``.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import TypeAlias
 
 from pyraft_lite.objects.codec.digests import Slice
 
 Filled: TypeAlias = dict[str, int]
-"""The index of each field. A field that was never filled has 0, and is not listed."""
+"""The id of each field's copy. Those with 0 are not listed."""
 
-UNSEEN = 2**63 - 1
-"""The index of a filled field until a leader with this node's release has served it."""
+UNSEEN = -1
 
 OTHERS = "*"
-"""Stands for all unlisted fields of a new object. The log alone does not say which of them earlier leaders had."""
+"""Stands for all unlisted fields of a new object, which merely reconstructs the state while it catches up."""
 
 _PREFIX = "(filled) "
 
 
-def find_younger(first: Filled, second: Filled, within: Collection[str] | None = None) -> list[str]:
-    """Returns the fields that have a shorter history in the first state than in the second.
+def find_guarded(own: Filled, other: Filled, within: Collection[str] | None = None) -> list[str]:
+    """Returns the fields of which the first state has a copy that clients may have seen, and the second does not.
 
     Args:
         within: A result of :func:`find_owners`, to which the search is limited.
     """
-    names = [name for name in _names(first, second) if within is None or _owner_of(name) in within]
-    return [name for name in names if _index(first, name) > _index(second, name)]
+    names = [name for name in _names(own, other) if within is None or _owner_of(name) in within]
+    return [name for name in names if _id_of(own, name) not in (UNSEEN, _id_of(other, name))]
 
 
-def find_owners(fields: Collection[str], *slices: Slice | None) -> set[str]:
+def find_other_copies(own: Filled, other: Filled | None, fields: Iterable[str], found: Slice) -> set[str]:
+    """Returns those fields of the replicated class in which two states hold different copies, as far as it is known."""
+    owners = {
+        _owner_of(x) for x in _names(own, other or {}) if other is not None and _id_of(own, x) != _id_of(other, x)
+    }
+    return {name for name in fields if owners & find_owners([name], [found])}
+
+
+def find_owners(fields: Collection[str], slices: Iterable[Slice]) -> set[str]:
     """Returns these fields of the replicated class, and the names of the classes that slices have met in them."""
-    parts = [each.parts[name] for each in slices for name in fields if each and name in each.parts]
+    parts = [each.parts[name] for each in slices for name in fields if name in each.parts]
     return {*fields, *(name.partition(":")[2] for part in parts for name in part.versions)}
 
 
-def mark_seen(own: Filled, leaders: Filled, index: int) -> None:
-    """Notes that a leader with the same release serves its state at the entry ``index``."""
-    own |= {name: index for name in _names(own, leaders) if _index(own, name) == UNSEEN}
-    own.pop(OTHERS, None)
+def mark_seen(own: Filled, leaders: Filled, index: int, *, is_member: bool) -> None:
+    """Notes that a leader with the same release serves its copies at the entry ``index``.
+
+    Args:
+        is_member: This node had joined the cluster by then, so its unlisted fields count as seen.
+    """
+    unseen = [name for name in _names(leaders, {}) if _id_of(own, name) == UNSEEN]
+    own |= {name: index if leaders[name] == UNSEEN else UNSEEN for name in unseen}
+    if is_member:
+        own.pop(OTHERS, None)
 
 
-def adopt(own: Filled, leaders: Filled, index: int, unequal: Collection[str]) -> None:
-    """Takes the leader's indexes after a round of checks, except within ``unequal``: see :func:`find_owners`."""
+def adopt(own: Filled, leaders: Filled, unequal: Collection[str]) -> None:
+    """Takes the leader's ids after a round of checks, except within ``unequal``: see :func:`find_owners`."""
     for name in _names(own, leaders):
-        if _owner_of(name) not in unequal:
-            own[name] = min(leaders.get(name, 0), index)
+        if _owner_of(name) not in unequal and leaders.get(name) != UNSEEN:
+            own[name] = leaders.get(name, 0)
             if not own[name]:
                 del own[name]
 
@@ -61,8 +74,8 @@ def without_others(filled: Filled) -> Filled:
 
 
 def join_timers(timers: Mapping[str, int], filled: Filled) -> dict[str, int]:
-    """Returns the timers of a snapshot. They carry the indexes, since release 0.12.0 passes on timers that it lacks."""
-    return {**timers, **{_PREFIX + name: index for name, index in without_others(filled).items()}}
+    """Returns the timers of a snapshot. They carry the ids, since release 0.12.0 passes on timers that it lacks."""
+    return {**timers, **{_PREFIX + name: each for name, each in without_others(filled).items()}}
 
 
 def split_timers(stored: Mapping[str, int]) -> tuple[dict[str, int], Filled]:
@@ -79,5 +92,5 @@ def _owner_of(name: str) -> str:
     return name.rpartition(".")[0] or name
 
 
-def _index(filled: Filled, name: str) -> int:
+def _id_of(filled: Filled, name: str) -> int:
     return filled.get(name, filled.get(OTHERS, 0))

@@ -35,7 +35,7 @@ class LocalQueries:
         self._count += 1
         if not self._count % QUERIES_PER_TURN or self._machine.is_busy or not self.is_open:
             return None
-        if os.getpid() != self._process or self._lock._is_owned() or self._machine.refusal:
+        if os.getpid() != self._process or self._lock._is_owned() or self._machine.interruptions.refusal:
             return None
         suspensions = self._suspensions
         try:  # Not ``with``, in which Ctrl-C can leak a lock on Python 3.14.

@@ -35,6 +35,7 @@ from pyraft_lite.objects.messages import (
     End,
     KeyedCommand,
     Member,
+    Overrule,
     Response,
     SessionCommand,
     decode_response,
@@ -42,6 +43,7 @@ from pyraft_lite.objects.messages import (
 from pyraft_lite.objects.methods import Method, methods_of
 from pyraft_lite.objects.server.filled import OTHERS, UNSEEN, Filled
 from pyraft_lite.objects.server.idempotency import IdempotencyKeys
+from pyraft_lite.objects.server.interruptions import Interruptions
 from pyraft_lite.objects.server.legacy import Announcement, add_tag, to_member
 from pyraft_lite.objects.server.nesting import find_nesting
 from pyraft_lite.objects.server.running import Runner
@@ -84,8 +86,7 @@ class ObjectMachine:
         keys: The idempotency keys.
         state: The object.
         filled: Its fields that were filled with their defaults.
-        refusal: Why the state must answer no query; "" if it may.
-        term: The term of the last entry that this process has applied, apart from checks.
+        interruptions: Its interrupted commands.
         replays_to: The end of the log when the node started.
         version: The cluster version in effect.
         codec: Encodes and decodes the object.
@@ -113,10 +114,10 @@ class ObjectMachine:
         self._kind = kind
         hints_of(kind)  # Fails if an annotation is invalid.
         self._is_interrupted = False
-        self._index = self.term = 0
+        self._index = self._term = 0  # Of the last entry that this process has applied, and of its last command.
         self.replays_to: float = inf
-        self.refusal = ""
-        self.runner = Runner(self.methods, lambda command: self.on_interrupt(self._index, command), self._may_interrupt)
+        self.interruptions = Interruptions()
+        self.runner = Runner(self.methods, self._note_interruption, self._may_interrupt)
         self.lock = threading.RLock()  # Unlike a plain lock, it knows its owner.
         self.is_busy = False
         self.last_runs: dict[str, int] = {}
@@ -126,6 +127,11 @@ class ObjectMachine:
         state = kind()
         self._install(Contents(version, 0.0, {}, {}, {}, None, state, {OTHERS: UNSEEN}), StateCodec(state))
         state.log = _log(0, 0.0)
+
+    def _note_interruption(self, command: str) -> None:
+        is_repairable = self.version is ClusterVersion.EXACT_CALLS
+        self.interruptions.add(Overrule(self._index, command), self._term, is_repairable=is_repairable)
+        self.on_interrupt(self._index, command)
 
     def _may_interrupt(self) -> bool:
         """Returns whether ``--max_command_time`` applies to the current command (G19).
@@ -194,11 +200,14 @@ class ObjectMachine:
             self.on_check(entry, command)
             return _encode(Response())
         self._time, self._time_from = max(self._time, entry.appended_at / NANOSECONDS), system.monotonic()
-        self._index, self.term = entry.index, entry.term
+        self._index = entry.index
         self._sessions.end_idle(self._time)
         self.keys.expire(self._time)
         if not is_command:
             return self._apply_other(command)
+        if entry.term != self._term:
+            self._term = entry.term
+            self.interruptions.note_command(entry.term)
         is_keyed = isinstance(command, KeyedCommand)
         run = self.run_keyed if is_keyed else self.run_command
         if not command.session:
@@ -325,7 +334,7 @@ class ObjectMachine:
         self._index, self._time = index, time
         self.last_runs[method.name] = index
         log = self.state.log = _log(index, time, ALL_CALLS if self.version >= ClusterVersion.EXACT_CALLS else NO_CALLS)
-        response = self.runner.run(method, self.state, arguments, self.term, is_legacy=is_legacy(data))
+        response = self.runner.run(method, self.state, arguments, self._term, is_legacy=is_legacy(data))
         log._may_call = QUERIES
         return response
 

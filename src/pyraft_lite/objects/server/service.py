@@ -223,8 +223,8 @@ class ObjectService:
         return self._guard.state(_decode(request, Fetch))
 
     def _check_refusal(self) -> None:
-        if self.machine.refusal:
-            raise NotLeaderError(self.machine.refusal)  # Clients then try the other nodes.
+        if refusal := self.machine.interruptions.refusal:
+            raise NotLeaderError(refusal)  # Clients then try the other nodes.
 
     def _check(self, query: Command | Watch) -> Method:
         if query.method == READ_INDEX.name and isinstance(query, Command) and query.arguments == NO_ARGUMENTS:

@@ -56,7 +56,8 @@ async def serving(
     machine = ObjectMachine(kind, ClusterVersion.FIRST)
     machine.runner.inspector = inspector or machine.runner.inspector
     node = Node(options, machine)
-    comparison = Comparison(machine, options.state_checks, lambda: node.raft.last_index)  # Before the log is replayed.
+    # Before the log is replayed.
+    comparison = Comparison(machine, options.state_checks, lambda: max(node.raft.last_index, node.raft.leader_commit))
     async with _with_way_out(options), machine.runner.watching(options.max_command_time), node:
         machine.replays_to = node.raft.last_index
         machine.runner.is_proposer = lambda term: node.raft.state is State.LEADER and node.raft.term == term

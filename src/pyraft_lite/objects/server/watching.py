@@ -81,7 +81,7 @@ class WatchedQueries:
 
     def _run_all(self) -> None:
         self._is_planned = False
-        if self._machine.refusal:  # The repair changes the applied index, which plans the next run.
+        if self._machine.interruptions.refusal:  # The repair changes the applied index, which plans the next run.
             return
         began = system.monotonic()
         for key in self._watchers:

@@ -2,18 +2,18 @@
 
 import logging
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 
 import msgspec
 
 from grpc_lite import system
 from pyraft_lite.core.entry import Entry
-from pyraft_lite.objects.codec.digests import Round, Slice, compare
+from pyraft_lite.objects.codec.digests import SECONDS_PER_COST, Round, Slice, compare
 from pyraft_lite.objects.messages import Check, CheckEntry, ClusterVersion, Digests, Overrule
 from pyraft_lite.objects.server.checks.peers import Report
 from pyraft_lite.objects.server.checks.release import release_of
-from pyraft_lite.objects.server.filled import adopt, find_owners, find_younger, mark_seen
+from pyraft_lite.objects.server.filled import adopt, find_guarded, find_other_copies, find_owners, mark_seen
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.runtime.guard import Difference
 
@@ -23,18 +23,11 @@ CURRENT = 32
 LAGGING_SHARE, MAX_CREDIT = 0.1, 0.05
 """The part of its time that a node spends on older checks, and the seconds that it may save up. It skips the others."""
 
-SECONDS_PER_COST = 1e-7
-
 REST, MAX_REST = 50, 60.0
 """After a slice, a node starts no other for so many times its duration, but at most for so many seconds."""
 
 INTERRUPTION = "(interruption)"
 """Stands among the wrong fields of a node for whatever an interrupted command has left."""
-
-DEFAULTS = "(defaults)"
-"""Stands there for the fields that differ since this node or the leader has filled them with their defaults."""
-
-CUT = "this node has interrupted a command that may have been acknowledged, so it accepts no calls"
 
 logger = logging.getLogger("node")
 
@@ -53,7 +46,6 @@ class Walk:
 
     index: int
     term: int
-    state: object
     round: Round
     slices: list[tuple[int, Slice]] = field(default_factory=list)
     skipped: dict[str, str] = field(default_factory=dict)
@@ -76,19 +68,17 @@ class Comparison:
 
     Args:
         mode: See ``NodeOptions.state_checks``.
-        last_index: Returns the end of the node's log.
+        last_index: Returns the end of the log, as far as the node knows.
 
     Attributes:
         walk: The round in progress, if this node takes part.
         finished: The last round, unless this node has missed one since.
         compared, matched: The last check that this node has compared, and the last at which all fields were equal.
         wrong: The fields that have differed since the node was last known to be right.
+        other_copies: Those among them of which the leader has a different copy: see ``filled.py``.
         difference: How this node differs; None if it does not, as far as it knows.
         logged_term: The term of the last digests that this node has compared.
         history: The latest differences, including the current one.
-        interrupted: The commands that this node or the leader has interrupted, by index, until the node is repaired.
-        is_outrun: This node has interrupted a command that a leader may have finished.
-        led_terms: The terms in which this process has been the leader.
         entries: The number of entries of checks that this process has applied.
         rests_until: When this node may start its next slice.
         on_difference: Called when a difference is found.
@@ -101,15 +91,13 @@ class Comparison:
         self.release = release_of(type(machine.state))
         self.history: deque[Difference] = deque(maxlen=20)
         self.count = self.logged_term = self.entries = 0
-        self.led_terms: set[int] = set()
         self.difference: Difference | None = None
-        self.wrong: set[str] = set()
         self.on_difference: Callable[[], object] = lambda: None
         self.checked_at = system.monotonic()
         self._credit = self.rests_until = 0.0
         self.reset("")
         Round(machine.state)  # The first one may run the constructor, whose failure must not stop a running node.
-        machine.on_check, machine.on_interrupt = self._apply, self._cut
+        machine.on_check, machine.on_interrupt = self._apply, self._interrupt
         machine.on_restore = lambda: self.reset("replaced by a snapshot from the leader")
 
     def reset(self, resolution: str, index: int = 0) -> None:
@@ -117,9 +105,7 @@ class Comparison:
         self.walk: Walk | None = None
         self.finished: Walk | None = None
         self.compared = self.matched = index
-        self.interrupted: dict[int, Overrule] = {}
-        self._may_be_finished: dict[int, bool] = {}  # For each own interruption that no leader has confirmed.
-        self.is_outrun, self.machine.refusal = False, ""
+        self.machine.interruptions.clear()
         self._latest: _Latest | None = None
         self._equal_at: dict[str, int] = {}  # By field.
         self._origin = index
@@ -128,7 +114,8 @@ class Comparison:
 
     def resolve(self, resolution: str) -> None:
         """Closes the current difference, if there is one."""
-        self.wrong = set()
+        self.wrong: set[str] = set()
+        self.other_copies: set[str] = set()
         if difference := self.difference:
             difference.resolution, difference.obstacle, self.difference = resolution, "", None
             logger.warning("the state of this node no longer differs: %s", resolution)
@@ -137,7 +124,7 @@ class Comparison:
     def needs_repair(self) -> bool:
         """An interruption is repaired in every mode, since the nodes themselves have caused the difference."""
         is_possible = self.difference is not None and self.machine.version is ClusterVersion.EXACT_CALLS
-        return is_possible and (self.mode == "repair" or bool(self.interrupted))
+        return is_possible and (self.mode == "repair" or INTERRUPTION in self.wrong)
 
     @property
     def is_unchanged(self) -> bool:
@@ -160,14 +147,21 @@ class Comparison:
         """Returns the fields in which two slices are known to differ."""
         return compare(first, second, type(self.machine.state))[0] if first and second else []
 
-    def weigh(self, report: Report) -> int:
-        """Returns -1 if a node has defaults where this one has data, otherwise 1 in the reverse case, otherwise 0."""
-        own = self.slice_at(self._latest.index) if self._latest else None
-        is_known = DEFAULTS in self.wrong | report.wrong  # The first slice may not show it.
-        within = None if is_known else find_owners(self.differing(own, report.slice), own)
-        if find_younger(report.filled, self.machine.filled, within):
-            return -1
-        return bool(find_younger(self.machine.filled, report.filled, within)) and INTERRUPTION not in report.wrong
+    def guards_against(self, report: Report) -> bool:
+        """Returns whether this node has a copy of a field that the other node's must not overwrite."""
+        return bool(find_guarded(self.machine.filled, report.filled or {}, self._find_unequal(report, self.wrong)))
+
+    def is_guarded(self, report: Report) -> bool:
+        """The reverse of :meth:`guards_against`. The other node's release may lack this node's wrong fields."""
+        return bool(find_guarded(report.filled or {}, self.machine.filled, self._find_unequal(report, set())))
+
+    def _find_unequal(self, report: Report, known: set[str]) -> set[str]:
+        """Returns the fields and classes in which a node differs from this one, if their copies can be weighed."""
+        if self._latest is None or report.filled is None or INTERRUPTION in self.wrong | report.wrong:
+            return set()
+        fields = known | report.wrong | {*self.differing(self.slice_at(self._latest.index), report.slice)}
+        walks = filter(None, (self._latest.walk, self.walk, self.finished))
+        return find_owners(fields, (each for walk in walks for _, each in walk.slices))
 
     def is_logged(self, found: Slice | None, fields: Sequence[str]) -> bool:
         """Returns whether these fields are still as the last digests in the log say."""
@@ -177,30 +171,24 @@ class Comparison:
         """Repeats the last round while no command runs, and yields the fields that have changed in each slice."""
         if (walk := self.finished) is None:
             return
-        again = Round(walk.state, is_spot=is_spot)
+        again = Round(walk.round.state, is_spot=is_spot)
         for share, before in walk.slices[: 1 if is_spot else None]:
             if self.finished is not walk or not self.is_unchanged or self.difference:
                 return
             yield self.differing(self._advance(again, share), before)
-
-    def diverge(self, fields: Sequence[str], index: int, cause: str, *, is_rollout: bool = False) -> None:
-        """Records that these fields differ at the entry ``index``, though no digests in the log show it."""
-        self.wrong.update(fields)
-        self._diverge(fields, index, self.machine.last_runs, cause, is_rollout=is_rollout)
 
     # -- entries ------------------------------------------------------------------------------------------------------
 
     def _apply(self, entry: Entry, check: CheckEntry) -> None:
         self.entries += 1
         if isinstance(check, Overrule):
-            self._may_be_finished.pop(check.index, None)
-            self._interrupt(check, "the leader")
+            self.machine.interruptions.overrule(check)
+            self._interrupt(check.index, check.command, "the leader")
         elif isinstance(check, Digests):
-            # A leader that has interrupted the command logs no digests until it has overruled the other nodes.
-            self._may_be_finished |= {index: True for index in self._may_be_finished if index < check.check}
-            self._update_refusal()
+            self.machine.interruptions.note_digests(check.check)
             if check.release == self.release:
-                mark_seen(self.machine.filled, check.filled, entry.index)
+                is_member = entry.index <= self.machine.replays_to or self._last_index() - entry.index <= CURRENT
+                mark_seen(self.machine.filled, check.filled or {}, entry.index, is_member=is_member)
             self._compare(entry, check)
         elif self.mode != "off":
             self._compute(entry, check)
@@ -208,14 +196,13 @@ class Comparison:
     def _compute(self, entry: Entry, check: Check) -> None:
         now, state = system.monotonic(), self.machine.state
         self._credit, self.checked_at = min(self._credit + (now - self.checked_at) * LAGGING_SHARE, MAX_CREDIT), now
-        is_spot = check.round is None
-        walk = self.walk if check.round else Walk(entry.index, entry.term, state, Round(state, is_spot=is_spot))
+        walk = self.walk if check.round else Walk(entry.index, entry.term, Round(state, is_spot=check.round is None))
         may_skip = not check.is_urgent and self._last_index() - entry.index > CURRENT
         if walk is None or check.round not in (None, 0, walk.index) or (may_skip and self._credit < 0):
-            if not is_spot:
+            if check.round is not None:
                 self.walk = self.finished = None
             return
-        if not is_spot:
+        if check.round is not None:
             self.walk = walk
         spent = sum(walk.round.costs.values())
         walk.slices.append((check.share, self._advance(walk.round, check.share)))
@@ -238,16 +225,14 @@ class Comparison:
             theirs = msgspec.msgpack.decode(logged.slice, type=Slice)
         except msgspec.DecodeError:  # From a later release, or from ``raftadmin apply_log``.
             return
-        different, skipped = compare(own, theirs, type(walk.state))
+        different, skipped = compare(own, theirs, type(walk.round.state))
         walk.is_waiting, self.compared = False, logged.check
         walk.skipped = skipped | walk.skipped
         if different := [name for name in different if name not in walk.skipped]:
             walk.different.update(different)
-            for name in different:
-                filled, within = self.machine.filled, find_owners([name], own)
-                is_filled = find_younger(filled, logged.filled, within) or find_younger(logged.filled, filled, within)
-                self.wrong.add(DEFAULTS if is_filled else name)
-            self._diverge(different, logged.check, self._latest.last_runs, is_rollout=logged.release != self.release)
+            self.other_copies |= (copied := find_other_copies(self.machine.filled, logged.filled, different, own))
+            cause = "a node has filled in a default after an upgrade or a rollback" if copied else ""
+            self.diverge(different, logged.check, cause, is_rollout=logged.release != self.release)
         elif not (walk.different or walk.skipped):
             self.matched = logged.check
         done = {name for name, part in theirs.parts.items() if part.is_last}
@@ -256,41 +241,28 @@ class Comparison:
         self._equal_at |= dict.fromkeys(done - walk.skipped.keys() - walk.different, walk.index)
         if walk is self.walk and len(done) == len(theirs.parts):
             self.walk, self.finished = None, walk
-            if walk.term == entry.term:
-                unequal = find_owners([*walk.different, *walk.skipped], *(each for _, each in walk.slices))
-                adopt(self.machine.filled, logged.filled, entry.index, unequal)
-            found = None if self.interrupted else self.difference
+            if walk.term == entry.term and logged.filled is not None:
+                unequal = find_owners([*walk.different, *walk.skipped], (each for _, each in walk.slices))
+                adopt(self.machine.filled, logged.filled, unequal)
+            found = self.difference
             if found and all(self._equal_at.get(name, 0) > found.last for name in self.wrong) and not walk.different:
                 self.resolve("equal again")
 
-    def _cut(self, index: int, command: str) -> None:
-        self._may_be_finished[index] = not self.is_proposer()
-        self._interrupt(Overrule(index, command), "this node")
-
-    def is_proposer(self) -> bool:
-        """Returns whether this process has proposed the current command. Only it knows what the caller got (G19)."""
-        return self.machine.term in self.led_terms
-
-    def _interrupt(self, found: Overrule, node: str) -> None:
-        self.interrupted[found.index] = found
-        text = f"{node} has interrupted the command {found.command} at entry {found.index}"
+    def _interrupt(self, index: int, command: str, node: str = "this node") -> None:
+        text = f"{node} has interrupted the command {command} at entry {index}"
         self.wrong.add(INTERRUPTION)
-        self._record(Difference(system.unix_time(), (), found.index, found.index, (found.command,), text))
-        self._update_refusal()
+        self._record(Difference(system.unix_time(), (), index, index, (command,), text))
 
-    def _update_refusal(self) -> None:
-        self.is_outrun = any(self._may_be_finished.values())
-        self.machine.refusal = CUT if self.is_outrun and self.needs_repair else ""
-
-    def _diverge(
-        self, fields: Sequence[str], last: int, runs: Mapping[str, int], cause: str = "", *, is_rollout: bool = False
-    ) -> None:
+    def diverge(self, fields: Sequence[str], last: int, cause: str, *, is_rollout: bool = False) -> None:
+        """Records that these fields differ at the entry ``last``."""
+        runs = self._latest.last_runs if self._latest and self._latest.index == last else self.machine.last_runs
         first = min(self._equal_at.get(name, self._origin) for name in fields) + 1
         commands = sorted((name for name in runs if runs[name] >= first), key=runs.__getitem__, reverse=True)
         ran = f"commands: {', '.join(commands)}" if commands else "no commands: a query or a thread may have changed it"
         if first == 1 and not commands:
             ran = "no commands since this node's snapshot"
         cause = "the nodes ran different releases" if is_rollout else cause
+        self.wrong.update(fields)
         subject = f"the field {fields[0]} differs" if len(fields) == 1 else f"the fields {', '.join(fields)} differ"
         text = f"{subject} after entries {min(first, last)} to {last} ({ran}){cause and '; '}{cause}"
         self._record(Difference(system.unix_time(), fields, min(first, last), last, commands, text, is_rollout))

@@ -82,8 +82,8 @@ class StateGuard(Guard):
             outcome = Outcome.NOT_COMPARED if reason else Outcome.EQUAL
         recent = [x for x in comparison.history if x.time > system.unix_time() - HISTORY or not x.resolution]
         is_ready = self._repair.is_tried or not comparison.needs_repair
-        index = walk.index if walk else 0
-        return Findings(outcome, reason, index, self._rounds.progress, recent, comparison.count, is_ready)
+        index, refusal = walk.index if walk else 0, comparison.machine.interruptions.refusal
+        return Findings(outcome, reason, index, self._rounds.progress, recent, comparison.count, is_ready, refusal)
 
     def verify(self) -> None:
         if self._raft.state is not State.LEADER:
@@ -94,7 +94,8 @@ class StateGuard(Guard):
 
     def allow_snapshot(self) -> None:
         if self.comparison.needs_repair:
-            raise DivergedError(f"the state of {self._raft.id} differs from the leader's, and is not repaired yet")
+            text = f"the state of {self._raft.id} differs from the leader's, and is not repaired yet"
+            raise DivergedError(self.comparison.machine.interruptions.refusal or text)
 
     @property
     def snapshots_at_stop(self) -> bool:
@@ -124,7 +125,8 @@ class StateGuard(Guard):
             await self._raft.wait_applied(question.index)
         compared, own = None if comparison.mode == "off" else comparison.compared, comparison.slice_at(question.index)
         wrong, filled = frozenset(comparison.wrong), comparison.machine.filled
-        report = Report(wrong, compared, comparison.matched, comparison.release, own, comparison.is_outrun, filled)
+        is_outrun = bool(comparison.machine.interruptions.refusal)
+        report = Report(wrong, compared, comparison.matched, comparison.release, own, is_outrun, filled)
         return msgspec.msgpack.encode(report)
 
     async def state(self, request: Fetch) -> AsyncIterator[bytes]:

@@ -12,7 +12,7 @@ from pyraft_lite.core.configuration import Server
 from pyraft_lite.core.effects import RoleChanged
 from pyraft_lite.core.errors import NotLeaderError, RaftError, TransferError
 from pyraft_lite.objects.messages import ClusterVersion
-from pyraft_lite.objects.server.checks.comparison import CUT, DEFAULTS, Comparison
+from pyraft_lite.objects.server.checks.comparison import Comparison
 from pyraft_lite.objects.server.checks.peers import RETRY_INTERVAL, Peers, Question, Report
 from pyraft_lite.objects.server.checks.rounds import WITHOUT_COMMAND, Rounds
 from pyraft_lite.objects.server.filled import UNSEEN
@@ -24,13 +24,11 @@ ANSWER_TIMEOUT = 1.0
 STEP_DOWN_TIMEOUT = 2.0
 """Seconds that a leader holds commands while it waits for a successor with its state."""
 
-HANDOVER_TIME = 0.4
-"""Seconds for which it holds them after that. A removal may wait much longer, for a new voter that catches up."""
+MATCH_TIMEOUT = 0.5
+"""The same once it has a successor that matches in all fields that their releases can compare."""
 
-_OUTRUN = (
-    "no node that finished the command answers: start one, or restart this one with a higher --max_command_time; "
-    "if the command never finishes, install a release in which it raises an exception"
-)
+HANDOVER_TIME = 0.4
+"""Seconds for which it holds them after its choice. A removal may wait much longer, for a new voter that catches up."""
 
 logger = logging.getLogger("node")
 
@@ -41,6 +39,7 @@ class Leadership:
     def __init__(self, raft: Raft, comparison: Comparison, peers: Peers, rounds: Rounds):
         self._raft = raft
         self._comparison = comparison
+        self._interruptions = comparison.machine.interruptions
         self._peers = peers
         self._rounds = rounds
         self._confirmed = 0, comparison.machine.version  # A new cluster version may permit the first check.
@@ -51,7 +50,7 @@ class Leadership:
 
     def _role_changed(self, change: RoleChanged) -> None:
         if change.state is State.LEADER:
-            self._comparison.led_terms.add(change.term)
+            self._interruptions.led_terms.add(change.term)
             self.confirm()
 
     @property
@@ -82,17 +81,14 @@ class Leadership:
             RaftError: This node does not lead, or its log accepts no entries. The command has no effect.
         """
         while not self.is_open:
-            await self._wait_confirmed()
-            async with self._stepping_down:
-                pass
-
-    async def _wait_confirmed(self) -> None:
-        while not self.is_confirmed:
             if self._raft.state is not State.LEADER:
                 raise NotLeaderError
-            await asyncio.wait([self.confirm()])
-            if self._error is not None and self._error.had_no_effect:
-                raise self._error.with_traceback(None)
+            if not self.is_confirmed:
+                await asyncio.wait([self.confirm()])
+                if self._error is not None and self._error.had_no_effect:
+                    raise self._error.with_traceback(None)
+            async with self._stepping_down:
+                pass
 
     async def admit_query(self) -> None:
         """Waits until this leader is confirmed. Queries must work on full disks, which accept no check."""
@@ -119,17 +115,17 @@ class Leadership:
 
     async def _decide(self, term: int) -> None:
         raft, comparison = self._raft, self._comparison
-        if not self._is_checked or comparison.has_just_matched(term - 1) or comparison.is_outrun:
+        if not self._is_checked or comparison.has_just_matched(term - 1) or self._interruptions.refusal:
             await raft.read_index()  # Applies the entries of previous leaders, which may change both conditions.
         version = comparison.machine.version
         # After a transfer, the previous leader has just checked this node.
         if (self._is_checked and not comparison.has_just_matched(term - 1)) or comparison.needs_repair:
             # A leader that refuses calls comes here again and again, and must not fill its log.
-            index = raft.applied_index if comparison.is_outrun else await self._rounds.spot_check()
+            index = raft.applied_index if self._interruptions.refusal else await self._rounds.spot_check()
             if fields := next(comparison.look_again(is_spot=True), None):
                 comparison.diverge(fields, index, WITHOUT_COMMAND)
             reports = await self._collect_reports(index)
-            richer = [server for server in reports if comparison.weigh(reports[server]) > 0]
+            richer = [server for server in reports if self._is_richer(reports[server])]
             if raft.term != term or (richer and await self._yield_to(richer[0])):
                 return
             if comparison.difference is None and (fields := self._find_outvoted(index, reports)):
@@ -156,13 +152,17 @@ class Leadership:
                 opponents -= not opposes
                 has_ally |= counts and not opposes
                 is_decided = counts if differs else has_ally and opponents < self._majority
-                if (is_decided and not needs_all) or (report is not None and comparison.weigh(report) > 0):
+                if (is_decided and not needs_all) or (report is not None and self._is_richer(report)):
                     break
         return reports
 
+    def _is_richer(self, report: Report) -> bool:
+        """Returns whether a node has data where this one has only a default that no client has seen."""
+        return self._comparison.is_guarded(report) and not self._comparison.guards_against(report)
+
     def _counts(self, report: Report) -> bool:
         """Returns whether a node has a say about this leader's state."""
-        return not report.differs and self._comparison.weigh(report) >= 0
+        return not report.differs and not self._comparison.guards_against(report)
 
     @property
     def _majority(self) -> int:
@@ -194,28 +194,28 @@ class Leadership:
         Raises:
             NotLeaderError: This state must not be kept, since it may lack a part of an acknowledged command.
         """
-        comparison = self._comparison
+        comparison, refusal = self._comparison, self._interruptions.refusal
         assert comparison.difference is not None
         better = [
             server
             for server, report in sorted(reports.items(), key=lambda each: len(each[1].wrong))
             if not report.is_outrun
-            and (comparison.is_outrun or (report.wrong < comparison.wrong and comparison.weigh(report) >= 0))
+            and (refusal or (report.wrong < comparison.wrong and not comparison.guards_against(report)))
         ]
         if better:
             await self._yield_to(better[0])
             return False
-        if comparison.is_outrun:
-            if comparison.difference.obstacle != _OUTRUN:
-                logger.error("%s; %s", CUT, _OUTRUN)
-            comparison.difference.obstacle, comparison.difference.is_rollout = _OUTRUN, False
-            raise NotLeaderError(f"{CUT}; {_OUTRUN}")  # Clients retry, since such a node may soon answer.
-        # Defaults overwrite no data, so they need no majority.
-        if len(reports) + 1 < self._majority and comparison.wrong != {DEFAULTS}:
+        if refusal:
+            if comparison.difference.obstacle != refusal:
+                comparison.difference.obstacle = refusal
+                logger.error("%s", refusal)
+            raise NotLeaderError(refusal)  # Clients retry, since a node that has finished the command may soon answer.
+        # A different copy of a field overwrites no data, so it needs no majority.
+        if len(reports) + 1 < self._majority and comparison.wrong != comparison.other_copies:
             return False
-        for each in [*comparison.interrupted.values()]:
+        for each in [*self._interruptions.found.values()]:
             await self._raft.apply(msgspec.msgpack.encode(each))
-        comparison.reset("kept as the leader's state, since no node that answers has a better one")
+        comparison.reset("kept, since this node leads and knows no better state; the other nodes adopt it")
         self._raft.supervise("storing the leader's state", self._store())
         return True
 
@@ -256,18 +256,24 @@ class Leadership:
     async def _choose(self, candidates: list[Server]) -> str:
         """Returns the id of the candidate whose state is closest to this node's; "" if none answers in time."""
         reports: dict[Server, Report] = {}
+
+        def note(server: Server, report: Report) -> bool:
+            reports[server] = report
+            return self._may_succeed(report)
+
         with suppress(TimeoutError, RaftError):  # For example a full disk. The next leader's own check remains.
             if self._raft.stop_requested_at == inf:  # A node that stops has no time for its backlog.
                 await self._raft.read_index()
-            async with asyncio.timeout(STEP_DOWN_TIMEOUT), self._rounds.lock:
+            async with asyncio.timeout(STEP_DOWN_TIMEOUT) as limit, self._rounds.lock:
                 check = await self._rounds.spot_check()
                 question = Question(await self._rounds.publish(check), is_urgent=True)
-                async with self._peers.ask_all(candidates, question, STEP_DOWN_TIMEOUT, self._may_succeed) as answers:
+                async with self._peers.ask_all(candidates, question, STEP_DOWN_TIMEOUT, note) as answers:
                     async for server, report in answers:
                         if report is not None and not report.differs and report.matched >= check:
                             return server.id
                         if report is not None:
-                            reports[server] = report
+                            soon = asyncio.get_running_loop().time() + MATCH_TIMEOUT
+                            limit.reschedule(min(limit.when() or inf, soon))
         if fit := [server for server in reports if self._may_succeed(reports[server])]:
             return fit[0].id
         if reports:
@@ -277,4 +283,4 @@ class Leadership:
         return ""
 
     def _may_succeed(self, report: Report) -> bool:
-        return not report.differs or self._comparison.weigh(report) > 0
+        return not report.differs or self._comparison.is_guarded(report)

@@ -41,9 +41,10 @@ class Report(msgspec.Struct, array_like=True, frozen=True):
     """The response of ``Compare``.
 
     Attributes:
-        wrong, compared, matched, release, is_outrun: See ``Comparison``. Without checks, ``compared`` is None.
+        wrong, compared, matched, release: See ``Comparison``. Without checks, ``compared`` is None.
         slice: The node's digests, if the entry is a check that it has computed.
-        filled: See ``ObjectMachine``.
+        is_outrun: The node has interrupted a command that may have been acknowledged.
+        filled: See ``ObjectMachine``. None from release 0.12.0.
     """
 
     wrong: frozenset[str]
@@ -52,7 +53,7 @@ class Report(msgspec.Struct, array_like=True, frozen=True):
     release: int
     slice: Slice | None
     is_outrun: bool = False
-    filled: Filled = {}
+    filled: Filled | None = None
 
     @property
     def differs(self) -> bool:
@@ -109,30 +110,23 @@ class Peers:
         servers: Sequence[Server],
         question: Question,
         timeout: float,
-        is_final: Callable[[Report], bool] = lambda _: True,
+        is_final: Callable[[Server, Report], bool] = lambda *_: True,
     ) -> AsyncIterator[AsyncIterator[Answer]]:
         """Yields the answers as they arrive, so that a dead node delays no decision that does not depend on it.
 
         A node is asked again until its report ``is_final``, or it gives none.
         """
-        arrived: asyncio.Queue[Answer | None] = asyncio.Queue()
+        arrived: asyncio.Queue[Answer] = asyncio.Queue()
 
         async def ask(server: Server) -> None:
             self._raft.tell_commit(server.id)
-            while (report := await self.ask(server.address, question, timeout)) and not is_final(report):
-                arrived.put_nowait((server, report))
+            while (report := await self.ask(server.address, question, timeout)) and not is_final(server, report):
                 await asyncio.sleep(RETRY_INTERVAL)
             arrived.put_nowait((server, report))
-            arrived.put_nowait(None)
-
-        async def answers() -> AsyncIterator[Answer]:
-            for _ in servers:
-                while answer := await arrived.get():
-                    yield answer
 
         calls = [self._raft.supervise("comparing states", ask(server)) for server in servers]
         try:
-            yield answers()
+            yield (await arrived.get() for _ in servers)
         finally:
             for call in calls:
                 call.cancel()

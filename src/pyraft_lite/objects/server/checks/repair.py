@@ -20,7 +20,7 @@ from pyraft_lite.core.messages import SnapshotMeta
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.server.checks.comparison import Comparison
 from pyraft_lite.objects.server.checks.peers import Fetch, Peers
-from pyraft_lite.objects.server.filled import UNSEEN, find_younger
+from pyraft_lite.objects.server.filled import Filled, find_guarded
 from pyraft_lite.runtime import Raft, State
 from pyraft_lite.runtime.fsm import FSMSnapshot, Sink
 from pyraft_lite.runtime.guard import Difference, Replacement
@@ -36,9 +36,10 @@ MIN_BACKOFF, MAX_BACKOFF = 1.0, 16.0
 BACKOFF_FACTOR = 30
 """For each follower, the backoff is at least so many times the duration of a snapshot, which delays the source."""
 
-_RELEASE_LACKS = "which the leader's release lacks: finish the upgrade, or roll it back"
-_LEADER_HAS_FILLED = (
-    "where the leader has defaults: to use these values, transfer leadership to {}; otherwise replace it"
+_RELEASE_LACKS = "the leader's release lacks {0}, so {1} keeps its state: finish the upgrade, or roll it back"
+_OTHER_COPY = (
+    "{1} has values in {0} that the leader lacks: to recover them, transfer leadership to {1}; "
+    "replacing a node discards its values"
 )
 
 logger = logging.getLogger("node")
@@ -67,6 +68,7 @@ class Repair:
         self.is_tried = False
         self._failed_at = -inf
         self._saved: Difference | None = None
+        self._kept: Difference | None = None  # No passing error may hide that a repair would erase data.
         self._is_due = asyncio.Event()
         self._skips_backoff = asyncio.Event()
         comparison.on_difference = partial(asyncio.get_running_loop().call_soon_threadsafe, self._is_due.set)
@@ -108,7 +110,7 @@ class Repair:
             self.is_tried |= difference.is_rollout
             self._failed_at = system.monotonic()
             logger.warning("could not repair the state of this node: %s", error)
-            if not difference.resolution:
+            if not difference.resolution and difference is not self._kept:
                 difference.obstacle = f"its repair failed, and will be retried: {error}"
 
     async def _save_own_state(self) -> bool:
@@ -140,10 +142,7 @@ class Repair:
             contents, codec = await asyncio.to_thread(machine.load, data)
         except Exception as error:  # The application's code runs, such as ``__post_init__``.
             raise RaftError(f"cannot restore the state of {name}: {error}") from error
-        if (lost := find_younger(contents.filled, machine.filled)) and (difference := self._comparison.difference):
-            self.is_tried, difference.is_rollout = True, all(contents.filled[each] == UNSEEN for each in lost)
-            advice = _RELEASE_LACKS if difference.is_rollout else _LEADER_HAS_FILLED
-            raise RaftError(f"it would erase {', '.join(lost)}, {advice.format(raft.id)}")
+        await self._check_loss(contents.filled, codec.filled)
 
         def install() -> None:
             self._comparison.resolve(f"repaired with the state of {name}")
@@ -152,6 +151,21 @@ class Repair:
             self.is_tried = True
 
         return Replacement(index, install, _Fetched(data))
+
+    async def _check_loss(self, filled: Filled, lacking: set[str]) -> None:
+        """Raises a RaftError if a state with these copies, whose release lacks these fields, would erase data."""
+        comparison, machine = self._comparison, self._comparison.machine
+        # Half a command is worth less than any copy that the leader has.
+        lost = [x for x in find_guarded(machine.filled, filled) if x in lacking or not machine.interruptions.found]
+        # A copy without values can go, unless it may have caused a difference in other fields.
+        if lost and not (comparison.other_copies and comparison.wrong != comparison.other_copies):
+            await self._raft.freeze()
+            lost = [name for name in lost if name in machine.codec.valued]
+        if lost and (difference := comparison.difference):
+            self.is_tried, difference.is_rollout = True, lacking.issuperset(lost)
+            advice = (_RELEASE_LACKS if difference.is_rollout else _OTHER_COPY).format(", ".join(lost), self._raft.id)
+            self._kept, difference.obstacle = difference, advice
+            raise RaftError(advice)
 
 
 async def _wait(event: asyncio.Event, seconds: float) -> None:
