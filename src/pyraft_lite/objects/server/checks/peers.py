@@ -120,8 +120,10 @@ class Peers:
 
         async def ask(server: Server) -> None:
             self._raft.tell_commit(server.id)
-            while (report := await self.ask(server.address, question, timeout)) and not is_final(server, report):
+            report = await self.ask(server.address, question, timeout)
+            while report is not None and not is_final(server, report):
                 await asyncio.sleep(RETRY_INTERVAL)
+                report = await self.ask(server.address, question, timeout)
             arrived.put_nowait((server, report))
 
         calls = [self._raft.supervise("comparing states", ask(server)) for server in servers]
