@@ -146,4 +146,4 @@ with open({str(file)!r}, "wb") as sink:
     restored = ObjectMachine(Till)
     with file.open("rb") as source:
         restored.restore(source)
-    assert restored.filled == {"payments": 7}
+    assert restored.filled["payments"] == 7

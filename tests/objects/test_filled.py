@@ -2,7 +2,7 @@
 
 import pytest
 
-from pyraft_lite.objects.server.filled import UNSEEN
+from pyraft_lite.objects.server.filled import UNSEEN, without_others
 from tests.objects.test_new_versions import TASK
 from tests.objects.test_rollback import HEADS, _module, run, save, start, with_jobs  # noqa: F401
 
@@ -28,9 +28,9 @@ def test_a_filled_field_is_remembered(kind):
     machine = start(old)
     run("state.kept = [Job(name=1)]" if "Job" in name else "", machine)
     snapshot = save(machine)
-    assert start(old, snapshot).filled == {}
+    assert without_others(start(old, snapshot).filled) == {}
     upgraded = start(new, snapshot)
-    assert upgraded.filled == {name: UNSEEN}
+    assert without_others(upgraded.filled) == {name: UNSEEN}
     upgraded.filled[name] = 7
     restarted = start(new, save(upgraded))
-    assert (restarted.filled, restarted._timers) == ({name: 7}, {})
+    assert (without_others(restarted.filled), restarted._timers) == ({name: 7}, {})

@@ -308,6 +308,43 @@ def test_a_field_that_no_client_has_seen_does_not_prevent_a_repair(is_killed):
     roll_out(tell, "add a field", changes_command=True)
 
 
+def test_a_node_that_replays_records_with_a_new_field_has_no_copy_to_keep():
+    async def tell(world, operator):
+        last = world.followers[0]
+        for state in states(world):
+            state.rows.clear()  # As in a queue that is empty at the time of the snapshot.
+        await operator.shop.count_tags()
+        await asyncio.sleep(2)
+        await operator.install("old", last)
+        await operator.shop.sell(2)
+        others = [each for each in world.machines if each is not last]
+        await operator.install("new", *others)
+        await operator.lead(next(each for each in others if each is not world.leader))
+        await operator.shop.sell(3)
+        await asyncio.sleep(2)
+        last.kill()
+        operator.start("new", last)
+        await asyncio.sleep(2)
+        await converge_to(world, {*world.leader.fsm.state.facts()})
+
+    roll_out(tell, "add a field to a record")
+
+
+@pytest.mark.parametrize("change", REMOVALS)
+def test_a_node_guards_the_fields_of_its_snapshot_after_a_restart(change):
+    async def tell(world, operator):
+        canary, restarted = world.followers
+        await operator.install("new", canary)
+        await operator.lead(canary)
+        await operator.install("old", restarted)
+        await operator.shop.sell(2)
+        await asyncio.sleep(3)
+        assert restarted.differences
+        assert not operator.lacking(restarted)
+
+    roll_out(tell, change, changes_command=True)
+
+
 def test_nodes_that_filled_a_field_at_different_times_repair_it_later():
     async def tell(world, operator):
         first, second, last = world.machines

@@ -26,6 +26,7 @@ class StateCodec:
 
     Attributes:
         filled: The fields that got their defaults in the last decoded object; see :class:`Decoder`.
+        present: All fields of that object and of its records, as far as its marks name their classes.
         valued: The fields that held more than their defaults in the last object that was encoded with marks.
 
     Raises:
@@ -40,6 +41,7 @@ class StateCodec:
         self._sizes = {name: _sizes_of(value) for name, value in self._made.items()}
         self._constants = self._encode_constants()
         self.filled: set[str] = set()
+        self.present: set[str] = set()
         self.valued: set[str] = set()
 
     def encode(self, state: Base, check: Callable[[], object] = bool, *, marks: bool = False) -> tuple[bytes, ...]:
@@ -96,6 +98,8 @@ class StateCodec:
             object.__delattr__(state, name)
         attributes = new.keys() - fields_of(self._kind).keys()
         marked = self._decode_marks(parts[-1], attributes, home_of(self._kind, writers, ())) if marks else {}
+        records = marked.keys() - {self._kind}
+        self.present = {*new, *(f"{kind.__qualname__}.{name}" for kind in records for name in fields_of(kind))}
         self.filled = set()
         try:
             Decoder(self._names, parts, state, marked, writers, self.filled).decode()

@@ -13,12 +13,13 @@ from typing import TypeAlias
 from pyraft_lite.objects.codec.digests import Slice
 
 Filled: TypeAlias = dict[str, int]
-"""The id of each field's copy. Those with 0 are not listed."""
+"""The id of each field's copy. Those that are not listed have the id of ``OTHERS``, or else 0."""
 
 UNSEEN = -1
 
 OTHERS = "*"
-"""Stands for all unlisted fields of a new object, which merely reconstructs the state while it catches up."""
+"""Stands for the fields that the node's snapshot did not cover, since it had none, or no instance of their class. The
+node only reconstructs them from the log, until it meets a leader with its own release."""
 
 _PREFIX = "(filled) "
 
@@ -53,7 +54,7 @@ def mark_seen(own: Filled, leaders: Filled, index: int, *, is_member: bool) -> N
     Args:
         is_member: This node had joined the cluster by then, so its unlisted fields count as seen.
     """
-    unseen = [name for name in _names(leaders, {}) if _id_of(own, name) == UNSEEN]
+    unseen = [name for name in leaders if _id_of(own, name) == UNSEEN]
     own |= {name: index if leaders[name] == UNSEEN else UNSEEN for name in unseen}
     if is_member:
         own.pop(OTHERS, None)
@@ -64,13 +65,16 @@ def adopt(own: Filled, leaders: Filled, unequal: Collection[str]) -> None:
     for name in _names(own, leaders):
         if _owner_of(name) not in unequal and leaders.get(name) != UNSEEN:
             own[name] = leaders.get(name, 0)
-            if not own[name]:
-                del own[name]
+
+
+def with_others(stored: Filled, present: Iterable[str]) -> Filled:
+    """Returns the ids of a state that was just decoded, given the stored ones and the fields that it has."""
+    return {OTHERS: UNSEEN} | dict.fromkeys(present, 0) | stored
 
 
 def without_others(filled: Filled) -> Filled:
     """Returns a copy for a snapshot or the log, where the unlisted fields count as seen."""
-    return {name: filled[name] for name in _names(filled, {})}
+    return {name: filled[name] for name in _names(filled, {}) if filled[name]}
 
 
 def join_timers(timers: Mapping[str, int], filled: Filled) -> dict[str, int]:

@@ -41,7 +41,7 @@ from pyraft_lite.objects.messages import (
     decode_response,
 )
 from pyraft_lite.objects.methods import Method, methods_of
-from pyraft_lite.objects.server.filled import OTHERS, UNSEEN, Filled
+from pyraft_lite.objects.server.filled import with_others
 from pyraft_lite.objects.server.idempotency import IdempotencyKeys
 from pyraft_lite.objects.server.interruptions import Interruptions
 from pyraft_lite.objects.server.legacy import Announcement, add_tag, to_member
@@ -85,7 +85,7 @@ class ObjectMachine:
         members: The latest announcement of each node, by id.
         keys: The idempotency keys.
         state: The object.
-        filled: Its fields that were filled with their defaults.
+        filled: The ids of its copies of fields; see ``filled.py``.
         interruptions: Its interrupted commands.
         replays_to: The end of the log when the node started.
         version: The cluster version in effect.
@@ -125,7 +125,7 @@ class ObjectMachine:
         self.on_interrupt: Callable[[int, str], None] = lambda index, command: None
         self.on_restore: Callable[[], None] = lambda: None
         state = kind()
-        self._install(Contents(version, 0.0, {}, {}, {}, None, state, {OTHERS: UNSEEN}), StateCodec(state))
+        self._install(Contents(version, 0.0, {}, {}, {}, None, state, {}), StateCodec(state))
         state.log = _log(0, 0.0)
 
     def _note_interruption(self, command: str) -> None:
@@ -303,7 +303,7 @@ class ObjectMachine:
         self.version, self.members, self._timers = found.version, found.members, found.timers
         self._time, self._time_from = found.time, system.monotonic()
         self.state: Base = found.state
-        self.filled: Filled = found.filled
+        self.filled = with_others(found.filled, codec.present)
         self._sessions: Sessions = Sessions(found.sessions)
         self.keys: IdempotencyKeys = IdempotencyKeys(found.keys)
         self.on_restore()

@@ -15,7 +15,7 @@ from pyraft_lite.objects.messages import ClusterVersion
 from pyraft_lite.objects.server.checks.comparison import Comparison
 from pyraft_lite.objects.server.checks.peers import RETRY_INTERVAL, Peers, Question, Report
 from pyraft_lite.objects.server.checks.rounds import WITHOUT_COMMAND, Rounds
-from pyraft_lite.objects.server.filled import UNSEEN
+from pyraft_lite.objects.server.filled import UNSEEN, without_others
 from pyraft_lite.runtime import Raft, State
 
 ANSWER_TIMEOUT = 1.0
@@ -142,7 +142,7 @@ class Leadership:
         timeout = STEP_DOWN_TIMEOUT if differs else ANSWER_TIMEOUT
         opponents = len(self._peers.voters)  # The nodes that may still agree against this one.
         has_ally = False
-        needs_all = UNSEEN in comparison.machine.filled.values()  # Any one voter may have the data.
+        needs_all = UNSEEN in without_others(comparison.machine.filled).values()  # Any one voter may have the data.
         async with self._peers.ask_all(self._peers.voters, Question(index), timeout) as answers:
             async for server, report in answers:
                 if report is not None:
