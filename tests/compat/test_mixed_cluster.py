@@ -19,6 +19,8 @@ from tests.docs.walk_through import ROOT
 from tests.objects import diverging_shop
 from tests.objects.test_checks import verified_states
 
+PATIENT = tuple(f"--{name}_timeout=2s" for name in ("heartbeat", "election", "leader_lease"))
+
 
 @pytest.fixture
 def old_sources(tmp_path):
@@ -111,10 +113,22 @@ def test_adding_a_base_is_a_rolling_upgrade(tmp_path, old_sources):
         assert (shop.count(Payment(1)), shop.count(Payment(2))) == (1, 3)
 
 
+def test_a_long_command_that_0_11_acknowledged_finishes_in_the_upgrade(tmp_path, old_sources):
+    kind = diverging_shop.Shop
+    cluster = MixedCluster(tmp_path / "nodes", old_sources, kind)
+    cluster.flags += PATIENT
+    with cluster, kind.connect(cluster.addresses, 30) as shop:
+        assert shop.migrate() == 60
+        cluster.flags += ("--max_command_time=50ms",)
+        for name in cluster.nodes:
+            cluster.upgrade(name)
+        assert verified_states(cluster) == [([], 60)] * 2
+
+
 def test_transfers_and_repairs_work_in_both_directions_with_0_12(tmp_path):
     kind, orders = diverging_shop.Shop, []
     cluster = MixedCluster(tmp_path / "nodes", sources_of("053da39", tmp_path), kind)
-    cluster.flags += tuple(f"--{name}_timeout=2s" for name in ("heartbeat", "election", "leader_lease"))
+    cluster.flags += PATIENT
     with cluster, kind.connect(cluster.addresses, 30) as shop:
         cluster.upgrade("b")
         verified_states(cluster)
