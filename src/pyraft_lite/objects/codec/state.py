@@ -63,7 +63,8 @@ class StateCodec:
             parts = Encoder(self._names, check, marks=marks, valued=valued).encode_root(state, attributes)
         except (TypeError, RecursionError) as error:
             raise TypeError(f"{find_path(self._names, state, attributes)}: {error}") from None
-        self.valued = valued
+        if marks:
+            self.valued = valued
         self._check_made(state, parts)
         return parts
 

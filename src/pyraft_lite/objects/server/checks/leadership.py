@@ -143,7 +143,7 @@ class Leadership:
         opponents = len(self._peers.voters)  # The nodes that may still agree against this one.
         has_ally = False
         needs_all = UNSEEN in without_others(comparison.machine.filled).values()  # Any one voter may have the data.
-        async with self._peers.ask_all(self._peers.voters, Question(index), timeout) as answers:
+        async with self._peers.ask_all(self._peers.voters, Question(index), timeout, lambda *_: True) as answers:
             async for server, report in answers:
                 if report is not None:
                     reports[server] = report

@@ -106,11 +106,7 @@ class Peers:
 
     @asynccontextmanager
     async def ask_all(
-        self,
-        servers: Sequence[Server],
-        question: Question,
-        timeout: float,
-        is_final: Callable[[Server, Report], bool] = lambda *_: True,
+        self, servers: Sequence[Server], question: Question, timeout: float, is_final: Callable[[Server, Report], bool]
     ) -> AsyncIterator[AsyncIterator[Answer]]:
         """Yields the answers as they arrive, so that a dead node delays no decision that does not depend on it.
 
