@@ -93,8 +93,9 @@ async def add_words(
                 loop = asyncio.get_running_loop()
 
                 def interrupt(number: int, _: object) -> None:
-                    if number == signal.SIGINT:  # A second Ctrl-C does not wait for responses.
-                        signal.signal(number, signal.default_int_handler)
+                    # A second Ctrl-C does not wait for responses. A second SIGTERM, as from `timeout`, must be ignored
+                    # by the system, since Python removes its own handlers while it exits.
+                    signal.signal(number, signal.default_int_handler if number == signal.SIGINT else signal.SIG_IGN)
                     if not loop.is_closed():  # Else the load has ended, and its results are being printed.
                         loop.call_soon_threadsafe(load.stop)
 

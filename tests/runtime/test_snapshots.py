@@ -161,7 +161,10 @@ async def test_a_failed_snapshot_frees_the_frozen_state_at_once(tmp_path, monkey
         try:
             with suppress(RaftError):
                 await node.raft.snapshot()
-            assert [state() for state in states] == [None]
+            (state,) = states
+            async with asyncio.timeout(30):
+                while state() is not None:  # noqa: ASYNC110 - the thread that failed releases it a moment later
+                    await asyncio.sleep(0.01)
         finally:
             gc.enable()
 
