@@ -17,6 +17,7 @@ import click
 
 from bench import chart
 from bench.base import extract, on_sources
+from bench.busy import EmbeddedCluster, ServedCluster, busy
 from bench.calls import reads, streamed, unary
 from bench.classes import CounterCluster, SyncObjCluster, class_failover, classes
 from bench.clusters import ROOT, BenchCluster, EtcdCluster, GoCluster
@@ -46,6 +47,7 @@ WORKLOADS: dict[str, tuple[Workload, Sequence[Any]]] = {
     "classes": (classes, [CounterCluster, SyncObjCluster]),
     "class-failover": (class_failover, [CounterCluster, SyncObjCluster]),
     "records": (records, [ObjectCluster]),
+    "busy": (busy, [ServedCluster, EmbeddedCluster]),
 }
 
 COMPARABLE = ("unary", "streamed", "reads", "classes")

@@ -23,7 +23,7 @@ CRASH_EVERY = 25
 class UnrecordedClient(ObjectClient):
     """Keeps its calls out of ``check_linearizability``, which cannot check commands that use ``self.log``."""
 
-    call = ObjectClient.call
+    respond = ObjectClient.respond
 
 
 class Contenders:

@@ -5,7 +5,7 @@ import weakref
 
 import pytest
 
-from pyraft_lite.runtime.daemon_pool import DaemonPool
+from pyraft_lite.program.daemon_pool import DaemonPool
 
 
 def test_calls_run_concurrently_and_shutdown_joins_the_threads():

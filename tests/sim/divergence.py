@@ -19,7 +19,6 @@ from pyraft_lite.testing.world.machines import Machine
 from tests.sim import depot as depot_module
 from tests.sim.depot import Corrected, Depot, Extended
 from tests.sim.ledger import check_no_alarm, no_traceback
-from tests.sim.stories.harness import changed
 
 MISTAKES = ("random", "set order", "release", "query", "interruption")
 
@@ -40,7 +39,7 @@ def run_depot(seed: int, only: Collection[int] | None = None, mistakes: Collecti
     """
     simulation = DepotSimulation(seed, only, mistakes)
     newest = Corrected.Depot if "release" in simulation.mistakes else Extended.Depot
-    programs = [changed(partial(serving.run, each), apply_on_loop=True) for each in (Depot, newest)]
+    programs = [partial(serving.run, each) for each in (Depot, newest)]
     with no_traceback(), patch.object(depot_module, "FINISHING", simulation.finishing):
         world = play(simulation.run, programs, simulation.size, seed)
     for error in world.loop.errors:

@@ -6,12 +6,14 @@ from io import BytesIO
 from random import Random
 from typing import Any
 
+import msgspec
 import pytest
 
 from examples.counter import Counter
 from examples.jobs import JobQueue
 from pyraft_lite import CommandError
 from pyraft_lite.objects.client.calls import ObjectClient
+from pyraft_lite.objects.messages import ExactResponse
 from pyraft_lite.objects.server.checks.leadership import Leadership
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.sim import Violation
@@ -117,15 +119,15 @@ def test_a_command_is_found_though_the_state_changes_at_a_restart(monkeypatch: p
 
 
 async def test_a_lost_command_is_not_linearizable(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def return_one(*_: Any) -> int:
-        return 1
+    async def return_one(*_: Any) -> ExactResponse:
+        return ExactResponse(msgspec.Raw(msgspec.msgpack.encode(1)))
 
     async def add(times: int) -> None:
         with check_linearizability(Counter):
             for _ in range(times):
                 await counter.add()
 
-    monkeypatch.setattr(ObjectClient, "call", return_one)
+    monkeypatch.setattr(ObjectClient, "respond", return_one)
     async with Counter.connect("localhost:1") as counter:
         await add(1)
         with pytest.raises(AssertionError, match=r"not linearizable: on 'Counter', after 1 operations.*add\("):

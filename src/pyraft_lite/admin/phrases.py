@@ -6,6 +6,4 @@ CANNOT_JOIN = "cannot join the cluster"
 IDLE_STEPS = ADD_IT, REMOVED = "add it to its cluster", "removed from the cluster"
 """The steps of nodes that are no members, and do not try to join."""
 
-IF_BLOCKED = (
-    'if its log ends in "is slow and blocks this node", a restart does not help: see the runbook "Poison command"'
-)
+IF_BLOCKED = 'if its process is busy but does not answer, a restart may not help: see the runbook "Poison command"'

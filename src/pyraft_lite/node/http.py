@@ -187,6 +187,8 @@ class HttpServer:
         raft = self._raft
         if raft.state is State.SHUTDOWN:
             return _SHUT_DOWN
+        if raft.application and (busy := raft.application.busy()) and busy.is_stuck:
+            return f"is stuck: it {busy}"
         if (findings := raft.guard.findings()) and not findings.is_ready:
             reason = findings.differences[-1].text if findings.differences else findings.reason
             return f"has diverged, and is not repaired yet: {escape_control(reason)}"

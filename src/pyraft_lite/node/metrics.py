@@ -166,6 +166,8 @@ def _application_metrics(application: Application) -> Iterator[Metric]:
     ):
         rows = ((method, calls.kind, getattr(calls, attribute)) for method, calls in application.calls.items())
         yield _labelled(CounterMetricFamily, name, text, ["method", "kind"], rows)
+    busy, text = application.busy(), "How long the current call has run, if at least a second; otherwise 0."
+    yield GaugeMetricFamily("raft_busy_seconds", text, busy.seconds if busy else 0)
     keys, limit = application.key_usage()
     yield GaugeMetricFamily("raft_idempotency_keys", "Idempotency keys that the node keeps.", keys)
     yield GaugeMetricFamily("raft_idempotency_keys_limit", "Maximum number of idempotency keys.", limit)

@@ -6,8 +6,9 @@ from contextlib import AsyncExitStack, ExitStack
 from threading import Lock
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
+from pyraft_lite.objects.client.interface import Client
 from pyraft_lite.objects.client.proxy import make_proxy
-from pyraft_lite.objects.client.threads import AwaitedCalls, BlockingCalls, Client, LoopThread
+from pyraft_lite.objects.client.threads import AwaitedCalls, BlockingCalls, LoopThread
 
 S = TypeVar("S")
 

@@ -9,7 +9,7 @@ import grpc
 import msgspec
 
 from grpc_lite.status import CallError
-from pyraft_lite.core.errors import RaftError
+from pyraft_lite.core.errors import RaftError, ShutdownError
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.client.calls import ObjectClient
@@ -18,7 +18,7 @@ from pyraft_lite.objects.client.proxy import make_proxy
 from pyraft_lite.objects.client.threads import AwaitedCalls, LoopThread
 from pyraft_lite.objects.keywords import Duration, Work, to_seconds
 from pyraft_lite.objects.leader_work import LeaderWork
-from pyraft_lite.objects.messages import decode_response
+from pyraft_lite.objects.messages import ExactResponse, decode_response
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.server.local_queries import LocalQueries
 from pyraft_lite.objects.server.service import status_of
@@ -44,9 +44,9 @@ class NodeClient(ObjectClient):
 
     async def __aenter__(self) -> Self:
         async with AsyncExitStack() as starting:
-            self._node, self._service = await starting.enter_async_context(serving(self._kind, self._options))
+            self._node, self._service = await starting.enter_async_context(serving(self.kind, self._options))
             self._running = asyncio.create_task(self._node.run())
-            self.local_queries = LocalQueries(self._kind, self._service.machine, self._node.raft)
+            self.local_queries = LocalQueries(self.kind, self._service.machine, self._node.raft)
             self._running.add_done_callback(lambda _: setattr(self.local_queries, "is_open", False))
             serves = asyncio.create_task(self._node.is_serving.wait())
             await asyncio.wait((self._running, serves), return_when=asyncio.FIRST_COMPLETED)
@@ -57,7 +57,7 @@ class NodeClient(ObjectClient):
             await self._connect()
             starting.push_async_callback(super().__aexit__)
             if self._work is not None:
-                connected = make_proxy(self._kind, AwaitedCalls(self, LoopThread.current()))
+                connected = make_proxy(self.kind, AwaitedCalls(self, LoopThread.current()))
                 self._work.start(self._node.raft, self._service.leadership, connected)
                 # The work finishes first, so that its cleanup can make calls, and precedes the next leader's work.
                 self._node.before_stop = starting.push_async_callback(self._work.stop)
@@ -85,8 +85,10 @@ class NodeClient(ObjectClient):
 
     def _check_running(self) -> None:
         if self._running.done():
-            reason = self._node.raft.failure or "shut down"
-            raise RuntimeError(f"the node of {self._kind.__name__} has stopped: {reason}")
+            raise self._stopped()
+
+    def _stopped(self) -> RuntimeError:
+        return RuntimeError(f"the node of {self.kind.__name__} has stopped: {self._node.raft.failure or 'shut down'}")
 
     async def ready(self, timeout: float) -> None:
         try:
@@ -95,22 +97,28 @@ class NodeClient(ObjectClient):
             self._check_running()
             raise
 
-    async def call(self, method: Method, arguments: bytes, key: Key | None = None) -> Any:
+    async def respond(self, method: Method, arguments: bytes, key: Key | None = None) -> ExactResponse:
         if os.getpid() != self._connected_in:  # A fork's copy of the state is not updated.
-            return await super().call(method, arguments, key)
+            return await super().respond(method, arguments, key)
         self._check_running()
-        if method.is_local and not self._service.machine.interruptions.refusal:
-            response = self._service.machine.query(method, msgspec.Raw(arguments), self._node.raft.applied_index)
-            return method.result_of(self._kind, decode_response(response))
-        if not method.is_command:
-            return await super().call(method, arguments, key)
-        try:
-            result = await super().call(method, arguments, key)
-        except Exception:  # The command may have changed the state before it raised.
+        if method.is_local and (found := await self._query_locally(method, arguments)):
+            return decode_response(found)
+        response = await super().respond(method, arguments, key)
+        if method.is_command:
             await self._catch_up()
-            raise
-        await self._catch_up()
-        return result
+        return response
+
+    async def _query_locally(self, method: Method, arguments: bytes) -> bytes | None:
+        """Returns the response from this node's state; None if that must not be served."""
+        machine = self._service.machine
+        try:
+            await machine.state_thread.wait_turn(is_patient=True)
+        except ShutdownError:
+            raise self._stopped() from None
+        if machine.interruptions.refusal:
+            return None
+        applied = self._node.raft.applied_index
+        return await machine.state_thread.begin(machine.query, method, msgspec.Raw(arguments), applied)
 
     async def _catch_up(self) -> None:
         """Waits until local queries see this program's commands, unless the node is cut off from the leader (G4)."""

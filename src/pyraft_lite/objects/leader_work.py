@@ -12,9 +12,9 @@ from pyraft_lite.objects.client.contexts import CALL_TIMEOUT, IDEMPOTENCY_KEY
 from pyraft_lite.objects.client.threads import LoopThread
 from pyraft_lite.objects.keywords import Work
 from pyraft_lite.objects.server.checks.leadership import Leadership
+from pyraft_lite.program.daemon_pool import DaemonPool
 from pyraft_lite.runtime import Raft
 from pyraft_lite.runtime.api import MethodCalls
-from pyraft_lite.runtime.daemon_pool import DaemonPool
 
 GRACE_PERIOD = 2.0
 """Seconds that cancelled work has for its cleanup. A stopping node needs the rest of its time for a snapshot."""

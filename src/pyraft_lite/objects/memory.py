@@ -5,7 +5,7 @@ from collections.abc import AsyncGenerator, Callable
 from os import PathLike
 from os.path import expanduser
 from pathlib import Path
-from typing import Any, Self
+from typing import Self
 
 import msgspec
 
@@ -13,14 +13,15 @@ from pyraft_lite.core.entry import NANOSECONDS, Entry, EntryType
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.client.contexts import Key, key_for
-from pyraft_lite.objects.messages import KeyedCommand, decode_response
+from pyraft_lite.objects.client.interface import Client
+from pyraft_lite.objects.messages import ExactResponse, KeyedCommand, decode_response
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.server.inspection import Inspector
 from pyraft_lite.objects.server.machine import ObjectMachine, limit_response, log_error
 from pyraft_lite.storage.backups import open_backup
 
 
-class MemoryClient:
+class MemoryClient(Client):
     """Runs calls on an object in this process, with arguments and results encoded as between nodes.
 
     Args:
@@ -36,7 +37,7 @@ class MemoryClient:
     def __init__(
         self, kind: type[Base], clock: Callable[[], float], restore: str | PathLike[str] | None = None
     ) -> None:
-        self._kind = kind
+        self.kind = kind
         self._clock = clock
         self._machine = ObjectMachine(kind)
         self._machine.runner.inspector = Inspector(is_test=True)
@@ -50,7 +51,7 @@ class MemoryClient:
 
     def _restore(self, path: Path) -> None:
         machine, clock, log = self._machine, self._clock, self.state.log
-        problem = f"cannot open {path} as a backup of {self._kind.__name__}"
+        problem = f"cannot open {path} as a backup of {self.kind.__name__}"
         with open_backup(path) as (meta, file):
             try:
                 found, codec = machine.load(file.read())
@@ -80,7 +81,9 @@ class MemoryClient:
 
     async def ready(self, timeout: float) -> None: ...
 
-    async def watch(self, method: Method, arguments: bytes, *, is_current: bool = False) -> AsyncGenerator[Any, None]:
+    async def responses(
+        self, method: Method, arguments: bytes, *, is_current: bool = False
+    ) -> AsyncGenerator[ExactResponse, None]:
         encoded, last = self._checked(method, arguments), b""
         if is_current:
             self._run_timed(self._clock())
@@ -89,12 +92,12 @@ class MemoryClient:
             response = limit_response(self._machine.query(method, encoded, self._index), "query")
             if response != last:
                 last = response
-                yield method.result_of(self._kind, decode_response(response))
+                yield decode_response(response)
             else:
                 await self._changed.wait()
-        raise RuntimeError(f"the connection to {self._kind.__name__} is closed: make calls inside its block")
+        raise RuntimeError(f"the connection to {self.kind.__name__} is closed: make calls inside its block")
 
-    async def call(self, method: Method, arguments: bytes, key: Key | None = None) -> Any:
+    async def respond(self, method: Method, arguments: bytes, key: Key | None = None) -> ExactResponse:
         encoded = self._checked(method, arguments)
         time = self._clock()
         self._runs_timed |= method.is_command
@@ -107,8 +110,7 @@ class MemoryClient:
             self._changed.set()
         else:
             response = self._machine.query(method, encoded, self._index)
-        response = limit_response(response, "command" if method.is_command else "query")
-        return method.result_of(self._kind, decode_response(response))
+        return decode_response(limit_response(response, "command" if method.is_command else "query"))
 
     def _run_timed(self, time: float) -> None:
         for command in self._machine.due(time) if self._runs_timed else ():

@@ -346,6 +346,7 @@ class NodeResponse(_message.Message):
     FINDINGS_FIELD_NUMBER: _builtins.int
     APPLICATION_FIELD_NUMBER: _builtins.int
     APPLICATION_VERSION_FIELD_NUMBER: _builtins.int
+    BUSY_FIELD_NUMBER: _builtins.int
     role: _builtins.str
     """Follower, Candidate, Leader or Shutdown; Foreign if another member, or a node of another cluster, runs at the
     address; Separated if both clusters were one before a recovery with peers.json; New for a member that has lost its
@@ -400,6 +401,10 @@ class NodeResponse(_message.Message):
     def findings(self) -> Global___Findings:
         """Absent if the application does not compare its replicas."""
 
+    @_builtins.property
+    def busy(self) -> Global___Busy:
+        """Absent unless a call of the replicated class has run for a second, and has not finished."""
+
     def __init__(
         self,
         *,
@@ -427,14 +432,44 @@ class NodeResponse(_message.Message):
         findings: Global___Findings | None = ...,
         application: _builtins.str = ...,
         application_version: _builtins.str = ...,
+        busy: Global___Busy | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["findings", b"findings"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["busy", b"busy", "findings", b"findings"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["application", b"application", "application_version", b"application_version", "applied_index", b"applied_index", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "commit_latency", b"commit_latency", "disk_full", b"disk_full", "disk_hangs", b"disk_hangs", "disk_id", b"disk_id", "disk_latency", b"disk_latency", "findings", b"findings", "http_address", b"http_address", "id", b"id", "last_index", b"last_index", "milestones", b"milestones", "notice", b"notice", "refused_clients", b"refused_clients", "role", b"role", "silences", b"silences", "snapshot_error", b"snapshot_error", "snapshot_time", b"snapshot_time", "snapshot_transfer_errors", b"snapshot_transfer_errors", "term", b"term", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["application", b"application", "application_version", b"application_version", "applied_index", b"applied_index", "busy", b"busy", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "commit_latency", b"commit_latency", "disk_full", b"disk_full", "disk_hangs", b"disk_hangs", "disk_id", b"disk_id", "disk_latency", b"disk_latency", "findings", b"findings", "http_address", b"http_address", "id", b"id", "last_index", b"last_index", "milestones", b"milestones", "notice", b"notice", "refused_clients", b"refused_clients", "role", b"role", "silences", b"silences", "snapshot_error", b"snapshot_error", "snapshot_time", b"snapshot_time", "snapshot_transfer_errors", b"snapshot_transfer_errors", "term", b"term", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___NodeResponse: _TypeAlias = NodeResponse  # noqa: Y015
+
+@_typing.final
+class Busy(_message.Message):
+    """A slow call, for which the other calls of a node wait."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    METHOD_FIELD_NUMBER: _builtins.int
+    SECONDS_FIELD_NUMBER: _builtins.int
+    IS_STUCK_FIELD_NUMBER: _builtins.int
+    method: _builtins.str
+    """The name of the command or query, or a description of other work."""
+    seconds: _builtins.float
+    is_stuck: _builtins.bool
+    """The call has run for 10 s, so the node is not ready."""
+    def __init__(
+        self,
+        *,
+        method: _builtins.str = ...,
+        seconds: _builtins.float = ...,
+        is_stuck: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_stuck", b"is_stuck", "method", b"method", "seconds", b"seconds"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Busy: _TypeAlias = Busy  # noqa: Y015
 
 @_typing.final
 class Findings(_message.Message):

@@ -62,6 +62,24 @@ class MethodCalls:
 
 
 @dataclass(frozen=True, slots=True)
+class Busy:
+    """A slow call, for which the other calls of a node wait.
+
+    Attributes:
+        method: The name of the command or query, or a description of other work.
+        seconds: How long it has run.
+        is_stuck: It has run for so long that the node is not ready.
+    """
+
+    method: str
+    seconds: float
+    is_stuck: bool
+
+    def __str__(self) -> str:
+        return f"has been running {self.method} for {self.seconds:.0f} s"
+
+
+@dataclass(frozen=True, slots=True)
 class Application:
     """A replicated class, as the status and the metrics show it.
 
@@ -69,9 +87,11 @@ class Application:
         version: As the program names it; "" if it does not.
         calls: By the name of the method.
         key_usage: Returns the number of idempotency keys, and their limit.
+        busy: Returns the slow call that is running, if there is one.
     """
 
     name: str
     version: str
     calls: dict[str, MethodCalls]
     key_usage: Callable[[], tuple[int, int]]
+    busy: Callable[[], Busy | None]

@@ -19,7 +19,7 @@ from pyraft_lite.objects.codec.display import JsonWriter
 from pyraft_lite.objects.codec.exceptions import unpack_exception
 from pyraft_lite.objects.codec.records import attributes_of
 from pyraft_lite.objects.errors import OutcomeUnknownError
-from pyraft_lite.objects.messages import SWITCHES, Command, decode_response
+from pyraft_lite.objects.messages import SWITCHES, Command, ExactResponse, decode_response
 from pyraft_lite.objects.methods import READ_INDEX, Method
 from pyraft_lite.objects.replicated import Replicated
 from pyraft_lite.objects.server.machine import ObjectMachine
@@ -123,19 +123,23 @@ def check_linearizability(kind: type[Replicated]) -> Iterator[None]:
     """
     history: list[Operation] = []
     ticks = count()
-    make_call = ObjectClient.call
+    respond = ObjectClient.respond
 
-    async def record(client: ObjectClient, method: Method, arguments: bytes, key: Key | None = None) -> Any:
+    async def record(client: ObjectClient, method: Method, arguments: bytes, key: Key | None = None) -> ExactResponse:
         if method is READ_INDEX:
-            return await make_call(client, method, arguments)
+            return await respond(client, method, arguments)
         if key:
             raise TypeError(f"{method.name} has an idempotency key, so its calls cannot be checked")
         if "log" in method.function.__code__.co_names:
             raise TypeError(f"{method.name} uses self.log, so its calls cannot be checked")
         called, outcome = next(ticks), UNKNOWN
         try:
-            outcome = await make_call(client, method, arguments)
-            return outcome
+            response = await respond(client, method, arguments)
+            try:
+                outcome = method.result_of(client.kind, response)
+            except Exception as error:  # The caller decodes the response again, and gets it too.
+                outcome = repr(error)
+            return response
         except Exception as error:
             if not isinstance(error, OutcomeUnknownError | TimeoutError):
                 outcome = repr(error)
@@ -145,7 +149,7 @@ def check_linearizability(kind: type[Replicated]) -> Iterator[None]:
                 call, returned = Call(method, msgspec.Raw(arguments)), None if outcome is UNKNOWN else next(ticks)
                 history.append(Operation(call, called, returned, outcome, not method.is_command))
 
-    with patch.object(ObjectClient, "call", record):
+    with patch.object(ObjectClient, "respond", record):
         yield
     found = check(ObjectModel(kind), history)
     assert found is None, f"the calls are not linearizable: {found}"

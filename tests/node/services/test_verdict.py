@@ -56,7 +56,7 @@ def with_certificate(name: str, lifetime: int, rest: int) -> Member:
 @pytest.mark.parametrize(
     ("members", "health", "verdict"),
     [
-        ([member("a"), member("b", error="DEADLINE_EXCEEDED: late")], "UNAVAILABLE", "a restart does not help"),
+        ([member("a"), member("b", error="DEADLINE_EXCEEDED: late")], "UNAVAILABLE", "a restart may not help"),
         ([member("a", "Leader")], "HEALTHY", "healthy, tolerates no failures: add voters"),
         ([member("a", "Leader"), member("b"), member("c")], "HEALTHY", "healthy, tolerates 1 failure"),
         (

@@ -145,10 +145,11 @@ def a_leader_that_differs_wins(patch: pytest.MonkeyPatch) -> None:
     """A node that knows that it differs overwrites the others when it is elected."""
     original = Leadership._prevail
 
-    async def prevail(leader: Leadership, reports) -> bool:
+    async def prevail(leader: Leadership, reports, term) -> bool:
         return await original(
             leader,
             dict.fromkeys(leader._peers.voters, leadership.Report(frozenset(leader._comparison.wrong), 0, 0, 0, None)),
+            term,
         )
 
     patch.setattr(Leadership, "_prevail", prevail)

@@ -2,6 +2,7 @@
 
 import asyncio
 from functools import partial
+from math import inf
 from types import SimpleNamespace
 
 import pytest
@@ -21,12 +22,12 @@ from pyraft_lite.objects.server.versions import Versions
 from pyraft_lite.objects.server.watching import WatchedQueries
 from pyraft_lite.pb.raft_admin_pb2 import AppliedIndexRequest, VerifyLeaderRequest
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
-from pyraft_lite.runtime import Raft, bootstrap, fsm_runner
+from pyraft_lite.runtime import Raft, bootstrap, fsm_runner, state_thread
 from pyraft_lite.sim import Violation
 from pyraft_lite.sim.faults import Kind
 from pyraft_lite.storage.commit_file import CommitFile
 from pyraft_lite.testing.world import loop
-from tests.sim import guarantees
+from tests.sim import busy, guarantees
 from tests.sim.mutants import nodes
 from tests.sim.mutants.mutant import NodeMutant, mutant
 from tests.sim.mutants.nodes import choose_faults
@@ -151,7 +152,25 @@ def a_watch_continues_on_a_lagging_node(patch: pytest.MonkeyPatch) -> None:
     """A node sends its state to a watcher that has seen a newer one."""
     choose_faults(patch, {Kind.RESTART: 3, Kind.STALLED_DISK: 2, Kind.PARTITION: 2})
     original = WatchedQueries.follow
-    patch.setattr(WatchedQueries, "follow", lambda self, x: original(self, type(x)(0, x.method, x.arguments)))
+    patch.setattr(WatchedQueries, "follow", lambda self, x, y: original(self, type(x)(0, x.method, x.arguments), y))
+
+
+# -- busy nodes --------------------------------------------------------------------------------------------------------
+
+
+class WorkshopMutant(NodeMutant):
+    """A bug that needs slow calls."""
+
+    __slots__ = ()
+
+    def run(self, seed: int) -> None:
+        busy.run_workshop(seed)
+
+
+@mutant("G20", budget=10, kind=WorkshopMutant)
+def the_event_loop_waits_for_each_call(patch: pytest.MonkeyPatch) -> None:
+    """A node does nothing else while it runs a command or query."""
+    patch.setattr(state_thread, "PATIENCE", inf)
 
 
 # -- timers and locks --------------------------------------------------------------------------------------------------

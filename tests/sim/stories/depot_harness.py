@@ -21,7 +21,7 @@ from tests.sim.stories.harness import changed, operate
 
 
 def program(kind=Depot, **changes):
-    return changed(partial(serving.run, kind), **{"snapshot_interval": 10_000.0, "apply_on_loop": True} | changes)
+    return changed(partial(serving.run, kind), **{"snapshot_interval": 10_000.0} | changes)
 
 
 def story(size=3, newest=Depot, **changes):

@@ -25,6 +25,7 @@ from pyraft_lite.node.services.watches import Watches
 from pyraft_lite.pb.raft_admin_pb2 import StatsRequest
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
 from pyraft_lite.pb.raft_status_pb2 import (
+    Busy,
     ClusterRequest,
     ClusterResponse,
     Difference,
@@ -100,6 +101,7 @@ class StatusService(RaftStatusServicer):
 
     def node(self) -> NodeResponse:
         raft = self._raft
+        busy = raft.application.busy() if raft.application else None
         return NodeResponse(
             role=raft.state.name.capitalize(),
             term=raft.term,
@@ -120,6 +122,7 @@ class StatusService(RaftStatusServicer):
             findings=findings_of(raft),
             application=raft.application.name if raft.application else "",
             application_version=raft.application.version if raft.application else "",
+            busy=Busy(method=busy.method, seconds=busy.seconds, is_stuck=busy.is_stuck) if busy else None,
             last_index=raft.last_index,
             cluster_id=raft.me.cluster_id,
             disk_id=raft.me.disk_id,

@@ -31,6 +31,7 @@ _SEPARATED = "was separated from this cluster by a recovery or a restored backup
 _EMPTY = "has no data"
 _NEW = "has lost its disk"
 _FULL = "has a full disk"
+_IF_STUCK = 'if the call does not finish, see the runbook "Stuck node"'
 
 
 def judge_outsider(me: Peer, waits_for: str, *, has_data: bool) -> str:
@@ -63,19 +64,28 @@ def judge(members: Sequence[Member]) -> "tuple[ClusterResponse.Health.ValueType,
         return ClusterResponse.UNAVAILABLE, "no leader: an election is under way; if this lasts, check the network"
     if (leader := find_leader(members)) and (refusal := leader.node.findings.refusal):
         return ClusterResponse.UNAVAILABLE, f"unavailable: the leader {leader.id} reports: {refusal}"
+    stuck = [f"{member.id} {_busy(member)}" for member in members if member.node.busy.is_stuck]
+    if leader and leader.node.busy.is_stuck:
+        return ClusterResponse.UNAVAILABLE, f"unavailable: {', '.join(stuck)}; {_IF_STUCK}"
     lacks_voters = len(working) < len(voters)
     tolerated = f"tolerates {spare or 'no'} {'more ' if lacks_voters else ''}failure{'' if spare == 1 else 's'}"
     diverged, repairs = _divergences(members)
+    repairs += f"; {_IF_STUCK}" if stuck else ""
     if defects:
         risk = "quorum at risk" if lacks_voters and not spare else "degraded"
-        return ClusterResponse.DEGRADED, f"{risk}, {tolerated}: {', '.join([problem, *diverged])}; {cure}{repairs}"
+        problem = ", ".join([problem, *diverged, *stuck])
+        return ClusterResponse.DEGRADED, f"{risk}, {tolerated}: {problem}; {cure}{repairs}"
     lacks_snapshot = {name: why for member in members for name, why in member.node.snapshot_transfer_errors.items()}
     worries = [f"{member.id} {worry}" for member in members if (worry := _worry(member, lacks_snapshot))]
-    if worries or diverged:
+    if worries or diverged or stuck:
         reasons = [*lacks_snapshot.values(), *(member.node.snapshot_error for member in members)]
-        problem = ", ".join([*diverged, *worries])
+        problem = ", ".join([*diverged, *stuck, *worries])
         return ClusterResponse.DEGRADED, f"degraded, {tolerated}: {problem}{repairs}{_snapshot_cure(reasons)}"
     return ClusterResponse.HEALTHY, f"healthy, {tolerated}{'' if spare else ': add voters'}"
+
+
+def _busy(member: Member) -> str:
+    return f"has been running {member.node.busy.method} for {member.node.busy.seconds:.0f} s"
 
 
 def _divergences(members: Sequence[Member]) -> tuple[list[str], str]:

@@ -19,6 +19,7 @@ from pyraft_lite.clients.leader_channel import FIRST_PAUSE, RETRIED, LeaderChann
 from pyraft_lite.clients.targets import parse_target
 from pyraft_lite.objects.client.contexts import CALL_TIMEOUT, Key, key_for
 from pyraft_lite.objects.client.fallback import Fallback
+from pyraft_lite.objects.client.interface import Client
 from pyraft_lite.objects.client.sending import REJECTIONS, Sender
 from pyraft_lite.objects.client.session import ClientSession
 from pyraft_lite.objects.client.sharing import SharedContext, SharedStream
@@ -54,7 +55,7 @@ CLOSE_TIMEOUT = 1.0
 """Seconds that a client may take to end its session. If it fails, the nodes end the session later."""
 
 
-class ObjectClient:
+class ObjectClient(Client):
     """A client of a replicated object, connected within its context; see :meth:`Replicated.connect`.
 
     A forked process gets connections and a session of its own with its first call.
@@ -64,7 +65,7 @@ class ObjectClient:
 
     def __init__(self, kind: type[Any], nodes: str | Sequence[str], timeout: float, tls: Tls | None) -> None:
         self.nodes = ",".join(parse_target(nodes))
-        self._kind = kind
+        self.kind = kind
         self._timeout = timeout
         self._tls = tls or tls_from_environment()
         self._fallback = Fallback()
@@ -89,7 +90,7 @@ class ObjectClient:
         self._settling = asyncio.Lock()
         self._in_flight = asyncio.Semaphore(MAX_IN_FLIGHT)
         self._any_node = SharedContext(partial(LeaderChannel, self.nodes, None, self._tls))  # For all watches.
-        self._watched = WeakValueDictionary[tuple[str, bytes, int], SharedStream[bytes]]()  # See watch.
+        self._watched = WeakValueDictionary[tuple[str, bytes, int], SharedStream[bytes]]()  # See responses.
 
     async def __aenter__(self) -> Self:
         self._process = self._connected_in = os.getpid()
@@ -115,14 +116,14 @@ class ObjectClient:
         """Refuses a call on another event loop, which would hang; connects in a process that is not connected."""
         loop = asyncio.get_running_loop()
         if self._is_closed:
-            raise RuntimeError(f"the connection to {self._kind.__name__} is closed: make calls inside its block")
+            raise RuntimeError(f"the connection to {self.kind.__name__} is closed: make calls inside its block")
         if loop is self._loop and os.getpid() == self._process:
             return
         if loop is self._loop:
             raise RuntimeError("a forked process must not use the event loop of its parent: run a new one")
         is_in_use = os.getpid() == self._process and self._loop is not None and self._loop.is_running()  # By a thread.
         if os.getpid() == self._connected_in or is_in_use:
-            raise RuntimeError(f"{self._kind.__name__} was connected on a different event loop: connect on this one")
+            raise RuntimeError(f"{self.kind.__name__} was connected on a different event loop: connect on this one")
         self._process = os.getpid()
         self._use_loop()
         try:
@@ -137,7 +138,7 @@ class ObjectClient:
 
     def _check_visible(self, method: Method) -> None:
         if method in self._hidden:
-            raise TypeError(f"in {self._kind.__name__}, another base hides {method.function.__qualname__}: rename it")
+            raise TypeError(f"in {self.kind.__name__}, another base hides {method.function.__qualname__}: rename it")
 
     @property
     def time_limit(self) -> float:
@@ -156,7 +157,7 @@ class ObjectClient:
         except CallError as error:
             raise TimeoutError(f"no leader within {timeout:g} s: {self._cause(error.details() or '')}") from None
 
-    async def call(self, method: Method, arguments: bytes, key: Key | None = None) -> Any:
+    async def respond(self, method: Method, arguments: bytes, key: Key | None = None) -> ExactResponse:
         """Calls a method of the object; a command with its idempotency key, if it has one.
 
         Raises:
@@ -164,7 +165,6 @@ class ObjectClient:
             TimeoutError: A query got no response in time, or a command was not sent.
             UpgradeNeededError: A node lacks the method.
             ValueError: The arguments are invalid.
-            Exception: The method raised it.
         """
         await self._check_loop()
         self._check_visible(method)
@@ -173,8 +173,7 @@ class ObjectClient:
         key = key or key_for(method, arguments)
         while True:
             try:
-                response = await self._call(method, self._fallback.first(method, arguments), key, deadline)
-                break
+                return await self._call(method, self._fallback.first(method, arguments), key, deadline)
             except UpgradeNeededError as error:  # It waits outside of its session, where it holds up no other call.
                 if (
                     not str(error).startswith(WAITS)
@@ -182,7 +181,6 @@ class ObjectClient:
                 ):
                     raise
             await asyncio.sleep(UPGRADE_BACKOFF)
-        return method.result_of(self._kind, response)
 
     async def _call(self, method: Method, arguments: bytes, key: Key | None, deadline: float) -> ExactResponse:
         async with self._in_flight:  # Earlier calls have earlier deadlines, so this needs no timeout.
@@ -196,11 +194,10 @@ class ObjectClient:
             response, _ = await self._send(query, deadline, method)
             return response
 
-    async def watch(self, method: Method, arguments: bytes, *, is_current: bool = False) -> AsyncGenerator[Any, None]:
-        """Yields the result of a query, then its latest result whenever it has changed.
-
-        Args:
-            is_current: The first result must be linearizable.
+    async def responses(
+        self, method: Method, arguments: bytes, *, is_current: bool = False
+    ) -> AsyncGenerator[ExactResponse, None]:
+        """See :meth:`Responder.responses`.
 
         Raises:
             TimeoutError: No node could be reached in time.
@@ -214,7 +211,7 @@ class ObjectClient:
             shared = self._watched[key] = SharedStream(self._follow(method, arguments, after))
         async with aclosing(shared.follow()) as responses:
             async for response in responses:
-                yield method.result_of(self._kind, decode_response(response))
+                yield decode_response(response)
         await self._check_loop()  # The stream ends with the connection.
 
     async def _read_index(self) -> int:
@@ -370,7 +367,7 @@ class ObjectClient:
                 return UpgradeNeededError(details)
             case grpc.StatusCode.INVALID_ARGUMENT, details:
                 return ValueError(details)
-        return RuntimeError(f"the nodes do not serve {self._kind.__name__}: {error}")
+        return RuntimeError(f"the nodes do not serve {self.kind.__name__}: {error}")
 
     async def _send(
         self,
@@ -418,6 +415,7 @@ class ObjectClient:
                         raise failure from None
                 await asyncio.sleep(pause)
         except BaseException as error:
+            sender.drop_abandoned()
             if attempts and session is not None and isinstance(request, Command):
                 session.abandon(request)
                 if isinstance(error, Exception):

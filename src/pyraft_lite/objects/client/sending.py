@@ -105,6 +105,13 @@ class Sender:
             self._flush()
         return await call.outcome
 
+    def drop_abandoned(self) -> None:
+        """Cancels the requests for which no caller waits anymore, so that the leader does not start their calls."""
+        self._waiting = [call for call in self._waiting if not call.outcome.done()]
+        for task, batch in self._sending.items():
+            if all(call.outcome.done() for call in batch):
+                task.cancel()
+
     def _flush(self) -> None:
         if self._flushing is not None:
             self._flushing.cancel()

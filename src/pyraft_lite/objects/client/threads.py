@@ -8,13 +8,15 @@ from concurrent.futures import FIRST_COMPLETED, CancelledError, Future, InvalidS
 from contextlib import closing, suppress
 from copy import copy
 from functools import partial
-from typing import Any, Protocol, Self, TypeVar, cast
+from typing import Any, Self, TypeVar, cast
 from weakref import WeakSet
 
 from grpc_lite import system
 from pyraft_lite.objects.client.call_queue import CallQueue
 from pyraft_lite.objects.client.contexts import Key
+from pyraft_lite.objects.client.interface import Client, Responder
 from pyraft_lite.objects.client.waiting import current_results
+from pyraft_lite.objects.messages import ExactResponse
 from pyraft_lite.objects.methods import Method
 
 with suppress(RuntimeError):  # A node needs this module, which cannot be imported after the main thread has exited.
@@ -22,22 +24,6 @@ with suppress(RuntimeError):  # A node needs this module, which cannot be import
 
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
-
-
-class Client(Protocol):
-    """Calls a replicated object, within its context.
-
-    Attributes:
-        nodes: The addresses of the nodes.
-    """
-
-    nodes: str
-
-    async def __aenter__(self) -> Self: ...
-    async def __aexit__(self, *reason: Any) -> None: ...
-    async def ready(self, timeout: float) -> None: ...
-    async def call(self, method: Method, arguments: bytes, key: Key | None = None) -> Any: ...
-    def watch(self, method: Method, arguments: bytes, *, is_current: bool = False) -> AsyncGenerator[Any, None]: ...
 
 
 class LoopThread:
@@ -166,39 +152,50 @@ class BlockingWatch(Iterator[T_co]):
     """
 
     def __init__(
-        self, start: Callable[[], AsyncGenerator[T_co, None]], thread: LoopThread, disconnected: "Future[None]"
+        self,
+        start: Callable[[], AsyncGenerator[ExactResponse, None]],
+        decode: Callable[[ExactResponse], T_co],
+        thread: LoopThread,
+        disconnected: "Future[None]",
     ) -> None:
         self._start = start
+        self._decode = decode
         self._thread = thread
         self._closed: Future[None] = Future()
         # A watch of a connection that is already closed raises the client's error, as calls do.
         self._stops = [self._closed] if disconnected.done() else [self._closed, disconnected]
-        self._results: dict[int, AsyncGenerator[T_co, None]] = {}  # By process: a fork lacks the parent's tasks.
+        # By process: a fork lacks the parent's tasks.
+        self._responses: dict[int, AsyncGenerator[ExactResponse, None]] = {}
 
     def __next__(self) -> T_co:
         try:
             if any(stop.done() for stop in self._stops):
                 raise StopIteration
-            results = self._results.setdefault(os.getpid(), self._start())
-            return self._thread.run(_next(results), *self._stops)
+            responses = self._responses.setdefault(os.getpid(), self._start())
+            response = self._thread.run(_next(responses), *self._stops)
         except BaseException as error:
             self.close()
             if isinstance(error, CancelledError):
                 raise StopIteration from None
+            raise
+        try:
+            return self._decode(response)
+        except BaseException:
+            self.close()
             raise
 
     def close(self) -> None:
         """Stops the iteration, even while a different thread is waiting for a result. Idempotent."""
         with suppress(InvalidStateError):
             self._closed.set_result(None)
-        self._results.clear()  # The event loop closes a generator that is dropped.
+        self._responses.clear()  # The event loop closes a generator that is dropped.
 
 
 class _CallsOnThread:
     """Wraps a client whose event loop runs on a different thread."""
 
     def __init__(self, client: Client, thread: LoopThread) -> None:
-        self.nodes = client.nodes
+        self.kind, self.nodes = client.kind, client.nodes
         self._client = client
         self._thread = thread
         self._local = thread.local_queries = getattr(client, "local_queries", None)  # Only a node has them.
@@ -220,33 +217,41 @@ class BlockingCalls(_CallsOnThread):
     def call(self, method: Method, arguments: bytes, key: Key | None = None) -> Any:
         if method.is_local and self._local and (found := self._local.run(method, arguments)):
             return found[0]
-        return self._thread.run(self._client.call(method, arguments, key))
+        return method.result_of(self.kind, self._thread.run(self._client.respond(method, arguments, key)))
 
     def watch(self, method: Method, arguments: bytes) -> BlockingWatch[Any]:
-        return BlockingWatch(partial(self._client.watch, method, arguments), self._thread, self.disconnected)
+        return self._watch(method, partial(self._client.responses, method, arguments))
+
+    def _watch(self, method: Method, start: Callable[[], AsyncGenerator[ExactResponse, None]]) -> BlockingWatch[Any]:
+        return BlockingWatch(start, partial(method.result_of, self.kind), self._thread, self.disconnected)
 
     def wait(self, method: Method, arguments: bytes, until: Callable[[Any], object], timeout: float | None) -> Any:
-        start = partial(current_results, self._client, method, arguments, timeout)
-        with closing(BlockingWatch(start, self._thread, self.disconnected)) as results:
+        start = partial(current_results, self._client.responses, method, arguments, timeout)
+        with closing(self._watch(method, start)) as results:
             for result in results:
                 if until(result):
                     return result
         raise RuntimeError("the connection is closed")
 
 
-class AwaitedCalls(_CallsOnThread):
+class AwaitedCalls(_CallsOnThread, Responder):
     """Lets a different event loop await each call."""
 
     async def call(self, method: Method, arguments: bytes, key: Key | None = None) -> Any:
         if method.is_local and self._local and (found := self._local.run(method, arguments)):
             return found[0]
-        return await self._thread.wait(self._client.call(method, arguments, key))
+        return await super().call(method, arguments, key)
 
-    async def watch(self, method: Method, arguments: bytes, *, is_current: bool = False) -> AsyncGenerator[Any, None]:
+    async def respond(self, method: Method, arguments: bytes, key: Key | None = None) -> ExactResponse:
+        return await self._thread.wait(self._client.respond(method, arguments, key))
+
+    async def responses(
+        self, method: Method, arguments: bytes, *, is_current: bool = False
+    ) -> AsyncGenerator[ExactResponse, None]:
         # Its event loop closes it when it is dropped.
-        results = self._client.watch(method, arguments, is_current=is_current)
+        responses = self._client.responses(method, arguments, is_current=is_current)
         while True:
-            yield await self._thread.wait(_next(results))
+            yield await self._thread.wait(_next(responses))
 
 
 async def _next(results: AsyncGenerator[T, None]) -> T:

@@ -17,16 +17,19 @@ async def wait_until(results: AsyncGenerator[Any, None], condition: Callable[[An
 
 
 async def current_results(
-    client: Any, method: Method, arguments: bytes, timeout: float | None
+    watch: Callable[..., AsyncGenerator[Any, None]], method: Method, arguments: bytes, timeout: float | None
 ) -> AsyncGenerator[Any, None]:
     """Yields the results of a query, of which the first is linearizable, and raises TimeoutError after ``timeout``.
 
     With a timeout of 0 or less, the first result may take as long as a call.
+
+    Args:
+        watch: The method ``watch`` or ``responses`` of a client.
     """
     clock = asyncio.get_running_loop().time
     deadline = None if timeout is None else clock() + timeout
     limit, problem = deadline if timeout and timeout > 0 else None, "got no response"
-    async with aclosing(client.watch(method, arguments, is_current=True)) as results:
+    async with aclosing(watch(method, arguments, is_current=True)) as results:
         while True:
             try:
                 async with asyncio.timeout_at(limit) as timer:

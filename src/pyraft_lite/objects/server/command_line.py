@@ -19,7 +19,7 @@ def run_program(kind: type[Base], run: Callable[[type[Base], NodeOptions], Await
     async def main(options: NodeOptions) -> None:
         await run(kind, replace(options, version=version))
 
-    _command(kind, node_flags(main, apply_on_loop=True))()
+    _command(kind, node_flags(main, apply_on_loop=False))()
 
 
 def read_arguments(kind: type[Base], address: str, /, version: str | None = None, **keywords: object) -> NodeOptions:
@@ -28,7 +28,7 @@ def read_arguments(kind: type[Base], address: str, /, version: str | None = None
     Raises:
         ValueError: A keyword is unknown or invalid.
     """
-    command = _command(kind, options_flags(lambda options: options, apply_on_loop=True))
+    command = _command(kind, options_flags(lambda options: options, apply_on_loop=False))
     flags = {each.opts[0][2:]: each for each in command.params if isinstance(each, click.Option) and each.expose_value}
     arguments = [str(address)]
     for name, value in keywords.items():

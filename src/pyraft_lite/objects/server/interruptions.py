@@ -5,6 +5,7 @@ proposed the command knows that its caller got no result, and only until the log
 leader: a leader that has interrupted the command writes neither before it has overruled the other nodes.
 """
 
+from pyraft_lite.core.errors import NotLeaderError
 from pyraft_lite.objects.messages import Overrule
 
 _REFUSAL = (
@@ -32,6 +33,11 @@ class Interruptions:
         self.found: dict[int, Overrule] = {}
         self._undecided: dict[int, int] = {}  # The term of each own interruption; 0 if it may have been acknowledged.
         self.refusal = ""
+
+    def check_refusal(self) -> None:
+        """Raises NotLeaderError if the state must not be served. Clients then try the other nodes."""
+        if refusal := self.refusal:
+            raise NotLeaderError(refusal)
 
     def add(self, command: Overrule, term: int, *, is_repairable: bool) -> None:
         """Notes that this node has interrupted a command of ``term``. Without repairs, a refusal would never end."""

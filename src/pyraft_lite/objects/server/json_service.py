@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import aclosing, contextmanager
-from functools import cached_property
 from types import SimpleNamespace
 from typing import Any, TypeVar, cast
 
@@ -31,7 +30,7 @@ MAX_THREADS = 2
 """Validators that run at a time. Snapshots and name lookups need the other threads of the executor."""
 
 LARGE = 16 * 1024
-"""Bytes from which a value is converted on a thread, so that heartbeats do not wait."""
+"""Bytes from which even a plain value is converted on a thread, so that heartbeats do not wait."""
 
 _KEY_ERRORS = {KEY_REUSED: StatusCode.ALREADY_EXISTS, KEYS_FULL: StatusCode.RESOURCE_EXHAUSTED}
 
@@ -44,26 +43,32 @@ class JsonService:
     def __init__(self, raft: Raft, kind: type[Base], service: ObjectService) -> None:
         self._raft, self._kind, self._machine, self._service = raft, kind, service.machine, service
         self._threads = asyncio.Semaphore(MAX_THREADS)
+        self._describing: asyncio.Task[dict[str, JsonMethod]] | None = None
 
-    @cached_property
-    def _methods(self) -> dict[str, JsonMethod]:
-        return {name: JsonMethod(self._kind, each) for name, each in self._machine.methods.items()}
+    async def _methods(self) -> dict[str, JsonMethod]:
+        """Describes the methods when they are first needed, which takes long with many pydantic models."""
+        if self._describing is None:
+            methods = self._machine.methods.items()
+            describing = asyncio.to_thread(lambda: {name: JsonMethod(self._kind, each) for name, each in methods})
+            self._describing = asyncio.create_task(describing)
+        return await asyncio.shield(self._describing)
 
     async def Describe(self, request: pb.DescribeRequest, context: object) -> pb.Description:
-        return pb.Description(name=self._kind.__name__, methods=[x.description for x in self._methods.values()])
+        methods = await self._methods()
+        return pb.Description(name=self._kind.__name__, methods=[each.description for each in methods.values()])
 
     async def Call(self, request: pb.CallRequest, context: object) -> pb.Outcome:
         known = self._machine.methods.get(request.method)
         if self._raft.state is not State.LEADER and not (known and known.is_local):
             raise NotLeaderError  # The leader validates the call. Its version may have different methods.
-        method = self._find(request.method)
+        method = await self._find(request.method)
         if method.method.is_command:
             return await _outcome(method, await self._command(method, request))
         query = messages.Command(0, 0, 0, request.method, await self._validate(method, request.arguments))
         return await _outcome(method, await self._service.query(encode(query), context))
 
     async def Watch(self, request: pb.WatchRequest, context: object) -> AsyncIterator[pb.WatchResponse]:
-        method = self._find(request.method)
+        method = await self._find(request.method)
         if method.method.is_command:
             raise CallError(StatusCode.INVALID_ARGUMENT, f"{request.method} is a command: only a query can be watched")
         watch = messages.Watch(request.after, request.method, await self._validate(method, request.arguments))
@@ -78,13 +83,13 @@ class JsonService:
         known = self._machine.methods.get(request.method)
         return not (request.idempotency_key or error.had_no_effect or (known and not known.is_command))
 
-    def _find(self, name: str) -> JsonMethod:
-        if name not in self._methods:
-            text = f"{self._kind.__name__} has no method {name!r:.100}; it has {', '.join(self._methods):.2000}"
+    async def _find(self, name: str) -> JsonMethod:
+        if name not in (methods := await self._methods()):
+            text = f"{self._kind.__name__} has no method {name!r:.100}; it has {', '.join(methods):.2000}"
             raise CallError(StatusCode.NOT_FOUND, text)
-        if reason := self._methods[name].description.unsupported:
+        if reason := methods[name].description.unsupported:
             raise CallError(StatusCode.INVALID_ARGUMENT, reason[:2000])
-        return self._methods[name]
+        return methods[name]
 
     async def _command(self, method: JsonMethod, request: pb.CallRequest) -> bytes:
         name, text = request.method, request.arguments
@@ -97,6 +102,7 @@ class JsonService:
             command = KeyedCommand(0, 0, 0, name, key=key, json_fingerprint=fingerprint)
             await self._service.leadership.admit_query()
             # A validator may depend on the time, and reject the retry of a call that ran.
+            await self._machine.state_thread.wait_turn()
             stored = self._machine.keys.response_to(command, self._machine.time)
             # Different JSON may still mean the same arguments, which only the validated call shows.
             if stored and decode_response(stored).error not in _KEY_ERRORS:
@@ -104,8 +110,7 @@ class JsonService:
         arguments = await self._validate(method, text)
         fingerprint = await self._on_thread(method.method.fingerprint, bytes(arguments)) if command.key else 0
         command = msgspec.structs.replace(command, arguments=arguments, fingerprint=fingerprint)
-        await self._service.leadership.admit_command()
-        return cast(bytes, (await self._raft.apply(encode(self._service.admit(command)))).response)
+        return await self._service.apply(command)
 
     async def _validate(self, method: JsonMethod, text: str) -> msgspec.Raw:
         with _rejecting(method.method.name):
@@ -113,13 +118,23 @@ class JsonService:
 
     async def _on_thread(self, function: Callable[[Any], T], argument: object) -> T:
         """Runs code of the program, such as a validator that looks something up, where it delays no heartbeat."""
-        async with self._threads:
-            return await asyncio.to_thread(function, argument)
+        await self._threads.acquire()
+        work = asyncio.create_task(asyncio.to_thread(function, argument))
+        work.add_done_callback(self._release)  # Not when the caller gives up, which does not stop the thread.
+        await asyncio.wait([work])
+        return work.result()
+
+    def _release(self, work: asyncio.Task[Any]) -> None:
+        self._threads.release()
+        if not work.cancelled():
+            work.exception()  # Otherwise asyncio logs an error whose caller has gone.
 
 
 async def _outcome(method: JsonMethod, data: bytes) -> pb.Outcome:
     if (response := decode_response(data)).error in _KEY_ERRORS:
         raise CallError(_KEY_ERRORS[response.error], f"{method.method.name} did not run, since {response.details[0]}")
+    if response.error or method.method.returns_classes:  # Code of the application may run.
+        return await asyncio.to_thread(method.outcome, response)
     return await _convert(lambda _: method.outcome(response), data)
 
 

@@ -3,6 +3,17 @@
 A client sends a command again if it gets no response. So that the command takes effect only once, the client opens a
 session through the log and numbers its commands. The state machine keeps the responses that the client has not
 confirmed, and returns them to repeated commands (see "Client interaction" in the Raft dissertation, 6.3).
+
+Which thread owns what (G20):
+
+- The *state thread* changes the state, and all that depends on it: sessions, keys, members, timers, ``filled``,
+  interruptions and the ``Comparison``. It also runs queries, conditions and digests, and decodes their values.
+- The *event loop* owns Raft, the calls in flight and the results of watches. It never takes ``lock``. At any time it
+  may read a single attribute of the above, or copy a container in one C call. For anything else it needs its turn:
+  see ``StateThread.wait_turn``.
+- The *snapshot thread* reads the state while no entry is applied. It decodes a new state on its own, and installs it
+  under ``lock``.
+- The *threads of an embedding program* run local queries under ``lock``.
 """
 
 import logging
@@ -49,10 +60,15 @@ from pyraft_lite.objects.server.nesting import find_nesting
 from pyraft_lite.objects.server.running import Runner
 from pyraft_lite.objects.server.sessions import Sessions
 from pyraft_lite.objects.server.snapshot import Contents, ObjectSnapshot, read_snapshot
+from pyraft_lite.objects.server.watchdog import SLOW_CALL
 from pyraft_lite.program.logs import escape_control
+from pyraft_lite.runtime.api import Busy
+from pyraft_lite.runtime.state_thread import StateThread
 
 SECONDS_PER_OBJECT, SECONDS_PER_BYTE = 2e-6, 1.5e-9
 """About how long it takes to encode a small object, and a byte of the idempotency keys."""
+
+_OTHER_WORK = "a state check or the conversion of a value"
 
 T = TypeVar("T")
 
@@ -91,6 +107,7 @@ class ObjectMachine:
         version: The cluster version in effect.
         codec: Encodes and decodes the object.
         runner: Runs the methods of the object.
+        state_thread: Runs the jobs that use the state, once a node has started it.
         lock: Held while the state is used. Threads of the program take it for local queries, unless ``is_busy``.
         is_busy: The node has the lock, or waits for it.
         last_runs: The index at which each command last ran in this process.
@@ -118,6 +135,8 @@ class ObjectMachine:
         self.replays_to: float = inf
         self.interruptions = Interruptions()
         self.runner = Runner(self.methods, self._note_interruption, self._may_interrupt)
+        self.state_thread = StateThread()
+        self._objects = 0
         self.lock = threading.RLock()  # Unlike a plain lock, it knows its owner.
         self.is_busy = False
         self.last_runs: dict[str, int] = {}
@@ -141,6 +160,12 @@ class ObjectMachine:
         """
         has_legacy_member = any(each.version < ClusterVersion.EXACT_CALLS for each in [*self.members.values()])
         return self.version is ClusterVersion.EXACT_CALLS or not (has_legacy_member or self._index <= self.replays_to)
+
+    def busy(self) -> Busy | None:
+        """Returns the call that occupies the state thread, if it is slow."""
+        if (seconds := self.state_thread.busy_time) < SLOW_CALL:
+            return None
+        return Busy(self.runner.running or _OTHER_WORK, seconds, self.state_thread.is_stuck)
 
     def check(self, name: str, arguments: msgspec.Raw, *, is_command: bool) -> Method:
         """Checks a call before it runs or enters the log, and returns its method.
@@ -265,9 +290,10 @@ class ObjectMachine:
 
     @property
     def snapshot_time(self) -> float:
-        """Seconds that a snapshot will take, by the number of objects in the fields."""
-        objects = sum(len(each) for each in vars(self.state).values() if isinstance(each, Sized))
-        return SECONDS_PER_OBJECT * objects + SECONDS_PER_BYTE * self.keys.size
+        """Seconds that a snapshot will take, by the number of objects in the fields when they were last at rest."""
+        if not self.state_thread.is_running:
+            self._objects = sum(len(each) for each in [*vars(self.state).values()] if isinstance(each, Sized))
+        return SECONDS_PER_OBJECT * self._objects + SECONDS_PER_BYTE * self.keys.size
 
     def interrupt_snapshot(self) -> None:
         self._is_interrupted = True

@@ -24,7 +24,7 @@ from pyraft_lite.program.logs import escape_control
 from pyraft_lite.runtime.api import MethodCalls
 
 _RAISED = Exception, CancelledError, SystemExit, CallInterrupted
-"""What the application's code may raise. The last three would end the event loop."""
+"""What the application's code may raise. The last three would stop the node."""
 
 SUSPENSION = 60
 """After an interruption, a timed command does not run for so many times ``--max_command_time``."""
@@ -60,6 +60,11 @@ class Runner:
         self._bugs = LimitedLog(logger)
         self._suspended_until: dict[str, float] = {}
         self._limit = 0.0
+
+    @property
+    def running(self) -> str:
+        """The name of the method that runs now, or "". Any thread may read it."""
+        return self._commands.running or self._queries.running
 
     @asynccontextmanager
     async def watching(self, limit: float) -> AsyncIterator[None]:

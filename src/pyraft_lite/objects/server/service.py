@@ -1,11 +1,11 @@
 """The gRPC service of a replicated class."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
-from contextlib import aclosing
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import aclosing, suppress
 from copy import copy
 from functools import cache, partial
-from typing import Any, cast
+from typing import Any, TypeVar, cast
 
 import grpc
 import msgspec
@@ -14,7 +14,7 @@ from grpc_lite import system
 from grpc_lite.messages import MAX_MESSAGE_BYTES
 from grpc_lite.server.interface import CallContext, HandlerRegistry
 from grpc_lite.status import CallError, Status
-from pyraft_lite.core.errors import NotLeaderError, RaftError
+from pyraft_lite.core.errors import RaftError
 from pyraft_lite.objects.codec.arguments import NO_ARGUMENTS
 from pyraft_lite.objects.codec.forms import MismatchError
 from pyraft_lite.objects.errors import UpgradeNeededError
@@ -44,12 +44,17 @@ from pyraft_lite.runtime.fsm_runner import TURN_TIME
 from pyraft_lite.runtime.operations import resolve_future
 from pyraft_lite.transport.error_codes import status_code
 
+T = TypeVar("T")
+
+SMALL_REQUEST = 4096
+"""Bytes of commands whose check takes about as long as handing it to the state thread, unless they have classes."""
+
 _REQUEST = Command | SessionCommand | KeyedCommand | End
 
 _decoder = cache(msgspec.msgpack.Decoder)
 
 _REFUSALS = CallError, RaftError, ValueError
-"""What a command may raise before it is in the log."""
+"""What a call may raise before it runs or is in the log."""
 
 
 class ObjectService:
@@ -60,6 +65,9 @@ class ObjectService:
         self.leadership = guard.leadership
         self._raft = raft
         self.machine = machine
+        self._thread = machine.state_thread
+        # Checking their arguments may run code of the application, such as a default factory.
+        self._with_classes = {name for name, each in machine.methods.items() if each.arguments.schema.classes}
         self._watched = WatchedQueries(raft, machine)
         self.versions = Versions(raft, machine)
         self._foreign: dict[str, str] = {}  # The methods that callers must not reach, with the reasons.
@@ -81,12 +89,35 @@ class ObjectService:
             raise UpgradeNeededError(self._foreign[call.method])
         return self.machine.check(call.method, call.arguments, is_command=is_command)
 
+    async def _admit(self, commands: Sequence[Command | End | Exception], size: int) -> list[bytes | Exception]:
+        """Returns the entry for each command, or why it has none. The caller must propose them before it awaits again.
+
+        Raises:
+            RaftError: This node accepts no commands. None of them has an effect.
+        """
+        raft = self._raft
+        is_slow = size > SMALL_REQUEST or any(getattr(each, "method", "") in self._with_classes for each in commands)
+        while True:
+            await self.versions.prepare()
+            await self.leadership.admit_command()
+            checked_for = raft.term, raft.configuration_index
+            await self._thread.wait_turn()
+            if is_slow:
+                entries = await self._thread.begin(_each, self._checked, commands)
+            else:
+                entries = _each(self._checked, commands)
+            if self.leadership.is_open and checked_for == (raft.term, raft.configuration_index):
+                return entries
+
+    async def apply(self, command: Command | End) -> bytes:
+        """Checks a command, runs it through the log, and returns its response."""
+        (entry,) = await self._admit([command], len(command.arguments) if isinstance(command, Command) else 0)
+        if isinstance(entry, Exception):
+            raise entry
+        return cast(bytes, (await self._raft.apply(entry)).response)
+
     async def command(self, request: bytes, context: object) -> bytes:
-        await self.versions.prepare()
-        await self.leadership.admit_command()
-        applied = await self._raft.apply(self._checked(request))
-        assert isinstance(applied.response, bytes)
-        return limit_response(applied.response, "command")
+        return limit_response(await self.apply(_decode_command(request)), "command")
 
     async def commands(self, request: bytes, context: CallContext | None) -> bytes:
         """Runs commands that a client sends together. Each has an entry of the log and an outcome of its own.
@@ -95,8 +126,7 @@ class ObjectService:
         """
         node, commands = _decode(request, tuple[str, list[bytes]])
         try:
-            await self.versions.prepare()
-            await self.leadership.admit_command()
+            entries = await self._admit(_each(_decode_command, commands), len(request))
         except RaftError as error:
             if not _knows_effects(context):
                 raise
@@ -116,9 +146,11 @@ class ObjectService:
             if len(outcomes) == len(commands):
                 resolve_future(ended, None)
 
-        for number, command in enumerate(commands):
+        for number, entry in enumerate(entries):
             try:
-                self._raft.propose(self._checked(command), partial(finish, number))
+                if isinstance(entry, Exception):
+                    raise entry
+                self._raft.propose(entry, partial(finish, number))
             except _REFUSALS as error:
                 finish(number, _failure(error, had_no_effect=True))
         if commands:
@@ -130,19 +162,16 @@ class ObjectService:
             ordered = [(each.code, each.details) if isinstance(each, Failure) else each for each in ordered]
         return msgspec.msgpack.encode((max(indexes), ordered))
 
-    def _checked(self, request: bytes) -> bytes:
+    def _checked(self, command: Command | End) -> bytes:
         """Returns the entry for a command. Nothing unchecked enters the log."""
-        is_first = self.machine.version is ClusterVersion.FIRST
-        command: Command | End = _decode(add_tag(request), Command | KeyedCommand if is_first else _REQUEST)
-        if not command.session:
-            raise ValueError("malformed request: only a leader proposes commands without a session")
-        if isinstance(command, Command) and command.number:
-            command = self.admit(command)
-        elif isinstance(command, Command):
-            command = Command(command.session)
+        if self.machine.version is ClusterVersion.FIRST and type(command) not in (Command, KeyedCommand):
+            raise ValueError(f"{MALFORMED}: cluster version 1 has no {type(command).__name__}")
+        if isinstance(command, Command):
+            is_opening = command.session and not command.number
+            command = Command(command.session) if is_opening else self._as_logged(command)
         return msgspec.msgpack.encode(command)
 
-    def admit(self, command: Command) -> Command:
+    def _as_logged(self, command: Command) -> Command:
         """Returns a call of a command as the log may have it.
 
         Raises:
@@ -166,53 +195,63 @@ class ObjectService:
         return b""
 
     async def query(self, request: bytes, context: object) -> bytes:
-        query = _decode(add_tag(request), Command)
-        method = self._check(query)
-        if not method.is_local:
-            await self._confirm_leadership()
-        return self._run_query(method, query)
+        query = _decode_query(request)
+        await self._wait_to_read(needs_leader=self._needs_leader(query))
+        return await self._thread.begin(self._run_query, query)
 
     async def queries(self, request: bytes, context: object) -> bytes:
         """Runs queries that a client sends together, after one confirmation of leadership.
 
         The response omits the last ones if it would be too large. The client sends each of these alone.
         """
-        _, requests = _decode(request, tuple[str, list[bytes]])
-        outcomes: list[Outcome] = []
-        is_confirmed, size, turn_end = False, 0, system.monotonic() + TURN_TIME
-        for each in requests:
-            try:
-                query = _decode(add_tag(each), Command)
-                method = self._check(query)
-            except (CallError, ValueError) as error:
-                outcomes.append(_failure(error, had_no_effect=True))
-                continue
-            if not (is_confirmed or method.is_local):
-                await self._confirm_leadership()
-                is_confirmed = True
-            elif system.monotonic() > turn_end:  # Heartbeats must not wait for all of them.
-                await asyncio.sleep(0)
-                turn_end = system.monotonic() + TURN_TIME
-            response = self._run_query(method, query)
-            size += len(response)
-            if size > MAX_MESSAGE_BYTES // 2:
-                break
-            outcomes.append(response)
+        queries = _each(_decode_query, _decode(request, tuple[str, list[bytes]])[1])
+        needs_leader = any(isinstance(each, Command) and self._needs_leader(each) for each in queries)
+        await self._wait_to_read(needs_leader=needs_leader)
+        outcomes, room = await self._thread.begin(self._run_queries, queries, MAX_MESSAGE_BYTES // 2)
+        with suppress(RaftError):  # The client must not repeat those that have run, which may be slow.
+            while len(outcomes) < len(queries) and room >= 0:
+                await self._wait_to_read(needs_leader=needs_leader, is_confirmed=True)
+                more, room = await self._thread.begin(self._run_queries, queries[len(outcomes) :], room)
+                outcomes += more
         return msgspec.msgpack.encode((0, outcomes))
 
-    async def _confirm_leadership(self) -> None:
-        await self.leadership.admit_query()
-        await self._raft.read_index()
+    def _needs_leader(self, query: Command) -> bool:
+        method = READ_INDEX if query.method == READ_INDEX.name else self.machine.methods.get(query.method)
+        return method is not None and not method.is_local
 
-    def _run_query(self, method: Method, query: Command) -> bytes:
-        self._check_refusal()
-        return limit_response(self.machine.query(method, query.arguments, self._raft.applied_index), "query")
+    async def _wait_to_read(self, *, needs_leader: bool, is_confirmed: bool = False) -> None:
+        """Returns on the caller's turn on the state thread, with a state that queries may see."""
+        while True:
+            if needs_leader and not is_confirmed:
+                await self.leadership.admit_query()
+                await self._raft.read_index()
+            await self._thread.wait_turn()
+            self.machine.interruptions.check_refusal()
+            if not (needs_leader and self._guard.comparison.needs_repair):
+                return
+            is_confirmed = False  # A command was interrupted meanwhile, and a different node's state may win.
+
+    def _run_query(self, query: Command) -> bytes:
+        response = self.machine.query(self._check(query), query.arguments, self._raft.applied_index)
+        return limit_response(response, "query")
+
+    def _run_queries(self, queries: Sequence[Command | Exception], room: int) -> tuple[list[Outcome], int]:
+        """Runs the first queries, so that other calls need not wait for all. Returns outcomes, and the room left."""
+        outcomes: list[Outcome] = []
+        end = system.monotonic() + TURN_TIME
+        for query in queries:
+            (outcome,) = _each(self._run_query, [query])
+            room -= len(outcome) if isinstance(outcome, bytes) else 0
+            if room < 0:
+                break
+            outcomes.append(outcome if isinstance(outcome, bytes) else _failure(outcome, had_no_effect=True))
+            if system.monotonic() > end:
+                break
+        return outcomes, room
 
     async def watch(self, request: bytes, context: object) -> AsyncIterator[bytes]:
         watch: Watch = _decode(request, Watch)
-        self._check(watch)
-        self._check_refusal()
-        async with aclosing(self._watched.follow(watch)) as results:
+        async with aclosing(self._watched.follow(watch, partial(self._check, watch))) as results:
             async for index, response in results:
                 yield msgspec.msgpack.encode((index, limit_response(response, "query")))
 
@@ -221,10 +260,6 @@ class ObjectService:
 
     def state(self, request: bytes, context: object) -> AsyncIterator[bytes]:
         return self._guard.state(_decode(request, Fetch))
-
-    def _check_refusal(self) -> None:
-        if refusal := self.machine.interruptions.refusal:
-            raise NotLeaderError(refusal)  # Clients then try the other nodes.
 
     def _check(self, query: Command | Watch) -> Method:
         if query.method == READ_INDEX.name and isinstance(query, Command) and query.arguments == NO_ARGUMENTS:
@@ -266,6 +301,28 @@ def _fitting(outcomes: list[Outcome]) -> list[Outcome]:
         if size > MAX_MESSAGE_BYTES // 2 and number:
             outcomes[number] = Failure(grpc.StatusCode.UNAVAILABLE.value[0], "the results are too large together")
     return outcomes
+
+
+def _each(function: Callable[[Any], T], calls: Sequence[object]) -> list[T | Exception]:
+    """Applies a function to each call that is not already an error, and returns its result or refusal."""
+    outcomes: list[T | Exception] = []
+    for call in calls:
+        try:
+            outcomes.append(call if isinstance(call, Exception) else function(call))
+        except _REFUSALS as error:
+            outcomes.append(error)
+    return outcomes
+
+
+def _decode_command(request: bytes) -> Command | End:
+    command: Command | End = _decode(add_tag(request), _REQUEST)
+    if not command.session:
+        raise ValueError("malformed request: only a leader proposes commands without a session")
+    return command
+
+
+def _decode_query(request: bytes) -> Command:
+    return cast(Command, _decode(add_tag(request), Command))
 
 
 def _decode(request: bytes, kind: Any) -> Any:

@@ -26,6 +26,7 @@ from pyraft_lite.objects.server.json_service import add_json_service
 from pyraft_lite.objects.server.legacy import to_announcement
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.objects.server.service import ObjectService, add_to_server
+from pyraft_lite.objects.server.stuck import relieve_when_stuck
 from pyraft_lite.objects.server.timers import run_timers
 from pyraft_lite.runtime import State
 from pyraft_lite.runtime.api import Application
@@ -75,7 +76,11 @@ async def serving(
         add_json_service(node, kind, service)
         add_inspect_service(node, kind, machine)
         node.raft.application = Application(
-            kind.__name__, options.version, machine.runner.calls, lambda: (len(machine.keys), machine.keys.limit)
+            kind.__name__,
+            options.version,
+            machine.runner.calls,
+            lambda: (len(machine.keys), machine.keys.limit),
+            machine.busy,
         )
         commands = [each for each in machine.methods.values() if each.is_command]
         parameters, shapes = {x.name: x.parameters for x in commands}, {x.name: x.shape for x in commands}
@@ -87,6 +92,7 @@ async def serving(
         versions = service.versions
         node.raft.notice = lambda: "; ".join(filter(None, (versions.timer_notice(), versions.call_notice())))
         node.raft.supervise("running timed commands", run_timers(node.raft, machine, versions, guard.leadership))
+        node.raft.supervise("watching the state thread", relieve_when_stuck(node, machine))
         yield node, service
 
 

@@ -35,7 +35,7 @@ async def run_timers(raft: Raft, machine: ObjectMachine, versions: Versions, lea
             if (notice := versions.timer_notice()) and notice != logged:
                 logger.warning("%s", notice)
             logged = notice
-            for command in machine.due(machine.time):
+            for command in await machine.state_thread.run(lambda: machine.due(machine.time)):
                 if not versions.lacking_timer(command.method):
                     # A member that starts later with version 0.1.0 stops at this entry. It would skip the timed one.
                     await versions.adopt(for_timers=True)

@@ -42,6 +42,12 @@ class Watchdog:
         self._interrupted: tuple[str, int] | None = None
         self._is_armed = False
 
+    @property
+    def running(self) -> str:
+        """The name of the current call; "" without one."""
+        call = self._call
+        return call[0] if call else ""
+
     def run(self, name: str, function: Callable[..., Any], state: object, arguments: dict[str, Any]) -> Any:
         """Calls a method. Raises :class:`CallInterrupted` after an interruption, even if the method caught it."""
         call = self._call = name, threading.get_ident()
@@ -86,7 +92,9 @@ class Watchdog:
                 if not is_logged and (is_overdue or system.monotonic() > slow_at):
                     is_logged = True
                     stack = "".join(traceback.format_stack(sys._current_frames().get(thread), 10)).rstrip()
-                    logger.warning("%s is slow and blocks this node (--max_command_time=%gs):\n%s", name, limit, stack)
+                    logger.warning(
+                        "%s is slow and delays other calls (--max_command_time=%gs):\n%s", name, limit, stack
+                    )
                 if is_overdue and _CAN_INTERRUPT and self._may_interrupt():
                     self._interrupt(call)
 

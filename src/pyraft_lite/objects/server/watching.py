@@ -1,27 +1,44 @@
 """Queries whose latest results clients watch."""
 
 import asyncio
-from collections import Counter
-from collections.abc import AsyncGenerator
-from typing import NamedTuple
+from collections import Counter, deque
+from collections.abc import AsyncGenerator, Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import islice, takewhile
+from typing import NamedTuple, TypeAlias
 
 import msgspec
 
 from grpc_lite import system
 from pyraft_lite.core.effects import RoleChanged, State
+from pyraft_lite.core.errors import NotLeaderError, ShutdownError
 from pyraft_lite.node.services.watches import Watches
 from pyraft_lite.objects.messages import Watch
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.runtime import Raft
+from pyraft_lite.runtime.fsm_runner import TURN_TIME
 
 PAUSES = 9
-"""How much longer than the queries took the node waits before it runs them again."""
+"""How much longer than the queries took the node waits before it runs them again, while commands keep coming."""
+
+QUIET = 0.1
+"""Seconds without an entry after which that pause ends early."""
+
+WAKE_INTERVAL = 0.25
+"""Seconds after which a long round sends the results that it has so far."""
+
+MAX_PART = 256
+"""Most queries in one job of the state thread."""
 
 ISOLATION = 2.0
 """Seconds without a leader after which a node sends its watchers to other nodes, which may have newer results."""
 
 RETURN = 0.5
 """The same for watchers that come to such a node, perhaps again."""
+
+_Key: TypeAlias = tuple[str, bytes]
+"""The name of a query, and its arguments."""
 
 
 class _Result(NamedTuple):
@@ -33,61 +50,127 @@ class _Result(NamedTuple):
 
 
 class WatchedQueries:
-    """Runs each watched query after a change of the state, once for all its watchers."""
+    """Runs each watched query after a change of the state, once for all its watchers.
+
+    They take turns with other calls: at most one new watch and one part of a round wait for the state thread (G20).
+    """
 
     def __init__(self, raft: Raft, machine: ObjectMachine) -> None:
         self._raft = raft
         self._machine = machine
-        self._watchers: Counter[tuple[str, bytes]] = Counter()  # By method and arguments.
-        self._results: dict[tuple[str, bytes], _Result] = {}
+        self._thread = machine.state_thread
+        self._watchers: Counter[_Key] = Counter()
+        self._results: dict[_Key, _Result] = {}
+        self._running: _Key | None = None  # The state thread sets it.
         self._watches = Watches()
-        self._pause = 0.0
+        self._starting = asyncio.Lock()
+        self._is_stale = asyncio.Event()
         self._loop = asyncio.get_running_loop()
-        self._is_planned = False
         self._isolation: asyncio.TimerHandle | None = None
+        raft.supervise("running watched queries", self._refresh())
         raft.observe_applied(self._plan)
         raft.observe(self._role_changed)
+        self._thread.on_reject.append(lambda: self._watches.wake())
         self._role_changed(RoleChanged(raft.state, raft.term, raft.leader))  # A new node may never find a leader.
 
-    async def follow(self, watch: Watch) -> AsyncGenerator[tuple[int, bytes], None]:
+    async def follow(self, watch: Watch, check: Callable[[], object]) -> AsyncGenerator[tuple[int, bytes], None]:
         """Yields the result of a query, then its latest result after each change, with an index of the log.
 
         A client that continues on a different node passes the index, and gets no older state (G6).
+
+        Args:
+            check: Raises an exception if the query cannot run. The state thread calls it.
         """
         key = watch.method, bytes(watch.arguments)
+
+        def start() -> list[bytes]:
+            check()
+            return self._run_some([key])
+
+        def read() -> bytes | None:
+            if self._thread.is_rejecting and key != self._running:  # That query would block the next node, too.
+                raise NotLeaderError
+            return self._results[key].response if self._results[key].applied >= watch.after else None
+
         self._watchers[key] += 1
         try:
-            self._run(key)
-            async for response in self._watches.follow(
-                lambda: self._results[key].response if self._results[key].applied >= watch.after else None
-            ):
+            async with self._starting:
+                await self._thread.wait_turn()
+            self._machine.interruptions.check_refusal()
+            await self._store([key], start)
+            async for response in self._watches.follow(read):
                 if response is not None:
                     yield self._results[key].committed, response
         finally:
             self._watchers[key] -= 1
             if not self._watchers[key]:
-                del self._watchers[key], self._results[key]
+                del self._watchers[key]
+                self._results.pop(key, None)
 
-    def _run(self, key: tuple[str, bytes]) -> None:
-        method, applied = self._machine.methods[key[0]], self._raft.applied_index
-        response = self._machine.query(method, msgspec.Raw(key[1]), applied)
-        # A staged backup has no index yet, but is newer than an empty node.
-        self._results[key] = _Result(response, applied, max(self._raft.commit_index, 1))
+    async def _store(self, keys: Sequence[_Key], run: Callable[[], list[bytes]]) -> int:
+        """Runs the first queries on the caller's turn, stores their results, and returns their number."""
+        applied = self._raft.applied_index
+        try:
+            responses = await self._thread.begin(run)
+        finally:
+            self._running = None
+        committed = max(self._raft.commit_index, 1)  # A staged backup has no index, but is newer than an empty node.
+        for key, response in zip(keys, responses, strict=False):
+            if key in self._watchers:
+                self._results[key] = _Result(response, applied, committed)
+        if self._raft.applied_index != applied:  # A snapshot has replaced the state meanwhile.
+            self._plan()
+        return len(responses)
+
+    def _run_some(self, keys: Sequence[_Key]) -> list[bytes]:
+        responses, end = [], system.monotonic() + TURN_TIME
+        for self._running in keys:
+            name, arguments = self._running
+            method = self._machine.methods[name]
+            responses.append(self._machine.query(method, msgspec.Raw(arguments), self._raft.applied_index))
+            if system.monotonic() > end:
+                break
+        return responses
 
     def _plan(self) -> None:
-        if self._watchers and not self._is_planned:
-            self._is_planned = True
-            self._loop.call_later(self._pause, self._run_all)
+        if self._watchers:
+            self._is_stale.set()
 
-    def _run_all(self) -> None:
-        self._is_planned = False
-        if self._machine.interruptions.refusal:  # The repair changes the applied index, which plans the next run.
-            return
-        began = system.monotonic()
-        for key in self._watchers:
-            self._run(key)
-        self._pause = PAUSES * (system.monotonic() - began)
+    async def _refresh(self) -> None:
+        with suppress(ShutdownError):
+            while True:
+                await self._is_stale.wait()
+                self._is_stale.clear()
+                await self._pause(PAUSES * await self._run_round())
+
+    async def _run_round(self) -> float:
+        """Runs all queries in parts, and returns the seconds that they took."""
+        keys, seconds, wake_at = deque(self._results), 0.0, system.monotonic() + WAKE_INTERVAL
+        while keys:
+            await self._thread.wait_turn(is_patient=True)
+            if self._machine.interruptions.refusal:  # The repair changes the applied index, which plans the next round.
+                break
+            while keys and keys[0] not in self._results:
+                keys.popleft()
+            part = [*takewhile(self._results.__contains__, islice(keys, MAX_PART))]
+            began = system.monotonic()
+            for _ in range(await self._store(part, partial(self._run_some, part))):
+                keys.popleft()
+            seconds += (now := system.monotonic()) - began
+            if now > wake_at:
+                wake_at = now + WAKE_INTERVAL
+                self._watches.wake()
         self._watches.wake()
+        return seconds
+
+    async def _pause(self, seconds: float) -> None:
+        """Leaves the state thread to commands for so many seconds, or until they stop coming."""
+        end, applied = system.monotonic() + seconds, -1
+        while applied != self._raft.applied_index and (left := end - system.monotonic()) > 0:
+            applied = self._raft.applied_index
+            await asyncio.sleep(min(left, QUIET))
+            if left <= QUIET:
+                return
 
     def _role_changed(self, change: RoleChanged) -> None:
         is_isolated = not change.leader.address

@@ -100,6 +100,7 @@ class SimulatedLoop(asyncio.BaseEventLoop):
 
     Attributes:
         now: Seconds since the beginning.
+        work: The seconds that the current job of a state thread has taken so far; 0 outside of jobs.
         random: Determines everything that differs between runs.
         errors: Errors that nothing has handled, as asyncio reports them.
     """
@@ -109,7 +110,7 @@ class SimulatedLoop(asyncio.BaseEventLoop):
 
     def __init__(self, random: Random) -> None:
         super().__init__()
-        self.now = 0.0
+        self.now = self.work = 0.0
         self.random = random
         self.errors: list[dict[str, Any]] = []
         self._clock_resolution = 1e-9
@@ -123,6 +124,9 @@ class SimulatedLoop(asyncio.BaseEventLoop):
 
     def time(self) -> float:
         return self.now
+
+    def monotonic(self) -> float:
+        return self.now + self.work
 
     def unix_time(self) -> float:
         return START + self.now

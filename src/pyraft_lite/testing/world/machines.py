@@ -24,6 +24,7 @@ from pyraft_lite.storage import JournaledStore
 from pyraft_lite.testing.world.disks import Disks, InterruptedJournal, Writing
 from pyraft_lite.testing.world.loop import PROCESS, Process
 from pyraft_lite.testing.world.network import NetworkedLoop
+from pyraft_lite.testing.world.state_thread import SimulatedStateThread
 
 T = TypeVar("T")
 
@@ -72,7 +73,7 @@ def simulated(seed: int) -> Iterator[NetworkedLoop]:
     number = loop.random
     replaced: dict[Any, dict[str, Any]] = {
         system: {
-            "monotonic": loop.time,
+            "monotonic": loop.monotonic,
             "boot_time": loop.time,
             "unix_time": loop.unix_time,
             "randbits": number.getrandbits,
@@ -82,6 +83,7 @@ def simulated(seed: int) -> Iterator[NetworkedLoop]:
         },
         "pyraft_lite.runtime.writer": {"Worker": Writing},
         "pyraft_lite.node.node": {"JournaledStore": _Store, "Raft": _Raft},
+        "pyraft_lite.objects.server.machine": {"StateThread": SimulatedStateThread},
         Node: {"__init__": _new_node},
         Watchdog: {"watching": lambda *_: nullcontext()},
         "pyraft_lite.storage.journaled_store": {

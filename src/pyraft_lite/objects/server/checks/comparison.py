@@ -60,11 +60,12 @@ class _Latest:
     index: int
     term: int
     walk: Walk
+    slice: Slice
     last_runs: dict[str, int]
 
 
 class Comparison:
-    """What a node knows about its state.
+    """What a node knows about its state. The state thread changes it while it applies entries: see ``machine.py``.
 
     Args:
         mode: See ``NodeOptions.state_checks``.
@@ -129,7 +130,8 @@ class Comparison:
     @property
     def is_unchanged(self) -> bool:
         """No command has run since the last round started."""
-        return self.finished is not None and max(self.machine.last_runs.values(), default=0) < self.finished.index
+        finished = self.finished
+        return finished is not None and max(self.machine.last_runs.values(), default=0) < finished.index
 
     def has_just_matched(self, term: int) -> bool:
         """Returns whether this node has matched a spot check of this term, within a second and after all commands."""
@@ -141,7 +143,8 @@ class Comparison:
 
     def slice_at(self, index: int) -> Slice | None:
         """Returns this node's digests at the latest check, if that has this index."""
-        return self._latest.walk.slices[-1][1] if self._latest and self._latest.index == index else None
+        latest = self._latest
+        return latest.slice if latest and latest.index == index else None
 
     def differing(self, first: Slice | None, second: Slice | None) -> list[str]:
         """Returns the fields in which two slices are known to differ."""
@@ -157,10 +160,11 @@ class Comparison:
 
     def _find_unequal(self, report: Report, known: set[str]) -> set[str]:
         """Returns the fields and classes in which a node differs from this one, if their copies can be weighed."""
-        if self._latest is None or report.filled is None or INTERRUPTION in self.wrong | report.wrong:
+        latest = self._latest
+        if latest is None or report.filled is None or INTERRUPTION in self.wrong | report.wrong:
             return set()
-        fields = known | report.wrong | {*self.differing(self.slice_at(self._latest.index), report.slice)}
-        walks = filter(None, (self._latest.walk, self.walk, self.finished))
+        fields = known | report.wrong | {*self.differing(latest.slice, report.slice)}
+        walks = filter(None, (latest.walk, self.walk, self.finished))
         return find_owners(fields, (each for walk in walks for _, each in walk.slices))
 
     def is_logged(self, found: Slice | None, fields: Sequence[str]) -> bool:
@@ -205,11 +209,12 @@ class Comparison:
         if check.round is not None:
             self.walk = walk
         spent = sum(walk.round.costs.values())
-        walk.slices.append((check.share, self._advance(walk.round, check.share)))
+        found = self._advance(walk.round, check.share)
+        walk.slices.append((check.share, found))
         walk.is_waiting = True
         estimate = (sum(walk.round.costs.values()) - spent) * SECONDS_PER_COST  # In the simulator, work takes no time.
         self._credit = max(self._credit, -MAX_CREDIT) - max(estimate, system.monotonic() - now)
-        self._latest = _Latest(entry.index, entry.term, walk, {**self.machine.last_runs})
+        self._latest = _Latest(entry.index, entry.term, walk, found, {**self.machine.last_runs})
 
     def _advance(self, round: Round, share: int) -> Slice:
         """Computes a slice. Its cost does not bound its duration: for example, an integer of any size counts as one."""
@@ -220,7 +225,7 @@ class Comparison:
     def _compare(self, entry: Entry, logged: Digests) -> None:
         if self._latest is None or (self._latest.index, self._latest.term) != (logged.check, entry.term):
             return
-        walk, own = self._latest.walk, self._latest.walk.slices[-1][1]
+        walk, own = self._latest.walk, self._latest.slice
         try:
             theirs = msgspec.msgpack.decode(logged.slice, type=Slice)
         except msgspec.DecodeError:  # From a later release, or from ``raftadmin apply_log``.

@@ -38,6 +38,7 @@ class StateGuard(Guard):
     def __init__(self, node: Node, comparison: Comparison, options: NodeOptions) -> None:
         raft = self._raft = node.raft
         self.comparison = comparison
+        self._thread = comparison.machine.state_thread
         peers = Peers(Routes(service_names(type(comparison.machine.state))), raft, node.channel)
         self._rounds = Rounds(raft, comparison, peers)
         self._repair = Repair(raft, comparison, peers, options)
@@ -49,6 +50,7 @@ class StateGuard(Guard):
         while True:
             await asyncio.sleep(self._rounds.interval)
             try:
+                await self._thread.wait_turn()
                 if self._raft.state is State.LEADER and not self.leadership.is_confirmed:
                     self.leadership.confirm()
                 elif self._obstacle or self._rounds.is_resting:
@@ -71,16 +73,16 @@ class StateGuard(Guard):
 
     def findings(self) -> Findings:
         comparison, walk = self.comparison, self.comparison.finished
-        if comparison.difference is not None:
-            outcome, reason = Outcome.DIFFERENT, comparison.difference.text
-            if not comparison.needs_repair:
-                comparison.difference.obstacle = self._obstacle or "restart it without --state_checks=report"
+        if (difference := comparison.difference) is not None:
+            outcome, reason = Outcome.DIFFERENT, difference.text
+            if not (comparison.needs_repair or difference.resolution):
+                difference.obstacle = self._obstacle or "restart it without --state_checks=report"
         elif walk is None:
             outcome, reason = Outcome.NOT_COMPARED, self._obstacle or "it has not finished a round of checks yet"
         else:
             reason = "; ".join(f"{name}: {why}" for name, why in walk.skipped.items())
             outcome = Outcome.NOT_COMPARED if reason else Outcome.EQUAL
-        recent = [x for x in comparison.history if x.time > system.unix_time() - HISTORY or not x.resolution]
+        recent = [x for x in [*comparison.history] if x.time > system.unix_time() - HISTORY or not x.resolution]
         is_ready = self._repair.is_tried or not comparison.needs_repair
         index, refusal = walk.index if walk else 0, comparison.machine.interruptions.refusal
         return Findings(outcome, reason, index, self._rounds.progress, recent, comparison.count, is_ready, refusal)
@@ -113,8 +115,8 @@ class StateGuard(Guard):
 
     async def compare(self, question: Question) -> bytes:
         self._check_cluster(question.cluster)
-        comparison = self.comparison
-        if question.wants_round and not (comparison.finished and question.index < comparison.finished.index):
+        comparison, finished = self.comparison, self.comparison.finished
+        if question.wants_round and not (finished and question.index < finished.index):
             self._rounds.is_wanted = True
         if question.is_urgent:
             self._repair.hurry()
@@ -123,6 +125,7 @@ class StateGuard(Guard):
                 await self._raft.wait_applied(question.index)
         if comparison.difference is None:
             await self._raft.wait_applied(question.index)
+        await self._thread.wait_turn()
         compared, own = None if comparison.mode == "off" else comparison.compared, comparison.slice_at(question.index)
         wrong, filled = frozenset(comparison.wrong), comparison.machine.filled
         is_outrun = bool(comparison.machine.interruptions.refusal)

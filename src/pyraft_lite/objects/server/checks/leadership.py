@@ -42,6 +42,7 @@ class Leadership:
         self._interruptions = comparison.machine.interruptions
         self._peers = peers
         self._rounds = rounds
+        self._thread = comparison.machine.state_thread
         self._confirmed = 0, comparison.machine.version  # A new cluster version may permit the first check.
         self._confirming: asyncio.Task[None] | None = None
         self._error: RaftError | None = None
@@ -122,18 +123,25 @@ class Leadership:
         if (self._is_checked and not comparison.has_just_matched(term - 1)) or comparison.needs_repair:
             # A leader that refuses calls comes here again and again, and must not fill its log.
             index = raft.applied_index if self._interruptions.refusal else await self._rounds.spot_check()
-            if fields := next(comparison.look_again(is_spot=True), None):
+            if fields := await self._thread.run(next, comparison.look_again(is_spot=True), None):
                 comparison.diverge(fields, index, WITHOUT_COMMAND)
             reports = await self._collect_reports(index)
             richer = [server for server in reports if self._is_richer(reports[server])]
             if raft.term != term or (richer and await self._yield_to(richer[0])):
                 return
+            await self._wait_turn(term)
             if comparison.difference is None and (fields := self._find_outvoted(index, reports)):
                 is_rollout = any(each.release != comparison.release for each in reports.values())
                 comparison.diverge(fields, index, "it was outvoted as the new leader", is_rollout=is_rollout)
-            if comparison.needs_repair and not await self._prevail(reports):
+            if comparison.needs_repair and not await self._prevail(reports, term):
                 return
         self._confirmed = term, version
+
+    async def _wait_turn(self, term: int) -> None:
+        """Returns when this node may change its comparison as the leader of ``term``."""
+        await self._thread.wait_turn()
+        if self._raft.term != term:
+            raise NotLeaderError
 
     async def _collect_reports(self, index: int) -> dict[Server, Report]:
         """Asks the other voters, until their reports decide whether this leader's state wins."""
@@ -188,7 +196,7 @@ class Leadership:
                 return fields
         return []
 
-    async def _prevail(self, reports: dict[Server, Report]) -> bool:
+    async def _prevail(self, reports: dict[Server, Report], term: int) -> bool:
         """Transfers leadership to a node with a better state. If there is none, keeps this state, and returns True.
 
         Raises:
@@ -215,6 +223,7 @@ class Leadership:
             return False
         for each in [*self._interruptions.found.values()]:
             await self._raft.apply(msgspec.msgpack.encode(each))
+        await self._wait_turn(term)
         comparison.reset("kept, since this node leads and knows no better state; the other nodes adopt it")
         self._raft.supervise("storing the leader's state", self._store())
         return True
@@ -243,7 +252,8 @@ class Leadership:
             TransferError: Every successor that answers has diverged.
         """
         candidates = [each for each in self._peers.voters if successor in ("", each.id)]
-        if not (self._is_checked and candidates and self.is_confirmed):  # Until then, clients have seen nothing.
+        # Clients have seen nothing of an unconfirmed leader, and a stuck one cannot compute digests.
+        if not (self._is_checked and candidates and self.is_confirmed) or self._thread.is_stuck:
             yield successor
             return
         with ExitStack() as hold:

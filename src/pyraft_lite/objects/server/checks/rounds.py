@@ -43,6 +43,7 @@ class Rounds:
         self._raft = raft
         self._comparison = comparison
         self._peers = peers
+        self._thread = comparison.machine.state_thread
         self.is_wanted = self.is_urgent = False
         self.lock = asyncio.Lock()
         self._urgent_round = 0
@@ -62,34 +63,42 @@ class Rounds:
 
     @property
     def _is_hurried(self) -> bool:
-        return self._comparison.walk is not None and self._comparison.walk.index == self._urgent_round
+        walk = self._comparison.walk
+        return walk is not None and walk.index == self._urgent_round
 
     @property
     def _costs(self) -> dict[str, int]:
-        return self._comparison.finished.round.costs if self._comparison.finished else {}
+        finished = self._comparison.finished
+        return finished.round.costs if finished else {}
 
     @property
     def progress(self) -> float:
         """The finished part of the current round, estimated by the previous one."""
-        done = sum(self._comparison.walk.round.costs.values()) if self._comparison.walk else 0
+        walk = self._comparison.walk
+        done = sum(walk.round.costs.values()) if walk else 0
         return done / max(sum(self._costs.values()), done * 1.01, 1) if self._costs else 0.0
 
     async def lead(self) -> None:
-        """Checks the next slice, if one is due. A new leader continues the round of the previous one."""
-        comparison, walk = self._comparison, self._comparison.walk
+        """Checks the next slice, if one is due. A new leader continues the round of the previous one.
+
+        Call this method and :meth:`follow` on a turn of the state thread.
+        """
+        comparison, walk, term = self._comparison, self._comparison.walk, self._raft.term
         if walk is not None and not walk.is_waiting and not self.is_urgent:
-            check = Check(choose_share(walk.round, self._costs), walk.index, self._is_hurried)
+            check = Check(await self._thread.begin(choose_share, walk.round, self._costs), walk.index, self._is_hurried)
         elif comparison.is_unchanged and not (walk or self.is_wanted or self.is_urgent):
-            if fields := self._look():
+            if fields := await self._thread.begin(self._look):
                 logger.warning("%s, in %s; the other nodes will copy this state", WITHOUT_COMMAND, ", ".join(fields))
                 comparison.finished = None
             return
         elif self.is_urgent or system.monotonic() >= self._started_at + ROUND_INTERVAL:
-            check = Check(self._first_share(), 0, self.is_urgent)
+            check = Check(await self._thread.begin(self._first_share), 0, self.is_urgent)
             self.is_wanted, self.is_urgent, self._started_at = False, False, system.monotonic()
         else:
             return
         async with self.lock:
+            if self._raft.term != term:  # As a new leader, this node must first check its state.
+                return
             index = await self._append(check)
             if check.is_urgent and not check.round:
                 self._urgent_round = index
@@ -99,7 +108,7 @@ class Rounds:
         """Looks for changes without a command, or asks an idle leader for a round that this node has missed."""
         comparison, leader = self._comparison, self._raft.leader.address
         is_idle = system.monotonic() > comparison.checked_at + 2 * SLICE_INTERVAL
-        if fields := self._look():
+        if fields := await self._thread.begin(self._look):
             comparison.diverge(fields, self._raft.applied_index, WITHOUT_COMMAND)
         elif leader and is_idle and not (comparison.finished or comparison.needs_repair) and self._may_start():
             await self._peers.ask(leader, Question(self._raft.applied_index, wants_round=True), ROUND_INTERVAL)
@@ -120,7 +129,7 @@ class Rounds:
 
     async def spot_check(self) -> int:
         """Logs a check of the first slice, and returns its index. The caller holds the lock."""
-        return await self._append(Check(self._first_share(), None))
+        return await self._append(Check(await self._thread.run(self._first_share), None))
 
     async def publish(self, index: int) -> int:
         """Logs this node's digests at a check, and returns the index of that entry.

@@ -1,0 +1,76 @@
+"""What all clients of a replicated object do, and how their responses become results."""
+
+import asyncio
+from abc import ABC, abstractmethod
+from collections.abc import AsyncGenerator
+from contextlib import aclosing, suppress
+from contextvars import copy_context
+from functools import partial
+from typing import Any, Self
+
+from pyraft_lite.objects.client.contexts import Key
+from pyraft_lite.objects.messages import ExactResponse
+from pyraft_lite.objects.methods import Method
+
+LARGE_RESULT = 32 * 1024
+"""Bytes from which a result is decoded on a thread, so that the other calls of its event loop continue."""
+
+
+class Responder(ABC):
+    """Gets the responses to calls. Their callers decode them, since this may run on a node's event loop (G20).
+
+    Attributes:
+        kind: The replicated class.
+        nodes: The addresses of the nodes.
+    """
+
+    kind: type[Any]
+    nodes: str
+
+    @abstractmethod
+    async def respond(self, method: Method, arguments: bytes, key: Key | None = None) -> ExactResponse:
+        """Calls a method; a command with its idempotency key, if it has one."""
+
+    @abstractmethod
+    def responses(
+        self, method: Method, arguments: bytes, *, is_current: bool = False
+    ) -> AsyncGenerator[ExactResponse, None]:
+        """Yields the response to a query, then its latest response whenever that has changed.
+
+        Args:
+            is_current: The first response must be linearizable.
+        """
+
+    async def call(self, method: Method, arguments: bytes, key: Key | None = None) -> Any:
+        """Returns the result of :meth:`respond`, or raises the exception of the method."""
+        return await self._result_of(method, await self.respond(method, arguments, key))
+
+    async def watch(self, method: Method, arguments: bytes, *, is_current: bool = False) -> AsyncGenerator[Any, None]:
+        """Yields the results of :meth:`responses`."""
+        async with aclosing(self.responses(method, arguments, is_current=is_current)) as responses:
+            async for response in responses:
+                yield await self._result_of(method, response)
+
+    async def _result_of(self, method: Method, response: ExactResponse) -> Any:
+        decoding: asyncio.Future[Any] | None = None
+        if response.is_packed and len(response.result) > LARGE_RESULT:  # Others take a single call of C code.
+            with suppress(RuntimeError):  # No thread can start.
+                from pyraft_lite.program.daemon_pool import DaemonPool  # The program may have filled its own executor.
+
+                work = partial(copy_context().run, method.result_of, self.kind, response)
+                decoding = asyncio.get_running_loop().run_in_executor(DaemonPool(1, "raft-result"), work)
+        return method.result_of(self.kind, response) if decoding is None else await decoding
+
+
+class Client(Responder):
+    """Calls a replicated object, within its context."""
+
+    @abstractmethod
+    async def __aenter__(self) -> Self: ...
+
+    @abstractmethod
+    async def __aexit__(self, *reason: Any) -> None: ...
+
+    @abstractmethod
+    async def ready(self, timeout: float) -> None:
+        """Waits for a leader."""

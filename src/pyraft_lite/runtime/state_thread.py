@@ -1,0 +1,198 @@
+"""The thread on which a state machine does its work, so that a busy node still answers (G20)."""
+
+import asyncio
+import threading
+from collections import OrderedDict
+from collections.abc import Callable
+from contextlib import suppress
+from contextvars import copy_context
+from queue import Empty, SimpleQueue
+from typing import Any, TypeAlias, TypeVar
+
+from grpc_lite import system
+from pyraft_lite.core.errors import NotLeaderError, ShutdownError
+from pyraft_lite.runtime.operations import notify
+
+T = TypeVar("T")
+
+PATIENCE = 0.005
+"""Seconds for which the event loop waits for the thread, before it continues with its own work."""
+
+STUCK = 10.0
+"""Seconds after which a job has made its node stuck."""
+
+Job: TypeAlias = tuple[Callable[..., Any], tuple[Any, ...]]
+Outcome: TypeAlias = tuple[Any, BaseException | None]
+
+
+class StateThread:
+    """Runs jobs one at a time, in the order in which their callers ask. Call all methods on the event loop.
+
+    The callers wait in line on the event loop, so a caller that is cancelled there costs no work. A job starts only
+    after the caller of the previous one has resumed.
+
+    Only one thread runs Python code at a time, so the event loop loses little if it waits for a short job. That saves a
+    turn of the loop, and keeps calls in their batches.
+
+    Attributes:
+        is_rejecting: See :meth:`reject`.
+        on_reject: Called by that method.
+    """
+
+    _loop: asyncio.AbstractEventLoop
+
+    def __init__(self) -> None:
+        self._jobs: SimpleQueue[Job | None] = SimpleQueue()
+        self._outcomes: SimpleQueue[Outcome] = SimpleQueue()
+        self._thread: threading.Thread | None = None
+        self._line: OrderedDict[asyncio.Event, None] = OrderedDict()
+        self._running: asyncio.Future[Any] | None = None  # A job for which the event loop has not waited.
+        self._began = 0.0
+        self._waited = 0.0  # Since the event loop was last known to turn.
+        self._is_awaited = self._is_closed = self.is_rejecting = False
+        self.on_reject: list[Callable[[], None]] = []
+
+    def start(self) -> None:
+        """Starts the thread. It keeps the caller's context variables, such as the precision of decimals."""
+        self._loop = asyncio.get_running_loop()
+        thread = threading.Thread(target=copy_context().run, args=[self._work], name="raft-state", daemon=True)
+        thread.start()
+        self._thread = thread
+
+    def close(self) -> None:
+        """Fails the callers in line with ShutdownError. The thread exits after its current job."""
+        self._is_closed = True
+        self._jobs.put(None)
+        self._wake_all()
+
+    async def wait_closed(self) -> None:
+        """Waits for the thread to exit, unless it still runs a job, which may never finish."""
+        if self._thread is not None and self._running is None:
+            await asyncio.to_thread(self._thread.join)
+
+    @property
+    def is_running(self) -> bool:
+        return self._running is not None
+
+    @property
+    def is_free(self) -> bool:
+        """No job runs, and no caller waits."""
+        return self._running is None and not (self._line or self._is_closed)
+
+    @property
+    def busy_time(self) -> float:
+        """Seconds for which the current job has run; 0 without one."""
+        return 0.0 if self._running is None else system.monotonic() - self._began
+
+    @property
+    def is_stuck(self) -> bool:
+        return self.busy_time >= STUCK
+
+    def reject(self) -> None:
+        """Fails the callers that are not patient, until the current job has finished."""
+        self.is_rejecting = True
+        self._wake_all()
+        notify(self.on_reject)
+
+    async def run(self, function: Callable[..., T], *arguments: Any, is_patient: bool = False) -> T:
+        """Waits for the caller's turn, and returns the result of a job."""
+        await self.wait_turn(is_patient=is_patient)
+        return await self.begin(function, *arguments)
+
+    async def wait_turn(self, *, is_patient: bool = False) -> None:
+        """Returns when no job runs. Until its next ``await``, the caller may use what jobs change, or begin one.
+
+        Raises:
+            NotLeaderError: The thread rejects callers, and this one is not patient.
+            ShutdownError: The thread is closed.
+        """
+        if self.is_free:
+            return
+        woken = asyncio.Event()
+        self._line[woken] = None
+        try:
+            while True:
+                if self._is_closed:
+                    raise ShutdownError
+                if self.is_rejecting and not is_patient:
+                    raise NotLeaderError
+                if self._running is None and next(iter(self._line)) is woken:
+                    return
+                woken.clear()
+                await woken.wait()
+        finally:
+            del self._line[woken]
+            self._wake_first()
+
+    def begin(self, function: Callable[..., T], *arguments: Any) -> asyncio.Future[T]:
+        """Starts a job on the caller's turn, or if the thread is free. The future of a short job is already done."""
+        assert self._running is None, "the caller has not waited for its turn"
+        future: asyncio.Future[T] = self._loop.create_future()
+        self._began, self._is_awaited = system.monotonic(), self._waited < PATIENCE
+        if (outcome := self._hand_over((function, arguments))) is not None:
+            self._waited += system.monotonic() - self._began
+            _resolve(future, *outcome)
+            return future
+        self._running, self._is_awaited = future, False
+        self._loop.call_soon(self._collect)  # The thread may have finished while it still seemed to be awaited.
+        return future
+
+    def _hand_over(self, job: Job) -> Outcome | None:
+        """Returns the outcome of a job, if the event loop waits for it and it finishes in time."""
+        self._jobs.put(job)
+        try:
+            return self._outcomes.get(timeout=PATIENCE) if self._is_awaited else None
+        except Empty:
+            return None
+
+    def _collect(self) -> None:
+        self._waited = 0.0
+        if self._running is not None and not self._outcomes.empty():
+            _resolve(self._running, *self._outcomes.get())
+            self.is_rejecting, self._began = False, system.monotonic()
+            self._loop.call_soon(self._end_turn)  # After the caller has resumed.
+
+    def _end_turn(self) -> None:
+        self._running = None
+        self._wake_first()
+
+    def _wake_first(self) -> None:
+        if self._line and self._running is None:
+            next(iter(self._line)).set()
+
+    def _wake_all(self) -> None:
+        for woken in self._line:
+            woken.set()
+
+    # -- on the thread ------------------------------------------------------------------------------------------------
+
+    def _work(self) -> None:
+        while job := self._jobs.get():
+            self._report(outcome_of(job))
+            del job  # An idle thread must not keep a state in memory.
+
+    def _report(self, outcome: Outcome) -> None:
+        self._outcomes.put(outcome)
+        if not self._is_awaited:
+            with suppress(RuntimeError):  # The node has stopped meanwhile, and its event loop is closed.
+                self._loop.call_soon_threadsafe(self._collect)
+
+
+def outcome_of(job: Job) -> Outcome:
+    """Runs a job, and returns its result or its exception."""
+    function, arguments = job
+    try:
+        return function(*arguments), None
+    except StopIteration as error:  # A future cannot hold it.
+        return None, RuntimeError(f"{function.__name__} raised {error!r}")
+    except BaseException as error:
+        return None, error
+
+
+def _resolve(future: asyncio.Future[Any], result: object, failure: BaseException | None) -> None:
+    if future.cancelled():
+        return
+    if failure is None:
+        future.set_result(result)
+    else:
+        future.set_exception(failure)
