@@ -21,7 +21,7 @@ RECORDS = 75_000
 """So many take almost 4 MB."""
 
 WAITERS, WAITER_TIME = 1000, 0.01
-CLIENTS = 200
+CLIENTS = 500
 TIMEOUT = 120.0
 
 
@@ -103,11 +103,11 @@ async def large_call(shop: Shop, nodes: str) -> float:
 
 
 async def many_clients(shop: Shop, nodes: str) -> float:
-    """Each client has its own connection, and sends a call while the command runs."""
+    """Each client has its own connection, and sends a call while the query runs."""
     async with AsyncExitStack() as connections:
         clients = [await connections.enter_async_context(Shop.connect(nodes, TIMEOUT)) for _ in range(CLIENTS)]
         await asyncio.gather(*(each.recount(0) for each in clients))
-        slow = asyncio.create_task(timed(shop.recount(SLOW)))
+        slow = asyncio.create_task(timed(shop.report(SLOW)))
         await asyncio.sleep(1)
         await asyncio.gather(*(each.recount(0) for each in clients))
         return await slow
@@ -131,7 +131,7 @@ async def waiters(shop: Shop, nodes: str) -> float:
 CASES: dict[str, Callable[[Shop, str], Awaitable[float]]] = {
     "a command of 5 s": lambda shop, _: timed(shop.recount(SLOW)),
     "a query of 5 s": lambda shop, _: timed(shop.report(SLOW)),
-    "a command of 5 s, with 200 clients": many_clients,
+    "a query of 5 s, with 500 clients": many_clients,
     "an argument and a result of 4 MB": large_call,
     "a write, with 1,000 waiters on a query of 10 ms": waiters,
 }

@@ -88,16 +88,17 @@ class Blocking(Replicated):
         threading.Event().wait()
 
 
-def test_the_status_of_nodes_that_hang_names_the_line_in_their_log(tmp_path):
+def test_the_status_of_a_stuck_node_names_the_method_and_a_runbook(tmp_path):
     with LocalCluster(Blocking, tmp_path, size=1) as cluster:
         with Blocking.connect(cluster.addresses, timeout=1.5) as client:
             cluster.leader()
             with pytest.raises(OutcomeUnknownError):
                 client.block()
-        text = run_program("raftadmin", "--timeout=0.3", cluster.addresses, "status").stdout
-        line, runbook = re.findall('"(.*?)"', text)
-        cluster.wait_for(lambda: line in cluster.nodes["a"].log.read_text(), "the log has the line")
-        assert f"## {runbook}\n" in (Path(__file__).parents[2] / "docs/runbooks.md").read_text()
+        advice = r'unavailable: \S+ has been running block for \d+ s; .*"(.*?)"'
+        found = cluster.wait_for(
+            lambda: re.search(advice, run_program("raftadmin", cluster.addresses, "status").stdout), "it is stuck"
+        )
+        assert f"## {found[1]}\n" in (Path(__file__).parents[2] / "docs/runbooks.md").read_text()
 
 
 SLOW_BARRIER = """

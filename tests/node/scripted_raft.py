@@ -61,6 +61,7 @@ class ScriptedRaft(RaftInterface):
     calls: list[tuple[object, ...]] = field(default_factory=list)
     observers: list[Callable[[RoleChanged], None]] = field(default_factory=list)
     configuration_index: int = 0
+    application: None = None
     waits_for: str = ""
     awaited_leader: str = ""
     notice: Callable[[], str] = str

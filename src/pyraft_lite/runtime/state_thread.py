@@ -11,6 +11,7 @@ from typing import Any, TypeAlias, TypeVar
 
 from grpc_lite import system
 from pyraft_lite.core.errors import NotLeaderError, ShutdownError
+from pyraft_lite.runtime import switch_interval
 from pyraft_lite.runtime.operations import notify
 
 T = TypeVar("T")
@@ -63,6 +64,7 @@ class StateThread:
         """Fails the callers in line with ShutdownError. The thread exits after its current job."""
         self._is_closed = True
         self._jobs.put(None)
+        switch_interval.restore(self)
         self._wake_all()
 
     async def wait_closed(self) -> None:
@@ -141,14 +143,16 @@ class StateThread:
         """Returns the outcome of a job, if the event loop waits for it and it finishes in time."""
         self._jobs.put(job)
         try:
-            return self._outcomes.get(timeout=PATIENCE) if self._is_awaited else None
+            return self._outcomes.get(timeout=PATIENCE if self._is_awaited else 0)
         except Empty:
+            switch_interval.shorten(self)
             return None
 
     def _collect(self) -> None:
         self._waited = 0.0
         if self._running is not None and not self._outcomes.empty():
             _resolve(self._running, *self._outcomes.get())
+            switch_interval.restore(self)
             self.is_rejecting, self._began = False, system.monotonic()
             self._loop.call_soon(self._end_turn)  # After the caller has resumed.
 

@@ -17,7 +17,7 @@ from grpc_lite.tls import Tls
 from pyraft_lite.clients.backoff import Backoff
 from pyraft_lite.clients.leader_channel import FIRST_PAUSE, RETRIED, LeaderChannel, RefusedError
 from pyraft_lite.clients.targets import parse_target
-from pyraft_lite.objects.client.contexts import CALL_TIMEOUT, Key, key_for
+from pyraft_lite.objects.client.contexts import CALL_TIMEOUT, Deadline, Key, key_for
 from pyraft_lite.objects.client.fallback import Fallback
 from pyraft_lite.objects.client.interface import Client
 from pyraft_lite.objects.client.sending import REJECTIONS, Sender
@@ -168,23 +168,23 @@ class ObjectClient(Client):
         """
         await self._check_loop()
         self._check_visible(method)
-        deadline = asyncio.get_running_loop().time() + self.time_limit
+        deadline = Deadline(self.time_limit)
         method.check_size(arguments)
         key = key or key_for(method, arguments)
         while True:
             try:
                 return await self._call(method, self._fallback.first(method, arguments), key, deadline)
             except UpgradeNeededError as error:  # It waits outside of its session, where it holds up no other call.
-                if (
-                    not str(error).startswith(WAITS)
-                    or asyncio.get_running_loop().time() + 2 * UPGRADE_BACKOFF > deadline
-                ):
+                if not str(error).startswith(WAITS) or deadline.left < 2 * UPGRADE_BACKOFF:
                     raise
-            await asyncio.sleep(UPGRADE_BACKOFF)
+                await asyncio.sleep(UPGRADE_BACKOFF)
+            except TimeoutError:  # It has no effect.
+                if not deadline.extend():
+                    raise
 
-    async def _call(self, method: Method, arguments: bytes, key: Key | None, deadline: float) -> ExactResponse:
+    async def _call(self, method: Method, arguments: bytes, key: Key | None, deadline: Deadline) -> ExactResponse:
         async with self._in_flight:  # Earlier calls have earlier deadlines, so this needs no timeout.
-            if asyncio.get_running_loop().time() >= deadline:
+            if deadline.left <= 0:
                 raise TimeoutError(self._not_sent(method.name))
             if method.is_command:
                 return await self._run_command(method, msgspec.Raw(arguments), key, deadline)
@@ -255,7 +255,7 @@ class ObjectClient(Client):
                 deadline, is_brief = clock() + self.time_limit, False
 
     async def _run_command(
-        self, method: Method, arguments: msgspec.Raw, key: Key | None, deadline: float
+        self, method: Method, arguments: msgspec.Raw, key: Key | None, deadline: Deadline
     ) -> ExactResponse:
         name = method.name
         while True:
@@ -284,14 +284,14 @@ class ObjectClient(Client):
                 raise OutcomeUnknownError(f"{name} may have taken effect: its session has expired")
             # It was sent once, and refused. So it has not run.
 
-    async def _settle(self, session: ClientSession, query: str, deadline: float) -> None:
+    async def _settle(self, session: ClientSession, query: str, deadline: Deadline) -> None:
         """Returns when each abandoned command has run already, or never will (G2)."""
         if session.in_flight:
             await asyncio.sleep(0)  # A call that has just been cancelled has yet to abandon its command.
         if (last := session.abandoned) < session.confirmed:
             return
         try:
-            async with asyncio.timeout_at(deadline), self._settling:
+            async with asyncio.timeout_at(deadline.at), self._settling:
                 await session.wait_finished(last)
                 fences = [*session.fences.values()]
                 while fences and last >= session.confirmed:
@@ -306,7 +306,7 @@ class ObjectClient(Client):
             reason = str(error) or self._not_sent(query)
             raise TimeoutError(f"{reason}; {query} must first write an entry to settle an unknown outcome") from None
 
-    async def _close_session(self, session: ClientSession, deadline: float) -> list[int] | None:
+    async def _close_session(self, session: ClientSession, deadline: Deadline) -> list[int] | None:
         """Returns the numbers of the unconfirmed commands that have run; None if the nodes do not tell."""
         ran: list[int] | None = None
         with suppress(ValueError):  # The first format cannot close sessions.
@@ -326,11 +326,11 @@ class ObjectClient(Client):
             return self._channel.diagnosis
         return otherwise
 
-    async def _wait_for_session(self, name: str, deadline: float) -> ClientSession:
+    async def _wait_for_session(self, name: str, deadline: Deadline) -> ClientSession:
         """Returns a session that has room for another command."""
         self._opening += 1
         try:
-            async with asyncio.timeout_at(deadline), self._turn:
+            async with asyncio.timeout_at(deadline.at), self._turn:
                 session = self._session
                 if session is None or session.may_have_expired:
                     session = ClientSession()
@@ -372,7 +372,7 @@ class ObjectClient(Client):
     async def _send(
         self,
         request: Command | End,
-        deadline: float,
+        deadline: Deadline,
         method: Method | None = None,
         session: ClientSession | None = None,
     ) -> tuple[ExactResponse, int]:
@@ -395,7 +395,7 @@ class ObjectClient(Client):
             while True:
                 attempts += 1
                 try:
-                    return decode_response(await sender.send(data, deadline)), attempts
+                    return decode_response(await sender.send(data, deadline.at)), attempts
                 except CallError as error:
                     attempts -= error.had_no_effect
                     if method is not None and isinstance(request, Command) and error.code() in REJECTIONS:
@@ -410,7 +410,9 @@ class ObjectClient(Client):
                     pause = backoff.after(error)
                     if isinstance(error, RefusedError) and not attempts:
                         raise TimeoutError(f"the call was not sent: {error.details()}") from None
-                    is_late = asyncio.get_running_loop().time() + 2 * pause > deadline
+                    if deadline.extend() and error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
+                        continue
+                    is_late = deadline.left < 2 * pause
                     if failure := self._final_error(error, is_late=is_late):
                         raise failure from None
                 await asyncio.sleep(pause)

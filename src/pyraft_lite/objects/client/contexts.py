@@ -1,5 +1,7 @@
 """The timeout and the idempotency key of the calls in a block."""
 
+import asyncio
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -11,6 +13,42 @@ from pyraft_lite.objects.messages import digest_of_key
 from pyraft_lite.objects.methods import Method
 
 CALL_TIMEOUT: ContextVar[float | None] = ContextVar("call_timeout", default=None)
+
+LARGE_ARGUMENTS = 32 * 1024
+"""Bytes from which the time to encode a call counts as a stall."""
+
+
+class _Stalls(threading.local):
+    seconds = 0.0
+
+
+STALLS = _Stalls()
+"""How long this thread has encoded large calls. Its event loop sends and receives nothing meanwhile, so that time does
+not count against the timeouts of its other calls (G20)."""
+
+
+class Deadline:
+    """When a call fails.
+
+    Attributes:
+        at: That time, by the clock of the running event loop.
+    """
+
+    __slots__ = "_stalls", "at"
+
+    def __init__(self, seconds: float) -> None:
+        self.at = asyncio.get_running_loop().time() + seconds
+        self._stalls = STALLS.seconds
+
+    @property
+    def left(self) -> float:
+        return self.at - asyncio.get_running_loop().time()
+
+    def extend(self) -> bool:
+        """Adds the stalls since the last time, and returns whether that leaves the call time for another attempt."""
+        added, self._stalls = STALLS.seconds - self._stalls, STALLS.seconds
+        self.at += added
+        return added > 0 and self.left > 0
 
 
 class Key(NamedTuple):

@@ -7,7 +7,8 @@ from dataclasses import MISSING
 from types import MemberDescriptorType
 from typing import Any
 
-from pyraft_lite.objects.client.contexts import key_for
+from grpc_lite import system
+from pyraft_lite.objects.client.contexts import LARGE_ARGUMENTS, STALLS, key_for
 from pyraft_lite.objects.codec.records import fields_of
 from pyraft_lite.objects.methods import Method
 
@@ -21,9 +22,13 @@ class Proxy:
         """Keeps the hooks of the program from seeing this class."""
 
     def _call_replicated(self, method: Method, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+        # All this happens now: a coroutine may be awaited after its arguments or the idempotency key have changed.
+        began = system.monotonic()
         arguments = method.encode_arguments(args, kwargs)
-        # The key is read here, since a coroutine may be awaited after the block that has the key.
-        return self._client.call(method, arguments, key_for(method, arguments))
+        key = key_for(method, arguments)
+        if len(arguments) > LARGE_ARGUMENTS:
+            STALLS.seconds += system.monotonic() - began
+        return self._client.call(method, arguments, key)
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} on {self._client.nodes}>"

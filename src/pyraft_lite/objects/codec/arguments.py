@@ -21,6 +21,7 @@ from pyraft_lite.objects.codec import conversions
 from pyraft_lite.objects.codec.annotations import Schema
 from pyraft_lite.objects.codec.canonical import encode_canonical
 from pyraft_lite.objects.codec.forms import MAX_DEPTH, MismatchError, Shape
+from pyraft_lite.objects.codec.large import decode_briefly
 from pyraft_lite.objects.codec.packing import Packer, PostInitNeededError, check_remade, encode_scalars
 from pyraft_lite.objects.codec.unpacking import LegacyUnpacker, Unpacker
 
@@ -115,7 +116,7 @@ class Arguments:
             found = dict(zip(self.names, _unpack(unpacker, data), strict=False))
             return found | {name: deepcopy(self._defaults[name]) for name in self.names[len(found) :]}
         try:
-            return msgspec.structs.asdict(self._legacy.decode(data))
+            return msgspec.structs.asdict(decode_briefly(self._legacy.decode, data))
         except (msgspec.DecodeError, RecursionError) as error:
             text = _PLACE.sub(lambda place: self.names[int(place[1])], str(error), count=1)
             raise ValueError(text) from None
@@ -175,11 +176,16 @@ class Arguments:
 
 def _unpack(unpacker: Unpacker, data: bytes) -> list[Any]:
     try:
-        return unpacker.unpack(msgspec.msgpack.decode(data.removeprefix(_EXACT)))
+        return unpacker.unpack(decode_briefly(msgspec.msgpack.decode, data.removeprefix(_EXACT)))
     except MismatchError:
         raise
     except Exception as error:
         raise ValueError(f"{UNDECODABLE}: {error!r:.200}") from None
+
+
+def _to_tuples(data: bytes) -> Any:
+    """Maps become tuples too, since a client could choose keys that make a dictionary slow."""
+    return msgpack.unpackb(data, use_list=False, strict_map_key=False, object_pairs_hook=lambda x: tuple(chain(*x)))
 
 
 def check_nesting(data: bytes) -> None:
@@ -192,8 +198,7 @@ def check_nesting(data: bytes) -> None:
         return
     too_deep = ValueError(f"the arguments are nested more than {MAX_DEPTH} levels deep")
     try:
-        # Maps become tuples, since a client could choose keys that make a dictionary slow.
-        top = msgpack.unpackb(data, use_list=False, strict_map_key=False, object_pairs_hook=lambda x: tuple(chain(*x)))
+        top = decode_briefly(_to_tuples, data)
     except msgpack.StackError:
         raise too_deep from None
     except ValueError as error:

@@ -11,7 +11,7 @@ from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.runtime import Raft
 
-QUERIES_PER_TURN = 500
+QUERIES_PER_TURN = 1000
 """After so many queries, one goes through the node's event loop. So a loop that polls lets other tasks, threads and
 greenlets run."""
 
@@ -31,7 +31,7 @@ class LocalQueries:
         self.is_open = True
 
     def run(self, method: Method, arguments: bytes) -> tuple[Any] | None:
-        """Returns the result of a query; None if the node's event loop must run it."""
+        """Returns the result of a query; None if the node's state thread must run it."""
         self._count += 1
         if not self._count % QUERIES_PER_TURN or self._machine.is_busy or not self.is_open:
             return None
