@@ -1,4 +1,4 @@
-"""Slow work of a replicated class, which must cause no election (G20). As a program, runs an embedded node."""
+"""Slow work of a replicated class, which must cause no election (G20)."""
 
 import asyncio
 import signal
@@ -33,6 +33,7 @@ class Item:
 
 
 def compute(seconds: float) -> None:
+    """Runs Python code, which competes with the event loop for the GIL."""
     end = time.monotonic() + seconds
     while time.monotonic() < end:
         sum(each * each for each in range(200))
@@ -88,17 +89,20 @@ class EmbeddedCluster(ServedCluster):
 
 
 def embed(address: str, data: str, _flag: str = "", join: str = "") -> None:
+    """Runs a node until the process is killed. ``LocalCluster`` passes ``--join`` to all nodes but the first."""
     with Shop.node(address, data=data, join=join):
         signal.pause()
 
 
 async def timed(call: Awaitable[object]) -> float:
+    """Returns the seconds that a call takes."""
     began = time.perf_counter()
     await call
     return time.perf_counter() - began
 
 
 async def large_call(shop: Shop, nodes: str) -> float:
+    """Sends small records, and gets them back."""
     return await timed(shop.echo([Item(f"sku {number}", number, 1.5) for number in range(RECORDS)]))
 
 

@@ -66,7 +66,9 @@ def test_a_program_runs_nodes_on_threads(addresses: list[str], tmp_path: Path) -
             await connections[2].ready(30)
             for number, counter in enumerate(counters * 2, 1):
                 assert await counter.add() == number
-            assert settings_of_the_interpreter() == settings
+            async with asyncio.timeout(30):
+                while settings_of_the_interpreter() != settings:  # noqa: ASYNC110  # Until a slow job has finished.
+                    await asyncio.sleep(0.01)
 
     asyncio.run(run())
     assert settings_of_the_interpreter() == before
