@@ -188,7 +188,7 @@ def outcome_of(job: Job) -> Outcome:
     try:
         return function(*arguments), None
     except StopIteration as error:  # A future cannot hold it.
-        return None, RuntimeError(f"{function.__name__} raised {error!r}")
+        return None, RuntimeError(f"a job raised {error!r}")
     except BaseException as error:
         return None, error
 

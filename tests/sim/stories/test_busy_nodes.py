@@ -217,3 +217,32 @@ async def test_a_stuck_watched_query_stays_on_its_node(world, workshop, other):
         assert RUNS["watched"] <= 2  # The next round may have started.
         assert [each.fsm.runner.calls["count"].count for each in world.followers][1:] == [0]
         await counts.aclose()
+
+
+@story()
+async def test_further_watchers_of_a_stuck_query_stay_and_share_its_result(world, workshop, other):
+    async def watch():
+        async with Workshop.connect(world.followers[0].address, timeout=FOREVER) as watcher:
+            return await anext(watcher.watch(Workshop.count, 3 * STUCK, "watched"))
+
+    assert await asyncio.gather(*[await started(watch()) for _ in range(3)]) == [0, 0, 0]
+    assert [each.fsm.runner.calls["count"].count for each in world.followers][1:] == [0]
+    assert RUNS["watched"] <= 2
+
+
+@story()
+async def test_cancelled_queries_do_not_run_for_the_sake_of_one_in_their_request(world, workshop, other):
+    *cancelled, alive = (asyncio.create_task(workshop.count(1, "batch")) for _ in range(20))
+    await asyncio.sleep(0.5)
+    for each in cancelled:
+        each.cancel()
+    assert await alive == 0
+    assert RUNS["batch"] == 2
+
+
+@story()
+async def test_a_membership_change_does_not_reorder_waiting_commands(world, workshop, other):
+    await other.make(0)
+    slow, first = await started(workshop.count(4)), await started(other.make(1))
+    assert not await operate(world.target, "DemoteVoter", id=world.followers[0].address)
+    assert (await other.make(2), await first, await slow) == (3, 2, 1)

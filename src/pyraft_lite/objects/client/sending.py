@@ -162,8 +162,9 @@ class Sender:
         self.index = max(self.index, index)
         for outcome, call in zip(outcomes, batch, strict=False):
             _finish(call.outcome, outcome)
-        for call in batch[len(outcomes) :]:  # The results of these queries did not fit into the response.
-            self._start([call])
+        for call in batch[len(outcomes) :]:  # These queries did not fit into the response, or have not run.
+            if not call.outcome.done():
+                self._start([call])
 
 
 def _finish(future: asyncio.Future[bytes], outcome: Outcome | Exception) -> None:

@@ -49,6 +49,9 @@ T = TypeVar("T")
 SMALL_REQUEST = 4096
 """Bytes of commands whose check takes about as long as handing it to the state thread, unless they have classes."""
 
+BATCH_OF_QUERIES = 0.5
+"""Seconds after which a request starts no further query. Only the client knows whose callers are still waiting."""
+
 _REQUEST = Command | SessionCommand | KeyedCommand | End
 
 _decoder = cache(msgspec.msgpack.Decoder)
@@ -100,8 +103,9 @@ class ObjectService:
         while True:
             await self.versions.prepare()
             await self.leadership.admit_command()
-            checked_for = raft.term, raft.configuration_index
+            term = raft.term
             await self._thread.wait_turn()
+            checked_for = term, raft.configuration_index
             if is_slow:
                 entries = await self._thread.begin(_each, self._checked, commands)
             else:
@@ -202,14 +206,15 @@ class ObjectService:
     async def queries(self, request: bytes, context: object) -> bytes:
         """Runs queries that a client sends together, after one confirmation of leadership.
 
-        The response omits the last ones if it would be too large. The client sends each of these alone.
+        The response omits the last ones if it would be too large or too late. The client sends each of these alone.
         """
         queries = _each(_decode_query, _decode(request, tuple[str, list[bytes]])[1])
         needs_leader = any(isinstance(each, Command) and self._needs_leader(each) for each in queries)
         await self._wait_to_read(needs_leader=needs_leader)
+        end = system.monotonic() + BATCH_OF_QUERIES
         outcomes, room = await self._thread.begin(self._run_queries, queries, MAX_MESSAGE_BYTES // 2)
         with suppress(RaftError):  # The client must not repeat those that have run, which may be slow.
-            while len(outcomes) < len(queries) and room >= 0:
+            while len(outcomes) < len(queries) and room >= 0 and system.monotonic() < end:
                 await self._wait_to_read(needs_leader=needs_leader, is_confirmed=True)
                 more, room = await self._thread.begin(self._run_queries, queries[len(outcomes) :], room)
                 outcomes += more

@@ -85,7 +85,8 @@ class WatchedQueries:
 
         def start() -> list[bytes]:
             check()
-            return self._run_some([key])
+            known = self._results.get(key)
+            return [known.response] if known and known.applied == self._raft.applied_index else self._run_some([key])
 
         def read() -> bytes | None:
             if self._thread.is_rejecting and key != self._running:  # That query would block the next node, too.
@@ -94,8 +95,7 @@ class WatchedQueries:
 
         self._watchers[key] += 1
         try:
-            async with self._starting:
-                await self._thread.wait_turn()
+            await self._wait_to_start(key)
             self._machine.interruptions.check_refusal()
             await self._store([key], start)
             async for response in self._watches.follow(read):
@@ -107,13 +107,20 @@ class WatchedQueries:
                 del self._watchers[key]
                 self._results.pop(key, None)
 
+    async def _wait_to_start(self, key: _Key) -> None:
+        try:
+            async with self._starting:
+                await self._thread.wait_turn()
+        except NotLeaderError:
+            if key != self._running:
+                raise
+            await self._thread.wait_turn(is_patient=True)  # The node is stuck in this very query.
+
     async def _store(self, keys: Sequence[_Key], run: Callable[[], list[bytes]]) -> int:
         """Runs the first queries on the caller's turn, stores their results, and returns their number."""
         applied = self._raft.applied_index
-        try:
-            responses = await self._thread.begin(run)
-        finally:
-            self._running = None
+        responses = await self._thread.begin(run)
+        self._running = None  # Not if the caller is cancelled, since the query then continues.
         committed = max(self._raft.commit_index, 1)  # A staged backup has no index, but is newer than an empty node.
         for key, response in zip(keys, responses, strict=False):
             if key in self._watchers:
