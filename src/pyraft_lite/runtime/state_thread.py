@@ -90,6 +90,10 @@ class StateThread:
     def is_stuck(self) -> bool:
         return self.busy_time >= STUCK
 
+    def runs(self, job: asyncio.Future[Any] | None) -> bool:
+        """Returns whether this is the current job, even if its caller has been cancelled."""
+        return job is not None and job is self._running
+
     def reject(self) -> None:
         """Fails the callers that are not patient, until the current job has finished."""
         self.is_rejecting = True

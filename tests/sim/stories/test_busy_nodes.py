@@ -246,3 +246,24 @@ async def test_a_membership_change_does_not_reorder_waiting_commands(world, work
     slow, first = await started(workshop.count(4)), await started(other.make(1))
     assert not await operate(world.target, "DemoteVoter", id=world.followers[0].address)
     assert (await other.make(2), await first, await slow) == (3, 2, 1)
+
+
+@story()
+async def test_the_many_queries_of_one_client_take_turns_with_a_write(world, workshop, other):
+    await other.make(0)
+    queries = asyncio.gather(*(workshop.count(0.02) for _ in range(256)))
+    await asyncio.sleep(1)
+    assert await timed(world, other.make(1)) < 0.5
+    assert {*await queries} == {1, 2}
+
+
+@story()
+async def test_a_watch_that_was_once_cancelled_leaves_a_node_that_is_stuck_in_a_command(world, workshop, other):
+    stuck = world.followers[0]
+    async with Workshop.connect(stuck.address, timeout=FOREVER) as watcher:
+        cancelled = await started(anext(watcher.watch(Workshop.count, 1)))
+        cancelled.cancel()
+        await asyncio.sleep(5)
+        await workshop.make(1, 6 * STUCK, stuck.host)
+        await asyncio.sleep(STUCK + 2)
+        assert await timed(world, anext(watcher.watch(Workshop.count, 1))) < STUCK

@@ -15,6 +15,9 @@ MOST_CALLS = 64
 LARGE_CALL = 32 * 1024
 """Bytes above which a call is sent alone. So a request has at most 2 MiB."""
 
+LARGE_RESPONSE = 1024 * 1024
+"""Bytes from which a response to queries has probably omitted the last ones because of their size."""
+
 LINGER = 0.005
 """Seconds for which a batch waits for the previous one. Threads call one by one, and would send many small batches."""
 
@@ -162,9 +165,11 @@ class Sender:
         self.index = max(self.index, index)
         for outcome, call in zip(outcomes, batch, strict=False):
             _finish(call.outcome, outcome)
-        for call in batch[len(outcomes) :]:  # These queries did not fit into the response, or have not run.
-            if not call.outcome.done():
-                self._start([call])
+        if rest := [call for call in batch[len(outcomes) :] if not call.outcome.done()]:
+            # Slow queries stay together, and so take one place in the leader's line. Large results need a message each.
+            are_slow = outcomes and sum(len(each) for each in outcomes if isinstance(each, bytes)) < LARGE_RESPONSE
+            for part in [rest] if are_slow else [[call] for call in rest]:
+                self._start(part)
 
 
 def _finish(future: asyncio.Future[bytes], outcome: Outcome | Exception) -> None:

@@ -176,7 +176,7 @@ class Arguments:
 
 def _unpack(unpacker: Unpacker, data: bytes) -> list[Any]:
     try:
-        return unpacker.unpack(decode_briefly(msgspec.msgpack.decode, data.removeprefix(_EXACT)))
+        return decode_briefly(unpacker.decode, data.removeprefix(_EXACT))
     except MismatchError:
         raise
     except Exception as error:

@@ -22,6 +22,7 @@ from pyraft_lite.objects.codec.annotations import Schema
 from pyraft_lite.objects.codec.conversions import convert, to_base
 from pyraft_lite.objects.codec.encoder import are_scalars, can_pack, in_order
 from pyraft_lite.objects.codec.forms import ANY, MAX_DEPTH, OPEN, Form, Layout, MismatchError, Option
+from pyraft_lite.objects.codec.large import MANY, without_collections
 from pyraft_lite.objects.codec.records import (
     MODEL_SLOTS,
     attributes_of,
@@ -35,6 +36,7 @@ from pyraft_lite.objects.codec.records import (
 from pyraft_lite.objects.codec.standard import CLASSES, FACTORIES, LEAVES, MAPPINGS, NAMES, SCALARS, SEQUENCES
 
 _encode = msgspec.msgpack.Encoder().encode
+_CONTAINERS = list, tuple, dict, set, frozenset, deque
 
 
 class PostInitNeededError(MismatchError):
@@ -80,15 +82,21 @@ class Packer:
         for position, (form, value) in enumerate(zip(self._schema.shape.forms, values, strict=False)):
             try:
                 try:
-                    encoded.append(_encode(self._pack(form, value, 1)))
+                    is_large = isinstance(value, _CONTAINERS) and len(value) > MANY
+                    encoded.append(
+                        without_collections(self._encode, form, value) if is_large else self._encode(form, value)
+                    )
                 except (OverflowError, UnicodeEncodeError):
                     self._is_careful = True
-                    encoded.append(_encode(self._pack(form, value, 1)))
+                    encoded.append(self._encode(form, value))
             except (MismatchError, ArithmeticError, RecursionError, ValueError) as error:
                 mismatch = error if isinstance(error, MismatchError) else MismatchError(str(error))
                 mismatch.position = position
                 raise mismatch from None
         return encoded
+
+    def _encode(self, form: Form, value: Any) -> bytes:
+        return _encode(self._pack(form, value, 1))
 
     def _pack(self, form: Form, value: Any, depth: int) -> Any:
         kind = type(value)

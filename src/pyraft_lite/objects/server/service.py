@@ -17,6 +17,7 @@ from grpc_lite.status import CallError, Status
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.objects.codec.arguments import NO_ARGUMENTS
 from pyraft_lite.objects.codec.forms import MismatchError
+from pyraft_lite.objects.codec.large import LARGE, without_collections
 from pyraft_lite.objects.errors import UpgradeNeededError
 from pyraft_lite.objects.inheritance import hidden_methods, service_names
 from pyraft_lite.objects.messages import (
@@ -106,7 +107,10 @@ class ObjectService:
             term = raft.term
             await self._thread.wait_turn()
             checked_for = term, raft.configuration_index
-            if is_slow:
+            entries: list[bytes | Exception]
+            if size >= LARGE:  # The check keeps none of the objects that it decodes.
+                entries = await self._thread.begin(without_collections, _each, self._checked, commands)
+            elif is_slow:
                 entries = await self._thread.begin(_each, self._checked, commands)
             else:
                 entries = _each(self._checked, commands)
@@ -206,7 +210,7 @@ class ObjectService:
     async def queries(self, request: bytes, context: object) -> bytes:
         """Runs queries that a client sends together, after one confirmation of leadership.
 
-        The response omits the last ones if it would be too large or too late. The client sends each of these alone.
+        The response omits the last ones if it would be too large or too late. The client sends these again.
         """
         queries = _each(_decode_query, _decode(request, tuple[str, list[bytes]])[1])
         needs_leader = any(isinstance(each, Command) and self._needs_leader(each) for each in queries)

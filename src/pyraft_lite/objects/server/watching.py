@@ -62,6 +62,7 @@ class WatchedQueries:
         self._watchers: Counter[_Key] = Counter()
         self._results: dict[_Key, _Result] = {}
         self._running: _Key | None = None  # The state thread sets it.
+        self._job: asyncio.Future[list[bytes]] | None = None
         self._watches = Watches()
         self._starting = asyncio.Lock()
         self._is_stale = asyncio.Event()
@@ -89,7 +90,7 @@ class WatchedQueries:
             return [known.response] if known and known.applied == self._raft.applied_index else self._run_some([key])
 
         def read() -> bytes | None:
-            if self._thread.is_rejecting and key != self._running:  # That query would block the next node, too.
+            if self._thread.is_rejecting and not self._is_running(key):  # That query would block the next node, too.
                 raise NotLeaderError
             return self._results[key].response if self._results[key].applied >= watch.after else None
 
@@ -107,20 +108,24 @@ class WatchedQueries:
                 del self._watchers[key]
                 self._results.pop(key, None)
 
+    def _is_running(self, key: _Key) -> bool:
+        return key == self._running and self._thread.runs(self._job)
+
     async def _wait_to_start(self, key: _Key) -> None:
         try:
             async with self._starting:
                 await self._thread.wait_turn()
         except NotLeaderError:
-            if key != self._running:
+            if not self._is_running(key):
                 raise
             await self._thread.wait_turn(is_patient=True)  # The node is stuck in this very query.
 
     async def _store(self, keys: Sequence[_Key], run: Callable[[], list[bytes]]) -> int:
         """Runs the first queries on the caller's turn, stores their results, and returns their number."""
         applied = self._raft.applied_index
-        responses = await self._thread.begin(run)
-        self._running = None  # Not if the caller is cancelled, since the query then continues.
+        self._running = None
+        self._job = self._thread.begin(run)
+        responses = await self._job
         committed = max(self._raft.commit_index, 1)  # A staged backup has no index, but is newer than an empty node.
         for key, response in zip(keys, responses, strict=False):
             if key in self._watchers:
