@@ -19,7 +19,7 @@ from pyraft_lite.core.configuration import Change, ChangeCommand, Configuration,
 from pyraft_lite.core.effects import Complete, Level
 from pyraft_lite.core.errors import CatchUpError, ConfigurationError, RaftError
 from pyraft_lite.core.events import ChangeMembership
-from pyraft_lite.core.replication import LOST, Mode, Progress
+from pyraft_lite.core.progress import LOST, Mode, Progress
 
 if TYPE_CHECKING:
     from pyraft_lite.core.leader import Leader

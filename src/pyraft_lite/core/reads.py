@@ -41,8 +41,7 @@ class Reads:
             _, token, index = self.tokens.popleft()
             leader.node.reads["quorum"] += 1
             leader.node.emit(ReadReady(token, index))
-        if self.tokens:
-            leader.replication.confirm_leadership(newest)
+        leader.replication.confirm_leadership(newest if self.tokens else 0)
 
     def fail(self, error: RaftError) -> None:
         while self.tokens:

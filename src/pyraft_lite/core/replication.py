@@ -7,17 +7,17 @@ latest snapshot. ``follower.py`` is the other side: it checks, repairs and exten
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
-from enum import Enum
+from dataclasses import replace
 from math import inf
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from pyraft_lite.core import messages
 from pyraft_lite.core.configuration import Server
 from pyraft_lite.core.effects import CloseStream, Level, SendSnapshot
 from pyraft_lite.core.entry import Entry
 from pyraft_lite.core.messages import Peer, Response
-from pyraft_lite.core.settings import MAX_MESSAGE_BYTES
+from pyraft_lite.core.progress import LOST, Mode, Progress, Purpose, Sent
+from pyraft_lite.core.settings import MAX_MESSAGE_BYTES, Default
 
 if TYPE_CHECKING:
     from pyraft_lite.core.raw_node import RawNode
@@ -29,79 +29,7 @@ MAX_SNAPSHOT_DELAY = 32
 QUIET = 0.002
 """Seconds without a further commit after which the leader tells the followers of the last one."""
 
-
-class Mode(Enum):
-    """How the leader brings the follower up to date."""
-
-    PROBE = "probe"
-    """One message at a time, until the leader knows where the logs match."""
-    STREAM = "stream"
-    """Several messages in flight."""
-    SNAPSHOT = "snapshot"
-    """The follower needs compacted entries. A snapshot is in flight, and no entries are sent."""
-
-
-class Purpose(Enum):
-    """What a request is for."""
-
-    HEARTBEAT = "heartbeat"
-    APPEND = "append"
-    SNAPSHOT = "snapshot"
-
-
-@dataclass(slots=True)
-class Progress:
-    """The progress of replication to one follower (dissertation 3.5 and 10.2.1).
-
-    Attributes:
-        server: Who answers at the member's address. Its disk may be another than the member's (R22).
-        next: The index of the next entry to send.
-        contact: When the latest answered request was sent. The follower accepted this leader no earlier than that.
-        match: The follower's durable log equals ours up to this index.
-        confirmed: The greatest rpc id that the follower has answered.
-        sent_commit: The commit index that was last sent.
-        appends: How many appends are in flight.
-        is_paused: The last append failed. There are no others until the follower answers a heartbeat.
-        snapshot_failures: How many snapshots failed since the last success.
-        retry_at: After a failed snapshot, no other is sent before this time.
-        probe_step: How far to go back after the next rejection. Doubles with each rejection (R8).
-        last_error: Why an append failed; empty after a success.
-    """
-
-    server: Server
-    next: int
-    contact: float
-    heartbeat_due: float
-    match: int = 0
-    mode: Mode = Mode.PROBE
-    confirmed: int = 0
-    sent_commit: int = 0
-    appends: int = 0
-    heartbeat_in_flight: bool = False
-    is_paused: bool = False
-    snapshot_failures: int = 0
-    retry_at: float = 0.0
-    probe_step: int = 1
-    last_error: str = ""
-
-
-LOST = Progress(Server("", ""), next=1, contact=-inf, heartbeat_due=inf, confirmed=-1)
-"""Stands for a member whose disk was lost."""
-
-
-class Sent(NamedTuple):
-    """A request in flight.
-
-    Attributes:
-        prev_index, last_index: An append holds the entries after ``prev_index`` up to ``last_index``. For a snapshot,
-            both are its last index.
-    """
-
-    peer: Progress
-    purpose: Purpose
-    at: float
-    prev_index: int = 0
-    last_index: int = 0
+_WITHOUT_LOG = Purpose.HEARTBEAT, Purpose.CONFIRMATION
 
 
 class Replication:
@@ -127,6 +55,7 @@ class Replication:
         self._in_flight: dict[int, Sent] = {}  # by rpc id
         self._commit_notice_due = inf
         self._latest_commit_notice = inf
+        self._wanted = 0  # Reads wait for the response to a request with at least this rpc id.
 
     # -- servers --------------------------------------------------------------------------------------------------
 
@@ -190,14 +119,34 @@ class Replication:
     # -- timers ---------------------------------------------------------------------------------------------------
 
     def deadline(self) -> float:
-        heartbeats = [peer.heartbeat_due for peer in self.peers.values() if not peer.heartbeat_in_flight]
-        return min([self._commit_notice_due, *heartbeats])
+        timers = self._heartbeat_due, self._confirmation_due, self._entries_due
+        times = [due(peer) for peer in self.peers.values() for due in timers]
+        return max(min([self._commit_notice_due, *times]), self._node.now)
+
+    def _heartbeat_due(self, peer: Progress) -> float:
+        return max(peer.heartbeat_due, peer.link.has_room_at(peer.heartbeats, 1))
+
+    def _confirmation_due(self, peer: Progress) -> float:
+        if peer.asked >= self._wanted or peer.confirmed >= self._wanted:
+            return inf
+        return peer.link.has_room_at(peer.confirmations, 1)
+
+    def _entries_due(self, peer: Progress) -> float:
+        if peer.mode is not Mode.STREAM or peer.is_paused or peer.next > self._node.log.last_index:
+            return inf
+        return self._room_for_append_at(peer)
+
+    def _room_for_append_at(self, peer: Progress) -> float:
+        limit = self._node.settings.max_in_flight
+        may_exceed = isinstance(limit, Default) and peer.bytes_in_flight < MAX_MESSAGE_BYTES
+        return peer.link.has_room_at(peer.appends, limit) if may_exceed or peer.appends.count < limit else inf
 
     def tick(self) -> None:
         now = self._node.now
         for peer in self.peers.values():
-            if now >= peer.heartbeat_due and not peer.heartbeat_in_flight:
+            if now >= self._heartbeat_due(peer):
                 self._send_heartbeat(peer)
+        self.confirm_leadership(self._wanted)
         if now >= self._commit_notice_due:
             self._commit_notice_due = inf
             for peer in self.peers.values():
@@ -220,7 +169,7 @@ class Replication:
     def _send_commit_notice(self, peer: Progress) -> None:
         if peer.mode is not Mode.STREAM or peer.sent_commit >= self._node.commit_index:
             return
-        if peer.appends < self._node.settings.max_in_flight:
+        if self._node.now >= self._room_for_append_at(peer):
             self._send_append(peer)
         else:
             self.schedule_commit_notice()
@@ -228,14 +177,14 @@ class Replication:
     # -- requests -------------------------------------------------------------------------------------------------
 
     def confirm_leadership(self, since: int) -> None:
-        """Sends a heartbeat to each server that has answered no request with an rpc id of ``since`` or more (R16).
+        """Makes sure that each server answers a request with an rpc id of ``since`` or more (R16). 0 asks for nothing.
 
-        A server with a heartbeat in flight gets the next one after its response, so all reads that arrive meanwhile
-        share that one.
+        A server with too many confirmations in flight gets the next one later, and all reads until then share it.
         """
+        self._wanted = since
         for peer in self.peers.values():
-            if peer.confirmed < since and not peer.heartbeat_in_flight:
-                self._send_heartbeat(peer)
+            if self._node.now >= self._confirmation_due(peer):
+                self._send_confirmation(peer)
 
     def send_entries_to_all(self) -> None:
         for peer in self.peers.values():
@@ -243,14 +192,9 @@ class Replication:
 
     def send_entries(self, peer: Progress) -> None:
         """Sends the entries that the server lacks, unless too many messages are in flight or the last one failed."""
-        node = self._node
-        if peer.is_paused:
-            return
-        if peer.mode is Mode.PROBE and not peer.appends:
+        if peer.mode is Mode.PROBE and not (peer.is_paused or peer.appends.count):
             self._send_append(peer)
-        while (
-            peer.mode is Mode.STREAM and peer.next <= node.log.last_index and peer.appends < node.settings.max_in_flight
-        ):
+        while self._node.now >= self._entries_due(peer):
             self._send_append(peer)
 
     def _send_append(self, peer: Progress) -> None:
@@ -269,18 +213,23 @@ class Replication:
         is_probe = peer.mode is Mode.PROBE
         rpc_id = node.send(peer.server, request, on_stream=not is_probe)
         last_index = prev_index + len(entries)
-        self._in_flight[rpc_id] = Sent(peer, Purpose.APPEND, node.now, prev_index, last_index)
-        peer.appends += 1
+        size = sum(entry.size for entry in entries) if peer.link.extra else 0
+        self._note_sent(rpc_id, Sent(peer, Purpose.APPEND, peer.appends, node.now, prev_index, last_index, size))
         peer.sent_commit = node.commit_index
         if not is_probe:
             peer.next = last_index + 1
 
     def _send_heartbeat(self, peer: Progress) -> None:
         node = self._node
-        rpc_id = node.send(peer.server, messages.AppendEntriesRequest(node.term, node.me))
-        self._in_flight[rpc_id] = Sent(peer, Purpose.HEARTBEAT, node.now)
-        peer.heartbeat_in_flight = True
+        peer.asked = node.send(peer.server, messages.AppendEntriesRequest(node.term, node.me))
+        self._note_sent(peer.asked, Sent(peer, Purpose.HEARTBEAT, peer.heartbeats, node.now))
         peer.heartbeat_due = node.now + node.random_timeout(node.settings.heartbeat_timeout / 10)
+
+    def _send_confirmation(self, peer: Progress) -> None:
+        """Uses the append stream, which costs less than a call, unless the response would wait for an fsync there."""
+        node, is_idle = self._node, peer.mode is Mode.STREAM and not peer.appends.count
+        peer.asked = node.send(peer.server, messages.AppendEntriesRequest(node.term, node.me), on_stream=is_idle)
+        self._note_sent(peer.asked, Sent(peer, Purpose.CONFIRMATION, peer.confirmations, node.now))
 
     def _send_snapshot(self, peer: Progress) -> None:
         node = self._node
@@ -290,8 +239,8 @@ class Replication:
         rpc_id = node.next_rpc_id()
         node.emit(SendSnapshot(rpc_id, peer.server, messages.InstallSnapshotRequest(node.term, node.me, meta)))
         peer.mode = Mode.SNAPSHOT
-        self._forget_sent(peer, keep=Purpose.HEARTBEAT)  # The response to an append would end this mode too early.
-        self._in_flight[rpc_id] = Sent(peer, Purpose.SNAPSHOT, node.now, meta.index, meta.index)
+        self._forget_sent(peer, keep=_WITHOUT_LOG)  # The response to an append would end this mode too early.
+        self._note_sent(rpc_id, Sent(peer, Purpose.SNAPSHOT, None, node.now, meta.index, meta.index))
 
     # -- responses ------------------------------------------------------------------------------------------------
 
@@ -312,6 +261,7 @@ class Replication:
         peer.confirmed = max(peer.confirmed, rpc_id)
         match response, sent.purpose:
             case messages.AppendEntriesResponse(), Purpose.HEARTBEAT:
+                peer.link.measure(self._node.now - sent.at)
                 peer.is_paused = self._node.now < peer.retry_at
                 if response.no_retry_backoff:
                     peer.sent_commit = 0
@@ -416,21 +366,26 @@ class Replication:
             peer.next = peer.match + 1
         peer.mode = Mode.PROBE
         peer.sent_commit = 0
-        self._forget_sent(peer, keep=Purpose.HEARTBEAT)
+        self._forget_sent(peer, keep=_WITHOUT_LOG)
 
     # -- requests in flight ---------------------------------------------------------------------------------------
+
+    def _note_sent(self, rpc_id: int, sent: Sent) -> None:
+        self._in_flight[rpc_id] = sent
+        if sent.window is not None:
+            sent.window.count += 1
+            sent.window.sent_at = sent.at
+            sent.peer.bytes_in_flight += sent.size
 
     def _take_sent(self, rpc_id: int) -> Sent | None:
         """Removes a request from those in flight. Returns None if it is not among them."""
         sent = self._in_flight.pop(rpc_id, None)
-        if sent is not None:
-            if sent.purpose is Purpose.APPEND:
-                sent.peer.appends -= 1
-            elif sent.purpose is Purpose.HEARTBEAT:
-                sent.peer.heartbeat_in_flight = False
+        if sent is not None and sent.window is not None:
+            sent.window.count -= 1
+            sent.peer.bytes_in_flight -= sent.size
         return sent
 
-    def _forget_sent(self, peer: Progress, keep: Purpose | None = None) -> None:
-        """Ignores the responses to all requests to this server, except those with the purpose ``keep``."""
-        for rpc_id in [i for i, sent in self._in_flight.items() if sent.peer is peer and sent.purpose is not keep]:
+    def _forget_sent(self, peer: Progress, keep: tuple[Purpose, ...] = ()) -> None:
+        """Ignores the responses to all requests to this server, except those with the purposes in ``keep``."""
+        for rpc_id in [i for i, sent in self._in_flight.items() if sent.peer is peer and sent.purpose not in keep]:
             self._take_sent(rpc_id)

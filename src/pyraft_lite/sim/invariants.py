@@ -30,7 +30,7 @@ from pyraft_lite.core.messages import (
     RequestVoteResponse,
     SnapshotMeta,
 )
-from pyraft_lite.core.replication import Progress
+from pyraft_lite.core.progress import Progress
 from pyraft_lite.sim.clock import Lifetime
 from pyraft_lite.sim.linearizability import check
 from pyraft_lite.sim.machine import frozen

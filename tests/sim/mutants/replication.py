@@ -10,7 +10,8 @@ from pyraft_lite.core import RawNode, follower
 from pyraft_lite.core.events import RpcResponse
 from pyraft_lite.core.leader import Leader
 from pyraft_lite.core.messages import AppendEntriesResponse
-from pyraft_lite.core.replication import Mode, Progress, Purpose, Replication, Sent
+from pyraft_lite.core.progress import Mode, Progress, Purpose, Sent
+from pyraft_lite.core.replication import Replication
 from pyraft_lite.core.settings import MAX_APPEND_ENTRIES
 from tests.sim.mutants.mutant import mutant
 
@@ -106,7 +107,7 @@ def lost_messages_of_a_pipeline_are_not_sent_again(patch: pytest.MonkeyPatch) ->
     """After a failure of the pipeline, the leader does not send the lost entries again."""
 
     def failed(replication: Replication, peer: Progress, reason: str) -> None:
-        replication._forget_sent(peer, keep=Purpose.HEARTBEAT)
+        replication._forget_sent(peer, keep=(Purpose.HEARTBEAT, Purpose.CONFIRMATION))
         if peer.mode is Mode.SNAPSHOT:
             peer.mode = Mode.PROBE
         peer.is_paused = True

@@ -8,7 +8,8 @@ import pytest
 from pyraft_lite.core import RawNode, raw_node
 from pyraft_lite.core.effects import CompactLog, RestoreSnapshot, StoreWrite
 from pyraft_lite.core.messages import InstallSnapshotResponse
-from pyraft_lite.core.replication import Purpose, Replication, Sent
+from pyraft_lite.core.progress import Purpose, Sent
+from pyraft_lite.core.replication import Replication
 from tests.sim.mutants.mutant import mutant
 
 

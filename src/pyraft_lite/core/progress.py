@@ -1,0 +1,95 @@
+"""What a leader knows about a follower, and about its requests to it."""
+
+from dataclasses import dataclass, field
+from enum import Enum
+from math import inf
+from typing import NamedTuple
+
+from pyraft_lite.core.configuration import Server
+from pyraft_lite.core.link import Link, Window
+
+
+class Mode(Enum):
+    """How the leader brings the follower up to date."""
+
+    PROBE = "probe"
+    """One message at a time, until the leader knows where the logs match."""
+    STREAM = "stream"
+    """Several messages in flight."""
+    SNAPSHOT = "snapshot"
+    """The follower needs compacted entries. A snapshot is in flight, and no entries are sent."""
+
+
+class Purpose(Enum):
+    """What a request is for."""
+
+    HEARTBEAT = "heartbeat"
+    CONFIRMATION = "confirmation"
+    """A heartbeat out of turn, for which reads wait (R16)."""
+    APPEND = "append"
+    SNAPSHOT = "snapshot"
+
+
+@dataclass(slots=True)
+class Progress:
+    """The progress of replication to one follower (dissertation 3.5 and 10.2.1).
+
+    Attributes:
+        server: Who answers at the member's address. Its disk may be another than the member's (R22).
+        next: The index of the next entry to send.
+        contact: When the latest answered request was sent. The follower accepted this leader no earlier than that.
+        match: The follower's durable log equals ours up to this index.
+        confirmed: The greatest rpc id that the follower has answered.
+        sent_commit: The commit index that was last sent.
+        asked: The rpc id of the latest heartbeat or confirmation.
+        heartbeats, confirmations, appends: The requests in flight, by purpose.
+        bytes_in_flight: The size of the entries in these appends. It is counted only on a long link.
+        is_paused: The last append failed. There are no others until the follower answers a heartbeat.
+        snapshot_failures: How many snapshots failed since the last success.
+        retry_at: After a failed snapshot, no other is sent before this time.
+        probe_step: How far to go back after the next rejection. Doubles with each rejection (R8).
+        last_error: Why an append failed; empty after a success.
+    """
+
+    server: Server
+    next: int
+    contact: float
+    heartbeat_due: float
+    match: int = 0
+    mode: Mode = Mode.PROBE
+    confirmed: int = 0
+    sent_commit: int = 0
+    asked: int = 0
+    link: Link = field(default_factory=Link)
+    heartbeats: Window = field(default_factory=Window)
+    confirmations: Window = field(default_factory=Window)
+    appends: Window = field(default_factory=Window)
+    bytes_in_flight: int = 0
+    is_paused: bool = False
+    snapshot_failures: int = 0
+    retry_at: float = 0.0
+    probe_step: int = 1
+    last_error: str = ""
+
+
+LOST = Progress(Server("", ""), next=1, contact=-inf, heartbeat_due=inf, confirmed=-1)
+"""Stands for a member whose disk was lost."""
+
+
+class Sent(NamedTuple):
+    """A request in flight.
+
+    Attributes:
+        prev_index, last_index: An append holds the entries after ``prev_index`` up to ``last_index``. For a snapshot,
+            both are its last index.
+        window: Where it counts; None for a snapshot.
+        size: Its share of ``bytes_in_flight``.
+    """
+
+    peer: Progress
+    purpose: Purpose
+    window: Window | None
+    at: float
+    prev_index: int = 0
+    last_index: int = 0
+    size: int = 0
