@@ -289,7 +289,8 @@ class Node:
     def response(self, rpc: Token) -> Response:
         response = self.answers[rpc]
         assert not isinstance(response, RaftError), response
-        return replace(response, sender=Peer()) if isinstance(response, AppendEntriesResponse) else response
+        is_append = isinstance(response, AppendEntriesResponse)
+        return replace(response, sender=Peer(), unreachable=None) if is_append else response
 
     def refused(self, rpc: Token) -> Exception:
         """Returns the error that an RPC was refused with."""

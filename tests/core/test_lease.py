@@ -1,6 +1,7 @@
 """R13, R18: a leader steps down without a quorum, or when its storage fails."""
 
 from collections.abc import Callable
+from dataclasses import replace
 
 import pytest
 
@@ -35,15 +36,19 @@ def live(node: Node, seconds: float, *alive: str) -> None:
         node.answer_all(*alive)
 
 
-def test_a_leader_that_hears_from_no_quorum_steps_down_when_the_lease_ends() -> None:
-    node = leader()
+@pytest.mark.parametrize(
+    ("settings", "timeout"),
+    [(Settings(), 1), (replace(Settings(), heartbeat_timeout=0.75), 0.75), (Settings(leader_lease_timeout=0.5), 0.5)],
+)
+def test_a_leader_that_hears_from_no_quorum_steps_down(settings, timeout) -> None:
+    node = leader(settings=settings)
     node.propose("x")
     node.step(ReadIndex("read"))
     node.durable()
     began = node.now
     while node.core.state is State.LEADER:
         node.tick_at_deadline()
-    assert node.now == began + 0.5
+    assert node.now == began + timeout
     assert node.core.leader is None
     for token in ("x", "read"):
         assert isinstance(node.failure(token), LeadershipLostError)
@@ -73,16 +78,15 @@ def test_an_only_voter_needs_nobody() -> None:
     assert node.core.state is State.LEADER
 
 
-def test_an_answer_counts_from_when_its_request_was_sent() -> None:
+def test_an_answer_counts_from_when_it_arrived() -> None:
     node = leader()
     node.tick(after=0.2)
     (send,) = node.heartbeats("B")
-    sent_at = node.now
-    node.now += 0.25
+    arrived_at = node.now = node.now + 0.25
     node.answer(send)
     while node.core.state is State.LEADER:
         node.tick_at_deadline()
-    assert node.now == sent_at + 0.5
+    assert node.now == arrived_at + 1
 
 
 def test_even_a_rejection_shows_that_the_lease_holds() -> None:

@@ -76,7 +76,7 @@ def test_without_a_target_there_must_be_a_voter_that_answers() -> None:
     transfer(node)
     assert node.error("transfer") == "cannot find a voter to transfer leadership to: no other voter answers"
     node = leader()
-    node.now += 0.6
+    node.now += 1.1
     transfer(node)
     assert isinstance(node.failure("transfer"), TransferError)
 

@@ -6,4 +6,7 @@ CANNOT_JOIN = "cannot join the cluster"
 IDLE_STEPS = ADD_IT, REMOVED = "add it to its cluster", "removed from the cluster"
 """The steps of nodes that are no members, and do not try to join."""
 
+ASK_ANOTHER = "ask another member"
+CHECK_FIREWALL = "check the firewall in front of the leader's port"
+
 IF_BLOCKED = 'if its process is busy but does not answer, a restart may not help: see the runbook "Poison command"'

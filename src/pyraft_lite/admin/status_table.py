@@ -16,7 +16,7 @@ from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.status import CallError
 from pyraft_lite.admin.comparison import compare, find_leader
 from pyraft_lite.admin.entrance import Target
-from pyraft_lite.admin.phrases import CANNOT_JOIN, IDLE_STEPS, IF_BLOCKED, NO_CLUSTER
+from pyraft_lite.admin.phrases import ASK_ANOTHER, CANNOT_JOIN, CHECK_FIREWALL, IDLE_STEPS, IF_BLOCKED, NO_CLUSTER
 from pyraft_lite.admin.status_json import to_json
 from pyraft_lite.clients.targets import endpoints_of, parse_target
 from pyraft_lite.pb.raft_status_pb2 import ClusterRequest, ClusterResponse, Member
@@ -121,6 +121,8 @@ async def ask_all(target: Target) -> ClusterResponse:
             _mention_outsider(found, answer)
         arguments = shlex.join([*flags_for(target.tls), "--leader", target.nodes])
         found.verdict = found.verdict.replace("--leader TARGET", arguments)
+    if len(answers) >= len(found.members):
+        found.verdict = found.verdict.replace(ASK_ANOTHER, CHECK_FIREWALL)
     return found
 
 

@@ -220,6 +220,13 @@ class Join(Action):
     is_nonvoter: bool = False
 
 
+class Probe(Action):
+    """Try a new connection to the leader of ``term``, and to the other servers. Answered by Probed (R29)."""
+
+    term: int
+    servers: tuple[Server, ...]
+
+
 class Removed(Action):
     """This node was removed from its cluster (R12)."""
 
@@ -257,6 +264,13 @@ class Cause(StrEnum):
     HEARTBEAT_TIMEOUT = "heartbeat timeout"
     LEADER_GONE = "leader gone"
     TRANSFER = "leadership transfer"
+
+
+class LinkFault(StrEnum):
+    """What does not get through to a peer, although heartbeats do (R28, R29)."""
+
+    ENTRIES = "entries"
+    CONNECTIONS = "connections"
 
 
 class Milestone(Action):

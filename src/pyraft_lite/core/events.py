@@ -161,6 +161,13 @@ class LeaderGone(Event):
     address: str
 
 
+class Probed(Event):
+    """A Probe effect for the leader of ``term`` has ended. ``errors`` says why servers were not reached, by id."""
+
+    term: int
+    errors: dict[str, str]
+
+
 class StagedBackup(NamedTuple):
     """A backup from which a new cluster may be restored.
 

@@ -25,6 +25,7 @@ from pyraft_lite.core.messages import (
     RequestPreVoteRequest,
     RequestPreVoteResponse,
 )
+from pyraft_lite.core.reachability import Probes
 from pyraft_lite.core.role import Role
 
 if TYPE_CHECKING:
@@ -53,6 +54,10 @@ class Follower(Role):
 
     def reset_election_timeout(self) -> None:
         self._timeout_at = self.node.now + self._timeout
+
+    def abstain(self, seconds: float) -> None:
+        """Leaves the next election to the others for so long: this node's longer log would win it (R28)."""
+        self._timeout_at = self.node.now + seconds
 
     def leader_gone(self, address: str) -> None:
         """Starts an election soon if the server at ``address`` is our leader: its process seems to be gone (R19)."""
@@ -136,6 +141,7 @@ def _follow(node: RawNode, request: AppendEntriesRequest | InstallSnapshotReques
         node.log_message(Level.INFO, "entering follower state", leader=request.sender.address, term=request.term)
         node.become_follower(request.term, request.sender)
         node.report_leader(request.sender)
+        node.probes = Probes(node)
     assert isinstance(node.role, Follower), "only followers know a leader other than themselves"
     node.last_contact = node.now
     node.no_votes_until = node.now + node.settings.heartbeat_timeout
@@ -151,8 +157,10 @@ def handle_append_entries(node: RawNode, rpc: Token, request: AppendEntriesReque
         return
     node.leader_commit = max(node.leader_commit, request.leader_commit)
     if request.is_heartbeat:
+        node.probes.start_if_due()
         # A restarted node does not know the commit index. An idle leader sends it only on request.
-        node.respond(rpc, _response(node, success=True, no_retry_backoff=not node.leader_commit), after_log=False)
+        wants_commit, report = not node.leader_commit, node.probes.unreachable
+        node.respond(rpc, _response(node, success=True, no_retry_backoff=wants_commit, report=report), after_log=False)
     elif not _matches(node, request):
         node.respond(rpc, _response(node, success=False, no_retry_backoff=True), after_log=False)
     elif node.disk_full and _has_new_commands(node, request):
@@ -223,8 +231,11 @@ def _commit(node: RawNode, request: AppendEntriesRequest, verified: int) -> None
         node.commit_to(commit)
 
 
-def _response(node: RawNode, *, success: bool, no_retry_backoff: bool = False) -> AppendEntriesResponse:
-    return AppendEntriesResponse(node.term, node.log.last_index, success, no_retry_backoff, node.disk_full, node.me)
+def _response(
+    node: RawNode, *, success: bool, no_retry_backoff: bool = False, report: tuple[str, ...] | None = None
+) -> AppendEntriesResponse:
+    last_log = node.log.last_index
+    return AppendEntriesResponse(node.term, last_log, success, no_retry_backoff, node.disk_full, node.me, report)
 
 
 # -- snapshots -----------------------------------------------------------------------------------------------------

@@ -5,6 +5,7 @@ The leader brings the target up to date, then sends TimeoutNow. The target start
 
 from __future__ import annotations
 
+from collections.abc import Container
 from math import inf
 from typing import TYPE_CHECKING
 
@@ -19,6 +20,9 @@ if TYPE_CHECKING:
     from pyraft_lite.core.leader import Leader
     from pyraft_lite.core.raw_node import RawNode
 
+RETRY = 10
+"""Election timeouts between two transfers that an unreachable leader starts. Writes wait during each of them."""
+
 
 class Transfer:
     """The leader's side. While there is a ``target``, the leader refuses new operations."""
@@ -30,7 +34,7 @@ class Transfer:
         self.timeout_at = inf
         self._rpc_id: int | None = None  # of TimeoutNow
         self._has_sent_timeout_now = False
-        self._no_retry_before = 0.0
+        self._failed_at = -inf
 
     @property
     def voids_lease(self) -> bool:
@@ -52,9 +56,16 @@ class Transfer:
         """Starts a transfer because our own disk is full, if an up-to-date voter has room on its disk (R18). Waits for
         an election timeout after a failed transfer."""
         node, replication, target = self._leader.node, self._leader.replication, self.best_target()
-        if target is None or target.id in replication.full_disks or node.now < self._no_retry_before:
+        is_early = node.now < self._failed_at + node.settings.election_timeout
+        if target is None or target.id in replication.full_disks or is_early:
             return
         if replication.members[target.id].match == node.commit_index == node.log.last_index:
+            self._begin(None, target)
+
+    def start_among(self, server_ids: Container[str]) -> None:
+        """Starts a transfer to the best of these voters, if there is one, because this node is unreachable (R29)."""
+        node, target = self._leader.node, self.best_target(server_ids)
+        if target and not self.target and node.now >= self._failed_at + RETRY * node.settings.election_timeout:
             self._begin(None, target)
 
     def _begin(self, token: Token | None, target: Server) -> None:
@@ -92,15 +103,16 @@ class Transfer:
         was_told = self._rpc_id is not None
         self._end(Complete(self._token) if was_told else Fail(self._token, LeadershipLostError()))
 
-    def best_target(self) -> Server | None:
+    def best_target(self, among: Container[str] | None = None) -> Server | None:
         """Returns the voter with the highest match index, or None if no other voter has answered lately.
 
         Among equals, a voter with room on its disk comes first, then the one that answered last.
         """
         leader = self._leader
-        alive_since = leader.node.now - leader.node.settings.leader_lease_timeout
+        alive_since = leader.node.now - leader.node.settings.quorum_timeout
         full = leader.replication.full_disks
-        candidates = [peer for peer in leader.other_voters() if peer.contact >= alive_since]
+        voters = [peer for peer in leader.other_voters() if among is None or peer.server.id in among]
+        candidates = [peer for peer in voters if peer.heard >= alive_since]
         best = max(candidates, key=lambda peer: (peer.match, peer.server.id not in full, peer.contact), default=None)
         return best.server if best else None
 
@@ -126,7 +138,7 @@ class Transfer:
     def _give_up(self, reason: str) -> None:
         node = self._leader.node
         node.log_message(Level.WARNING, "leadership transfer failed", error=reason)
-        self._no_retry_before = node.now + node.settings.election_timeout
+        self._failed_at = node.now
         self._end(Fail(self._token, TransferError(reason)))
 
     def _end(self, outcome: Complete | Fail) -> None:

@@ -81,6 +81,8 @@ class AppendEntriesResponse(Message):
         disk_full: The follower accepts no new commands (R18).
         sender: Who answers. If its disk is not the one that the request names, nothing else in the response counts
             (R22).
+        unreachable: After a heartbeat: the ids of the servers to which the follower cannot connect. None if it does not
+            probe them, like hashicorp/raft and releases before 0.13 (R29).
     """
 
     term: int
@@ -89,6 +91,7 @@ class AppendEntriesResponse(Message):
     no_retry_backoff: bool = False
     disk_full: bool = False
     sender: Peer = Peer()
+    unreachable: tuple[str, ...] | None = None
 
 
 class RequestVoteRequest(Message):

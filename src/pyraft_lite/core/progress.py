@@ -38,6 +38,7 @@ class Progress:
         server: Who answers at the member's address. Its disk may be another than the member's (R22).
         next: The index of the next entry to send.
         contact: When the latest answered request was sent. The follower accepted this leader no earlier than that.
+        heard: When the latest response arrived.
         match: The follower's durable log equals ours up to this index.
         confirmed: The greatest rpc id that the follower has answered.
         sent_commit: The commit index that was last sent.
@@ -49,11 +50,17 @@ class Progress:
         retry_at: After a failed snapshot, no other is sent before this time.
         probe_step: How far to go back after the next rejection. Doubles with each rejection (R8).
         last_error: Why an append failed; empty after a success.
+        last_log: The last index of the follower's log, durable or not, according to its latest response.
+        failing_since: When the first of the appends or snapshots was sent that have failed to arrive, one after the
+            other, while heartbeats did arrive; otherwise ``inf``.
+        is_stalled: These failures have lasted, so the follower cannot help to commit (R28).
+        unreachable: The follower's report of its probes; None if it makes none (R29).
     """
 
     server: Server
     next: int
     contact: float
+    heard: float
     heartbeat_due: float
     match: int = 0
     mode: Mode = Mode.PROBE
@@ -70,9 +77,16 @@ class Progress:
     retry_at: float = 0.0
     probe_step: int = 1
     last_error: str = ""
+    last_log: int = 0
+    failing_since: float = inf
+    is_stalled: bool = False
+    unreachable: tuple[str, ...] | None = None
+
+    def forget_failures(self) -> None:
+        self.failing_since, self.is_stalled = inf, False
 
 
-LOST = Progress(Server("", ""), next=1, contact=-inf, heartbeat_due=inf, confirmed=-1)
+LOST = Progress(Server("", ""), next=1, contact=-inf, heard=-inf, heartbeat_due=inf, confirmed=-1)
 """Stands for a member whose disk was lost."""
 
 

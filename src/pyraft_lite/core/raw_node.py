@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Sequence
 from math import inf
 
@@ -26,6 +26,7 @@ from pyraft_lite.core.locator import Locator
 from pyraft_lite.core.log import LogReader, RaftLog
 from pyraft_lite.core.messages import Peer, Request, Response, SnapshotMeta
 from pyraft_lite.core.own_membership import OwnMembership
+from pyraft_lite.core.reachability import Probes
 from pyraft_lite.core.role import Role, StoppedRole
 from pyraft_lite.core.settings import TRAILING_BYTES, Default, Settings
 from pyraft_lite.core.voting import handle_pre_vote, handle_vote
@@ -59,6 +60,8 @@ class RawNode:
         own_membership: Whether this node is new, a member, or removed.
         locator: Where members run that have moved (R27).
         reads: How many linearizable reads the lease has permitted, and how many a quorum (R16).
+        probes: Whether this node can connect to its latest leader (R29).
+        link_faults: How often a lasting fault was seen on the link to a peer, by its id and the kind.
         now: The time of the current step, in seconds.
     """
 
@@ -103,6 +106,8 @@ class RawNode:
         self.disk_full = False
         self.leader_commit = 0
         self.reads = {"lease": 0, "quorum": 0}
+        self.probes = Probes(self)
+        self.link_faults: Counter[tuple[str, effects.LinkFault]] = Counter()
         self.no_votes_until = now + settings.heartbeat_timeout if settings.lease_reads else now
 
         self._sends: list[Effect] = []
@@ -328,9 +333,10 @@ class RawNode:
         """Returns a random time in [least, 2·least) (R1)."""
         return least * (1 + self._rng.random())
 
-    def short_random_delay(self) -> float:
-        """Returns the delay before an election that waits for no timeout (R19)."""
-        return SHORT_DELAY * self.settings.election_timeout * self._rng.random()
+    def short_random_delay(self, round_trip: float = 0.0) -> float:
+        """Returns the delay before an election that waits for no timeout (R19). It ranges over several round trips, or
+        the candidates on a long link would split the vote again and again."""
+        return max(SHORT_DELAY * self.settings.election_timeout, 4 * round_trip) * self._rng.random()
 
     def new_cluster_id(self) -> str:
         return f"{self._rng.getrandbits(64):016x}"
@@ -348,8 +354,8 @@ class RawNode:
 
     # -- changes of role ---------------------------------------------------------------------------------------------
 
-    def become_follower(self, term: int, leader: Peer | None = None) -> None:
-        """Follows ``leader``, or waits for a leader.
+    def become_follower(self, term: int, leader: Peer | None = None) -> Follower:
+        """Follows ``leader``, or waits for a leader. Returns the role.
 
         Args:
             term: The current term or a newer one.
@@ -358,10 +364,12 @@ class RawNode:
         if term > self.term:
             self.set_hard_state(term)
             self.leader = None
-        if not isinstance(self.role, Follower):
+        role = self.role
+        if not isinstance(role, Follower):
             self.leader = None
-            self._change_role(Follower(self))
+            self._change_role(role := Follower(self))
         self.leader = leader or self.leader
+        return role
 
     def become_candidate(self, *, transfer: bool = False) -> None:
         """Starts an election. It begins with a pre-vote, except in a leadership transfer (R1)."""
@@ -446,6 +454,8 @@ class RawNode:
                 snapshot_receive_failed(self, event)
             case events.LeaderGone() if isinstance(role, Follower):
                 role.leader_gone(event.address)
+            case events.Probed():
+                self.probes.ended(event)
             case events.TellCommit() if isinstance(role, Leader):
                 role.replication.tell_commit(event.server_id)
             case events.KnownCommit():

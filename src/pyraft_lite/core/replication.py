@@ -1,4 +1,4 @@
-"""The leader's side of replication (R5, R8, R13, R17).
+"""The leader's side of replication (R5, R8, R13, R17, R28).
 
 The leader first probes for the last entry that a follower's log shares with its own. From there on it streams entries,
 with several messages in flight. If the log no longer has the entries that the follower needs, the leader sends its
@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from pyraft_lite.core import messages
 from pyraft_lite.core.configuration import Server
-from pyraft_lite.core.effects import CloseStream, Level, SendSnapshot
+from pyraft_lite.core.effects import CloseStream, Level, LinkFault, SendSnapshot
 from pyraft_lite.core.entry import Entry
 from pyraft_lite.core.messages import Peer, Response
 from pyraft_lite.core.progress import LOST, Mode, Progress, Purpose, Sent
@@ -25,6 +25,9 @@ if TYPE_CHECKING:
 MAX_SNAPSHOT_DELAY = 32
 """The longest wait after a failed snapshot, in election timeouts. The first wait takes one, and each failure doubles it
 (R15)."""
+
+STALL = 3
+"""Election timeouts without progress after which a follower whose appends keep failing is stalled (R28)."""
 
 QUIET = 0.002
 """Seconds without a further commit after which the leader tells the followers of the last one."""
@@ -88,8 +91,8 @@ class Replication:
             self.remove_peer(server.id)
         node.log_message(Level.INFO, "added peer, starting replication", peer=server.id)
         # A new address or disk does not extend the lease.
-        contact = known.contact if known is not None else self.began
-        peer = Progress(server, next=node.log.last_index + 1, contact=contact, heartbeat_due=node.now)
+        contact, heard = (known.contact, known.heard) if known is not None else (self.began, self.began)
+        peer = Progress(server, next=node.log.last_index + 1, contact=contact, heard=heard, heartbeat_due=node.now)
         self.peers[server.id] = peer
         self._count(server.id)
         return peer
@@ -253,15 +256,19 @@ class Replication:
         if isinstance(response, messages.AppendEntriesResponse):
             if response.sender.disk_id != peer.server.disk_id and not self._is_same_disk(peer, response.sender):
                 return False
+            peer.last_log = response.last_log
             if response.disk_full:
                 self.full_disks.add(peer.server.id)
             else:
                 self.full_disks.discard(peer.server.id)
-        peer.contact = max(peer.contact, sent.at)
+        peer.contact, peer.heard = max(peer.contact, sent.at), self._node.now
         peer.confirmed = max(peer.confirmed, rpc_id)
+        if sent.purpose not in _WITHOUT_LOG:
+            peer.forget_failures()
         match response, sent.purpose:
             case messages.AppendEntriesResponse(), Purpose.HEARTBEAT:
                 peer.link.measure(self._node.now - sent.at)
+                peer.unreachable = response.unreachable
                 peer.is_paused = self._node.now < peer.retry_at
                 if response.no_retry_backoff:
                     peer.sent_commit = 0
@@ -302,16 +309,38 @@ class Replication:
         self.add_peer(replace(server, disk_id=sender.disk_id))
         return False
 
-    def handle_failure(self, rpc_id: int, reason: str) -> None:
+    def handle_failure(self, rpc_id: int, reason: str) -> bool:
+        """Processes the failure of a request. Returns whether it shows that the server is stalled."""
         sent = self._take_sent(rpc_id)
         if sent is None:
-            return
+            return False
+        peer = sent.peer
+        if sent.purpose in _WITHOUT_LOG:
+            peer.sent_commit = 0  # The server may have restarted. Then it does not know the commit index.
+            if sent.purpose is Purpose.HEARTBEAT:
+                peer.forget_failures()  # It is silent, which R13 covers.
+            return False
         if sent.purpose is Purpose.APPEND:
-            self._failed(sent.peer, reason)
-        elif sent.purpose is Purpose.SNAPSHOT:
-            self._snapshot_failed(sent.peer, reason)
-        else:  # The server may have restarted. Then it does not know the commit index.
-            sent.peer.sent_commit = 0
+            self._failed(peer, reason)
+        else:
+            self._snapshot_failed(peer, reason)
+        self._check_for_stall(sent)
+        return peer.is_stalled
+
+    def _check_for_stall(self, failed: Sent) -> None:
+        """Notes a failed append or snapshot (R28). The transport fails neither while its data keeps arriving."""
+        node, peer = self._node, failed.peer
+        has_arrived = failed.purpose is Purpose.APPEND and peer.last_log >= failed.last_index
+        if has_arrived or peer.server.id in self.full_disks:  # The cause is its disk, and so no leader would do better.
+            peer.forget_failures()
+        elif peer.failing_since == inf:
+            peer.failing_since = failed.at
+        elif node.now >= peer.failing_since + STALL * node.settings.election_timeout:
+            if not peer.is_stalled and failed.purpose is Purpose.APPEND:
+                text = "peer answers heartbeats, but receives no entries: check the path MTU and the firewalls"
+                node.log_message(Level.WARNING, text, peer=str(peer.server), error=peer.last_error)
+            peer.is_stalled = True
+            node.link_faults[peer.server.id, LinkFault.ENTRIES] += 1
 
     def _accepted(self, sent: Sent) -> None:
         """The follower has stored the entries or the snapshot."""

@@ -11,7 +11,7 @@ from prometheus_client.registry import Collector
 
 from grpc_lite import system
 from grpc_lite.server.interface import GrpcServer
-from pyraft_lite.core.effects import RoleChanged
+from pyraft_lite.core.effects import LinkFault, RoleChanged
 from pyraft_lite.node.services.cluster_status import findings_of
 from pyraft_lite.node.services.verdict import LONGEST_SILENCE
 from pyraft_lite.runtime import Raft, State
@@ -98,6 +98,9 @@ class NodeMetrics(Collector):
         ):
             yield _labelled(family, name, text, [label], values.items())
         yield _labelled(counter, "grpc_calls", "Finished calls.", ["method", "code"], self._server.outcomes())
+        others = [member.id for member in raft.configuration if member.id != raft.id]
+        faults = ((peer, kind.value, raft.link_faults[peer, kind]) for peer in others for kind in LinkFault)
+        yield _labelled(counter, "raft_link_faults", "Lasting failures despite heartbeats.", ["peer", "kind"], faults)
         if raft.application is not None:
             yield from _application_metrics(raft.application)
         yield from self._state_checks()

@@ -111,8 +111,9 @@ def options_flags(use: Callable[..., Any], *, apply_on_loop: bool) -> Callable[.
             raise click.UsageError("--restore forms a new cluster: use it only with --peers")
         if others["nonvoter"] and not others["join"]:
             raise click.UsageError("--nonvoter needs --join with the address of a member")
-        if typed("trailing_logs") is ParameterSource.DEFAULT:
-            del others["trailing_logs"]  # Settings then limits the bytes, too.
+        for name in ("trailing_logs", "leader_lease_timeout"):
+            if typed(name) is ParameterSource.DEFAULT:
+                del others[name]  # Settings distinguishes these defaults from explicit values.
         check_stray_text(click.get_current_context(), others["directory"], node_id or "")
         try:
             config = Config(

@@ -164,6 +164,7 @@ class AppendEntriesResponse(_message.Message):
     SUCCESS_FIELD_NUMBER: _builtins.int
     NO_RETRY_BACKOFF_FIELD_NUMBER: _builtins.int
     DISK_FULL_FIELD_NUMBER: _builtins.int
+    PROBES_FIELD_NUMBER: _builtins.int
     term: _builtins.int
     last_log: _builtins.int
     success: _builtins.bool
@@ -172,6 +173,10 @@ class AppendEntriesResponse(_message.Message):
     """The sender accepts no commands for now. An addition: Go nodes neither send it nor see it."""
     @_builtins.property
     def rpc_header(self) -> Global___RPCHeader: ...
+    @_builtins.property
+    def probes(self) -> Global___ProbeReport:
+        """In the response to a heartbeat, if the sender probes its leader. An addition, too."""
+
     def __init__(
         self,
         *,
@@ -181,14 +186,37 @@ class AppendEntriesResponse(_message.Message):
         success: _builtins.bool = ...,
         no_retry_backoff: _builtins.bool = ...,
         disk_full: _builtins.bool = ...,
+        probes: Global___ProbeReport | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["rpc_header", b"rpc_header"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["probes", b"probes", "rpc_header", b"rpc_header"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["disk_full", b"disk_full", "last_log", b"last_log", "no_retry_backoff", b"no_retry_backoff", "rpc_header", b"rpc_header", "success", b"success", "term", b"term"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["disk_full", b"disk_full", "last_log", b"last_log", "no_retry_backoff", b"no_retry_backoff", "probes", b"probes", "rpc_header", b"rpc_header", "success", b"success", "term", b"term"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___AppendEntriesResponse: _TypeAlias = AppendEntriesResponse  # noqa: Y015
+
+@_typing.final
+class ProbeReport(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    UNREACHABLE_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def unreachable(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The ids of the leader and of the voters to which the sender cannot connect. Empty if it can connect to the leader."""
+
+    def __init__(
+        self,
+        *,
+        unreachable: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["unreachable", b"unreachable"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ProbeReport: _TypeAlias = ProbeReport  # noqa: Y015
 
 @_typing.final
 class RequestVoteRequest(_message.Message):

@@ -6,9 +6,10 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 
-from pyraft_lite.core.effects import Join, Send, SendSnapshot
+from pyraft_lite.core.configuration import Server
+from pyraft_lite.core.effects import Join, Probe, Send, SendSnapshot
 from pyraft_lite.core.errors import StorageError
-from pyraft_lite.core.events import Event, JoinEnded, LeaderGone, RpcFailed, RpcResponse
+from pyraft_lite.core.events import Event, JoinEnded, LeaderGone, Probed, RpcFailed, RpcResponse
 from pyraft_lite.core.messages import AppendEntriesRequest, Peer, Response
 from pyraft_lite.runtime.node_log import NodeLog
 from pyraft_lite.runtime.transport import Transport, TransportError
@@ -71,6 +72,20 @@ class PeerRequests:
                 if await self.transport.is_refused(address):
                     self.post(LeaderGone(address))
                     return
+
+    async def probe(self, effect: Probe, me: Peer) -> None:
+        """Reports which of the servers accept a new connection (R29)."""
+        errors: dict[str, str] = {}
+
+        async def probe(server: Server) -> None:
+            try:
+                if connect := getattr(self.transport, "probe", None):  # A user's transport may lack it.
+                    await connect(server.address, me)
+            except TransportError as error:
+                errors[server.id] = str(error).removeprefix("AppendEntries to ")
+
+        await asyncio.gather(*map(probe, effect.servers))
+        self.post(Probed(effect.term, errors))
 
     def _report(self, effect: Send | SendSnapshot, response: Response | Exception) -> None:
         if not isinstance(response, Exception):

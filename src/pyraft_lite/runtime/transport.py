@@ -66,7 +66,8 @@ class RpcHandler(Protocol):
 class Transport(Protocol):
     """The connections of a node to its peers. Methods raise TransportError if the request fails.
 
-    A request to a :class:`Server` names its ``disk_id`` (R22).
+    A request to a :class:`Server` names its ``disk_id`` (R22). A transport may also have the method ``probe`` of
+    ``GrpcTransport``. Without it, a follower assumes that it can connect to its leader (R29).
     """
 
     def bind(self, handler: RpcHandler, /) -> None:

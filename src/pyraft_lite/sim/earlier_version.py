@@ -15,6 +15,7 @@ from pyraft_lite.core.messages import (
     IntroduceRequest,
     Peer,
     RequestPreVoteResponse,
+    Response,
     SnapshotMeta,
 )
 
@@ -37,12 +38,17 @@ class EarlierVersion(RawNode):
             case events.Receive():
                 event = events.Receive(event.rpc, event.request)
             case events.RpcResponse(response=AppendEntriesResponse() as response):
-                event = events.RpcResponse(event.rpc_id, structs.replace(response, sender=Peer()))
+                event = events.RpcResponse(event.rpc_id, structs.replace(response, sender=Peer(), unreachable=None))
             case events.RpcResponse(response=RequestPreVoteResponse() as answer):
                 event = events.RpcResponse(event.rpc_id, RequestPreVoteResponse(answer.term, answer.granted))
             case events.ChangeMembership():
                 event = events.ChangeMembership(event.token, replace(event.change, disk_id=""))
         return super().step(event, now, epoch)
+
+    def respond(self, rpc: events.Token, response: Response, *, after_log: bool = True) -> None:
+        if isinstance(response, AppendEntriesResponse):
+            response = structs.replace(response, unreachable=None)
+        super().respond(rpc, response, after_log=after_log)
 
     def remember_joining(self) -> None:
         pass

@@ -27,6 +27,8 @@ class Kind(Enum):
     PAUSE = ("paused process", 6)
     MOVE = ("new addresses", 3)
     COPY = ("copied directory", 1)
+    BLACK_HOLE = ("black hole for commands", 2)
+    FIREWALL = ("closed port", 2)
     UPGRADE = ("upgrade", 0)
     TRANSFER = ("leadership transfer", 0)
     REMOVAL = ("removed member", 0)

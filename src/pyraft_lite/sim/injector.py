@@ -3,14 +3,20 @@
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from itertools import combinations
-from typing import Any
+from typing import Any, TypeVar
 
+from pyraft_lite.core import State
 from pyraft_lite.sim.clock import Lifetime
 from pyraft_lite.sim.disk import Disk
 from pyraft_lite.sim.faults import Fault, Kind, cut_links
 from pyraft_lite.sim.machine import Machine
 from pyraft_lite.sim.network import Link
 from pyraft_lite.sim.node import Cluster, SimulatedNode
+
+T = TypeVar("T")
+
+STRIKE_AT = 10.0
+"""When ``Profile.leader_fault`` begins."""
 
 LONGEST_PAUSE = 3.0
 UNMOUNTED = 3.0
@@ -35,6 +41,12 @@ class Injector:
     def schedule(self, plan: Iterable[Fault]) -> None:
         for fault in plan:
             self._simulation.clock.call_at(fault.at, self._inject, fault)
+        if kind := self._simulation.profile.leader_fault:
+            self._simulation.clock.call_at(STRIKE_AT, self._strike_leader, kind)
+
+    def _strike_leader(self, kind: Kind) -> None:
+        leaders = tuple(at for at, node in enumerate(self._simulation.nodes) if node.core.state is State.LEADER)
+        self._inject(Fault(0, STRIKE_AT, kind, self._simulation.profile.duration, leaders, refuses=False))
 
     def repair(self) -> None:
         """Ends all faults and starts all nodes."""
@@ -63,6 +75,10 @@ class Injector:
                 self._cut(cut_links(fault.kind, addresses, network.nodes), fault)
             case Kind.SLOW_LINK:
                 self._disturb(network.slow, list(combinations(addresses, 2)), fault.lasts)
+            case Kind.BLACK_HOLE:
+                self._disturb(network.black_holes, addresses, fault.lasts)
+            case Kind.FIREWALL:
+                self._disturb(network.firewalls, addresses, fault.lasts)
             case Kind.BROKEN_CONNECTIONS:
                 network.break_connections(nodes[0])
             case Kind.STALLED_DISK:
@@ -146,10 +162,10 @@ class Injector:
             for sender, receiver in links:
                 network.nodes[sender].connection_refused(receiver)
 
-    def _disturb(self, faults: Counter[Link], links: list[Link], lasts: float) -> None:
-        """Adds a fault to each of these links for a while."""
-        faults.update(links)
-        self._call_later(lasts, faults.subtract, links)
+    def _disturb(self, faults: Counter[T], places: list[T], lasts: float) -> None:
+        """Adds a fault to each of these links or nodes for a while."""
+        faults.update(places)
+        self._call_later(lasts, faults.subtract, places)
 
     def _slow_down(self, target: Disk | Machine, slowness: float, lasts: float) -> None:
         """Slows a disk or state machine down for a while. If two overlap, the end of the first ends both."""

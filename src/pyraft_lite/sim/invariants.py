@@ -31,6 +31,7 @@ from pyraft_lite.core.messages import (
     SnapshotMeta,
 )
 from pyraft_lite.core.progress import Progress
+from pyraft_lite.core.settings import Default
 from pyraft_lite.sim.clock import Lifetime
 from pyraft_lite.sim.linearizability import check
 from pyraft_lite.sim.machine import frozen
@@ -119,6 +120,32 @@ class ElectionSafety(Invariant):
         other = self._leaders.setdefault(term, node.core.me)
         if other.id != node.name and not other.is_foreign_to(node.core.me):
             raise self.violation(f"{other.id} and {node.name} both lead term {term}")
+
+
+class Stability(Invariant):
+    """A steady cluster keeps its leader, except for one that cannot serve (R13, R28, R29)."""
+
+    _elections = 0
+
+    def on_elected(self, node: SimulatedNode, term: int) -> None:
+        profile = self.simulation.profile
+        self._elections += 1
+        if profile.is_steady and self._elections > (2 if profile.leader_fault else 1):
+            raise self.violation(f"{node.name} wins term {term}, although the previous leader could serve")
+
+
+class WritesResume(Invariant):
+    """A steady cluster never goes long without a commit on a leader that clients can reach (R28, R29)."""
+
+    LONGEST_GAP = 45.0
+    _committed_at = 0.0
+
+    def on_step(self, step: Step) -> None:
+        is_reachable = self.simulation.network.firewalls[step.node.address] <= 0
+        if step.after.state is State.LEADER and is_reachable and step.effects_of(Apply):
+            self._committed_at = step.time
+        if self.simulation.profile.leader_fault and step.time > self._committed_at + self.LONGEST_GAP:
+            raise self.violation(f"no reachable leader has committed an entry for {self.LONGEST_GAP:g} s")
 
 
 class PreVoteChangesNothing(Invariant):
@@ -257,9 +284,13 @@ class MatchIndex(Invariant):
 
 
 class MessageLimits(Invariant):
-    """A message holds at most ``max_append_entries`` entries (R17)."""
+    """A message holds at most ``max_append_entries`` entries, and an explicit ``max_in_flight`` holds (R17)."""
 
     def on_step(self, step: Step) -> None:
+        role, window = step.node.core.role, self.simulation.profile.settings.max_in_flight
+        peers = role.replication.peers.values() if isinstance(role, Leader) and not isinstance(window, Default) else ()
+        if any(peer.appends.count > window for peer in peers):
+            raise self.violation(f"{step.node.name} has more than {window} appends in flight to a follower")
         limit = self.simulation.profile.settings.max_append_entries
         for send in step.effects_of(Send):
             if isinstance(send.request, AppendEntriesRequest) and len(send.request.entries) > limit:

@@ -8,9 +8,11 @@ from random import Random
 from typing import Generic, Protocol, TypeVar
 
 from pyraft_lite.core.configuration import Server
+from pyraft_lite.core.effects import Probe
+from pyraft_lite.core.entry import EntryType
 from pyraft_lite.core.errors import RaftError
-from pyraft_lite.core.events import Event, Receive, RpcFailed, RpcResponse
-from pyraft_lite.core.messages import Request, Response
+from pyraft_lite.core.events import Event, Probed, Receive, RpcFailed, RpcResponse
+from pyraft_lite.core.messages import AppendEntriesRequest, Request, Response
 from pyraft_lite.sim.clock import Lifetime, VirtualClock
 from pyraft_lite.sim.earlier_version import UNSUPPORTED
 from pyraft_lite.sim.profile import Profile
@@ -64,6 +66,8 @@ class Network(Generic[E]):
     Attributes:
         nodes: By address.
         cut, slow: Number of faults that cut or slow down each link.
+        black_holes: The same for faults that drop the commands and snapshots that a node sends, by address (R28).
+        firewalls: The same for faults that drop the requests to a node, but not the responses to its own (R29).
         loss, duplication: Probabilities for each message.
         delay: Mean delay in seconds.
     """
@@ -74,6 +78,9 @@ class Network(Generic[E]):
         self.nodes: dict[str, E] = {}
         self.cut: Counter[Link] = Counter()
         self.slow: Counter[Link] = Counter()
+        self.black_holes: Counter[str] = Counter()
+        self.firewalls: Counter[str] = Counter()
+        self._latency = profile.latency
         self.loss = profile.loss
         self.duplication = profile.duplication
         self.delay = profile.delay
@@ -85,8 +92,8 @@ class Network(Generic[E]):
 
     def repair(self) -> None:
         """Makes all links fast and reliable."""
-        self.cut.clear()
-        self.slow.clear()
+        for faults in (self.cut, self.slow, self.black_holes, self.firewalls):
+            faults.clear()
         self.loss = self.duplication = 0.0
         self.delay = 0.002
 
@@ -99,10 +106,19 @@ class Network(Generic[E]):
         self._clock.call_later(RPC_TIMEOUT, self._end, call, "deadline exceeded")
         if receiver is not None and receiver.lifetime.is_over and receiver.host_up:
             self._clock.call_later(REFUSED_AFTER, self._end, call, "connection refused")
-        elif receiver is not None and not self._is_lost(sender.address, address):
+        elif receiver is not None and not self._is_filtered(call) and not self._is_lost(sender.address, address):
             for _ in range(2 if self._random.random() < self.duplication else 1):
                 received = Receive(call, request, to.disk_id)
                 self._clock.call_later(self._draw_delay(sender.address, address), receiver.step, received)
+
+    def probe(self, sender: Endpoint, effect: Probe) -> None:
+        """Tries new connections, and reports the servers that they do not reach."""
+        errors = {}
+        for server in effect.servers:
+            receiver, link = self.nodes.get(server.address), (sender.address, server.address)
+            if not receiver or receiver.lifetime.is_over or self.firewalls[server.address] > 0 or self._is_lost(*link):
+                errors[server.id] = "no answer"
+        self._clock.call_later(RPC_TIMEOUT, sender.lifetime.bind(sender.step), Probed(effect.term, errors))
 
     def answer(self, call: SentRequest, response: Response | RaftError) -> None:
         """Sends the response to a request, or the text of an error."""
@@ -126,8 +142,14 @@ class Network(Generic[E]):
             else:
                 call.report(RpcResponse(call.rpc_id, response))
 
+    def _is_filtered(self, call: SentRequest) -> bool:
+        sender, receiver = call.link
+        entries = call.request.entries if isinstance(call.request, AppendEntriesRequest) else ()
+        is_large = call.state is not None or any(entry.type is EntryType.COMMAND for entry in entries)
+        return self.firewalls[receiver] > 0 or (is_large and self.black_holes[sender] > 0)
+
     def _is_lost(self, sender: str, receiver: str) -> bool:
         return self.cut[sender, receiver] > 0 or (self.loss > 0 and self._random.random() < self.loss)
 
     def _draw_delay(self, sender: str, receiver: str) -> float:
-        return self._random.expovariate(1 / (self.delay + SLOW_LINK * self.slow[sender, receiver]))
+        return self._latency + self._random.expovariate(1 / (self.delay + SLOW_LINK * self.slow[sender, receiver]))

@@ -255,6 +255,8 @@ class SimulatedNode:
                 self.disk.write(effect)
             case effects.Send():
                 network.send(self, effect.rpc_id, effect.to, effect.request)
+            case effects.Probe():
+                network.probe(self, effect)
             case effects.Respond():
                 network.answer(effect.rpc, effect.response)
             case effects.Apply():

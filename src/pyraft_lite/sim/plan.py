@@ -14,7 +14,7 @@ def draw_plan(profile: Profile, random: Random) -> list[Fault]:
     plan: list[Fault] = []
     everybody = range(profile.voters + profile.spares)
     at = FIRST_FAULT + random.expovariate(profile.faults)
-    while at < profile.duration:
+    while at < profile.duration and not profile.is_steady:
         (kind,) = random.choices(list(profile.kinds), list(profile.kinds.values()))
         nodes: tuple[int, ...] = (random.choice(everybody),)
         if kind in (Kind.PARTITION, Kind.ONE_WAY_PARTITION, Kind.FULL_DISK, Kind.MOVE):

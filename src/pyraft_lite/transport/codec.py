@@ -91,7 +91,7 @@ def _peer(server_id: bytes, address: bytes, cluster_id: str, disk_id: str) -> Pe
 @cache
 def _numbers(kind: type[Any]) -> list[tuple[str, str]]:
     """Returns the numeric fields of a request or response: the name in its class, and the name in the protocol."""
-    others = ("sender", "entries", "snapshot", "nodes", "leader", "configuration", "backup")
+    others = ("sender", "entries", "snapshot", "nodes", "leader", "configuration", "backup", "unreachable")
     return [(name, _WIRE_NAMES.get(name, name)) for name in kind.__match_args__ if name not in others]
 
 
@@ -115,6 +115,9 @@ def encode(value: core.Request | core.Response, sender: Peer | None = None) -> A
         message.leader = sender.address.encode()
         for entry in value.entries:
             encode_entry(entry, message.entries.add())
+    elif isinstance(value, core.AppendEntriesResponse) and value.unreachable is not None:
+        message.probes.SetInParent()
+        message.probes.unreachable.extend(value.unreachable)
     elif isinstance(value, core.InstallSnapshotRequest):
         snapshot = value.snapshot
         message.leader = sender.address.encode()
@@ -138,6 +141,8 @@ def decode(message: Message) -> Any:
     values: dict[str, Any] = {name: _number(message, wire_name) for name, wire_name in _numbers(kind)}
     if isinstance(message, pb.AppendEntriesResponse):
         values["sender"] = _decode_header(message.rpc_header)
+        if message.HasField("probes"):
+            values["unreachable"] = tuple(message.probes.unreachable)
     elif "sender" in kind.__match_args__:
         values["sender"] = sender = decode_sender(message)
         # TimeoutNow has no deprecated field for the sender.

@@ -6,6 +6,7 @@ from tests.sim.mutants import (
     divergence,
     election,
     guarantees,
+    links,
     membership,
     moves,
     nodes,
@@ -18,7 +19,7 @@ from tests.sim.mutants import (
 from tests.sim.mutants.mutant import Mutant
 
 _MODULES = (
-    *(election, storage, replication, commit, membership, snapshots, reads, transfer, clusters, moves),
+    *(election, storage, replication, commit, membership, snapshots, reads, transfer, clusters, moves, links),
     *(nodes, guarantees, divergence),
 )
 

@@ -20,7 +20,7 @@ from pyraft_lite.core.configuration import Configuration, Server
 from pyraft_lite.core.entry import NANOSECONDS
 from pyraft_lite.core.messages import Peer
 from pyraft_lite.core.recovery import first_id
-from pyraft_lite.node.services.verdict import LONGEST_SILENCE, TLS_FAILED, judge, judge_outsider
+from pyraft_lite.node.services.verdict import LONGEST_SILENCE, TLS_FAILED, judge, judge_outsider, judge_without_answer
 from pyraft_lite.node.services.watches import Watches
 from pyraft_lite.pb.raft_admin_pb2 import StatsRequest
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
@@ -117,6 +117,8 @@ class StatusService(RaftStatusServicer):
             snapshot_time=raft.snapshot_time or 0,
             snapshot_error=_shorten(raft.snapshot_error),
             snapshot_transfer_errors={id: _shorten(error) for id, error in raft.snapshot_transfer_errors.items()},
+            stalls={id: _shorten(error) for id, error in raft.stalls.items()},
+            leader_error=_shorten(raft.leader_error),
             refused_clients=self._server.refusals if self._server else 0,
             notice=_shorten(raft.notice()),
             findings=findings_of(raft),
@@ -210,8 +212,7 @@ class StatusService(RaftStatusServicer):
             verdict = judge_outsider(self._raft.me, self._raft.waits_for, has_data=bool(members))
         verdict = "; ".join(filter(None, dict.fromkeys([verdict, *(member.node.notice for member in members)])))
         if leader is None and (address := self._raft.leader.address):
-            health = ClusterResponse.DEGRADED
-            verdict = f"unknown: the leader at {address} does not answer this node; ask another member"
+            health, verdict = ClusterResponse.DEGRADED, judge_without_answer(address, members)
         return ClusterResponse(
             health=health, verdict=verdict, members=members, source=self._raft.id, milestones=milestones
         )

@@ -5,10 +5,11 @@ import os
 import shlex
 import time
 from collections.abc import Mapping, Sequence
+from typing import NamedTuple
 
 from grpc_lite import system
 from pyraft_lite.admin.comparison import DIFFERENT, find_leader
-from pyraft_lite.admin.phrases import ADD_IT, IF_BLOCKED, NO_CLUSTER, REMOVED
+from pyraft_lite.admin.phrases import ADD_IT, ASK_ANOTHER, CHECK_FIREWALL, IF_BLOCKED, NO_CLUSTER, REMOVED
 from pyraft_lite.core.messages import Peer
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse, Difference, Member
 
@@ -31,6 +32,7 @@ _SEPARATED = "was separated from this cluster by a recovery or a restored backup
 _EMPTY = "has no data"
 _NEW = "has lost its disk"
 _FULL = "has a full disk"
+_LACKS_SNAPSHOT = "cannot receive the snapshot that it needs"
 _IF_STUCK = 'if the call does not finish, see the runbook "Stuck node"'
 
 
@@ -42,18 +44,29 @@ def judge_outsider(me: Peer, waits_for: str, *, has_data: bool) -> str:
     return f"{NO_CLUSTER}this node {'is not a member' if has_data else 'has no data'}; {step}{way_back}"
 
 
+def judge_without_answer(leader_address: str, members: Sequence[Member]) -> str:
+    """Returns the verdict of a follower that receives heartbeats, but gets no status from its leader."""
+    if names := ", ".join(member.id for member in members if member.node.leader_error):
+        problem = f"sends heartbeats, but {names} cannot connect to it"
+        return f"unknown: the leader at {leader_address} {problem}; {CHECK_FIREWALL}"
+    return f"unknown: the leader at {leader_address} does not answer this node; {ASK_ANOTHER}"
+
+
 def judge(members: Sequence[Member]) -> "tuple[ClusterResponse.Health.ValueType, str]":
     """Returns the health of a cluster, and a sentence that names the problem and the next step."""
     has_leader = any(member.node.role == "Leader" for member in members)
     last_index = 0 if has_leader else max(member.node.last_index for member in members)
     defects = {member.id: defect for member in members if (defect := _defect(member, last_index))}
+    stalls = {name: stall for name, stall in _stalls(members).items() if name not in defects}
     voters = [member for member in members if member.suffrage == "Voter"]
-    working = [member for member in voters if member.id not in defects]
+    working = [member for member in voters if member.id not in defects | stalls]
     quorum = len(voters) // 2 + 1
     spare = len(working) - quorum
     # Without its failed voters, the cluster may tolerate more: new nodes may have replaced them under other ids.
     has_surplus = len(working) - (len(working) // 2 + 1) > spare
-    cure = _cure(defects, has_quorum=spare >= 0, has_surplus=has_surplus)
+    cures = [_cure(defects, has_quorum=spare + len(stalls) >= 0, has_surplus=has_surplus)] if defects else []
+    cure = "; ".join(dict.fromkeys([*cures, *(stall.cure for stall in stalls.values())]))
+    defects |= {name: stall.defect for name, stall in stalls.items()}
     if any(member.id in defects and "DEADLINE_EXCEEDED" in member.error for member in members):
         cure += f"; {IF_BLOCKED}"
     problem = ", ".join(f"{name} {defect}" for name, defect in defects.items())
@@ -80,8 +93,28 @@ def judge(members: Sequence[Member]) -> "tuple[ClusterResponse.Health.ValueType,
     if worries or diverged or stuck:
         reasons = [*lacks_snapshot.values(), *(member.node.snapshot_error for member in members)]
         problem = ", ".join([*diverged, *stuck, *worries])
+        repairs += f"; {CHECK_FIREWALL}" if any(member.node.leader_error for member in members) else ""
         return ClusterResponse.DEGRADED, f"degraded, {tolerated}: {problem}{repairs}{_snapshot_cure(reasons)}"
     return ClusterResponse.HEALTHY, f"healthy, {tolerated}{'' if spare else ': add voters'}"
+
+
+class _Stall(NamedTuple):
+    defect: str
+    cure: str
+
+
+def _stalls(members: Sequence[Member]) -> dict[str, _Stall]:
+    """Describes the members that answer the leader's heartbeats, but receive no entries (R28), by id."""
+    if (leader := find_leader(members)) is None:
+        return {}
+    stalls = {}
+    for name, error in sorted(leader.node.stalls.items()):
+        if name in leader.node.snapshot_transfer_errors:
+            stalls[name] = _Stall(f"{_LACKS_SNAPSHOT}: {error}", _snapshot_cure([error]).removeprefix("; "))
+        else:
+            defect = f"receives heartbeats from {leader.id}, but no entries ({error})"
+            stalls[name] = _Stall(defect, "check the path MTU and the firewalls between these nodes")
+    return stalls
 
 
 def _busy(member: Member) -> str:
@@ -157,7 +190,9 @@ def _worry(member: Member, lacks_snapshot: Mapping[str, str]) -> str:
     if member.node.snapshot_error:
         return f"cannot take a snapshot, so its log grows: {member.node.snapshot_error}"
     if member.id in lacks_snapshot:
-        return f"cannot receive the snapshot that it needs: {lacks_snapshot[member.id]}"
+        return f"{_LACKS_SNAPSHOT}: {lacks_snapshot[member.id]}"
+    if member.node.leader_error:
+        return f"cannot connect to the leader ({member.node.leader_error})"
     if member.lag > LARGEST_LAG and not member.node.applied_index:  # After a restore, the lag is meaningless.
         return "has not loaded the state yet" if member.node.role else "lags, and does not report its state"
     if member.lag > LARGEST_LAG:

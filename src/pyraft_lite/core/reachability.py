@@ -1,0 +1,87 @@
+"""A leader to which nobody can connect gives way (R29).
+
+A leader opens all of its own connections, so it keeps its quorum behind a firewall that shuts out every client. Only
+the followers can notice this: they probe it with new connections, and report the result in their responses.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import TYPE_CHECKING
+
+from pyraft_lite.core.configuration import majority_reached
+from pyraft_lite.core.effects import Level, LinkFault, Probe
+from pyraft_lite.core.events import Probed
+from pyraft_lite.core.messages import Peer
+
+if TYPE_CHECKING:
+    from pyraft_lite.core.leader import Leader
+    from pyraft_lite.core.raw_node import RawNode
+
+INTERVAL = 5
+"""Election timeouts between two rounds of probes."""
+
+ROUNDS = 3
+"""Rounds that must fail in a row before a follower reports its leader."""
+
+
+class Probes:
+    """A follower's probes of the leader of one term. After a failure, they include the other voters.
+
+    Attributes:
+        unreachable: The ids of the leader and the voters that the last round did not reach; empty unless the leader
+            has failed ROUNDS times.
+        error: Why the leader is unreachable, or "".
+    """
+
+    def __init__(self, node: RawNode) -> None:
+        self._node = node
+        self._term, self._leader = node.term, node.leader or Peer()
+        self._due = node.now + INTERVAL * node.settings.election_timeout
+        self._failures = 0
+        self.unreachable: tuple[str, ...] = ()
+        self.error = ""
+
+    def start_if_due(self) -> None:
+        node = self._node
+        if node.now < self._due or (leader := node.configurations.latest.get(self._leader.id)) is None:
+            return
+        voters = node.configurations.latest.voters if self._failures else ()
+        others = [voter for voter in voters if voter.id not in (leader.id, node.me.id)]
+        self._due = inf
+        node.emit(Probe(self._term, tuple(map(node.locator.locate, (leader, *others)))))
+
+    def ended(self, event: Probed) -> None:
+        node, leader = self._node, self._leader
+        if event.term != self._term:
+            return
+        self._due = node.now + INTERVAL * node.settings.election_timeout
+        self._failures = self._failures + 1 if leader.id in event.errors else 0
+        if self._failures < ROUNDS:
+            self.unreachable, self.error = (), ""
+            return
+        self.unreachable, self.error = tuple(event.errors), event.errors[leader.id]
+        node.link_faults[leader.id, LinkFault.CONNECTIONS] += 1
+        if self._failures == ROUNDS:
+            text = "the leader sends heartbeats, but accepts no connection from this node: check the firewalls"
+            node.log_message(Level.WARNING, text, leader=leader.id, error=self.error)
+
+
+def give_way_if_unreachable(leader: Leader) -> None:
+    """Transfers leadership if no follower that reports can connect to this node, and a different voter is better."""
+    node, members = leader.node, leader.replication.members
+    alive = {name: peer for name, peer in members.items() if leader.hears(peer)}
+    reports = {name: peer.unreachable for name, peer in alive.items() if peer.unreachable is not None}
+    if not reports or any(node.me.id not in unreachable for unreachable in reports.values()):
+        return
+    text = "no follower can connect to this leader: check the firewall in front of its port"
+    node.log_state(Level.WARNING, text, address=node.me.address, followers=",".join(reports))
+
+    def is_better(name: str) -> bool:
+        """A follower has reached it, and so will not report it in turn. It can be elected without this node."""
+        is_reached = any(name not in unreachable for reporter, unreachable in reports.items() if reporter != name)
+        helpers = alive.keys() - reports.get(name, ())
+        can_win = bool(majority_reached(voter.id in helpers for voter in node.configurations.latest.voters))
+        return is_reached and can_win and not members[name].is_stalled
+
+    leader.transfer.start_among({*filter(is_better, alive)} - leader.replication.full_disks)
