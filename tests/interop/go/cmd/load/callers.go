@@ -1,6 +1,7 @@
 package main
 
 import (
+	"math/rand"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -8,8 +9,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// pause is the time between a failed call and the next call of the same caller.
-const pause = 2 * time.Millisecond
+// retryAfter is the time between a failed call and the next call of the same caller.
+const retryAfter = 2 * time.Millisecond
 
 func reason(err error) string { return status.Code(err).String() }
 
@@ -17,6 +18,7 @@ func reason(err error) string { return status.Code(err).String() }
 func runCallers(o options, kind kind) *record {
 	servers := connect(o)
 	record := newRecord(0)
+	record.begun = record.begun.Add(o.warmup)
 	end := record.begun.Add(o.duration)
 	var number uint64
 	var callers sync.WaitGroup
@@ -30,9 +32,13 @@ func runCallers(o options, kind kind) *record {
 		servers.call(caller, kind, kind.encode(atomic.AddUint64(&number, 1), o.size), func(err error) {
 			if err != nil {
 				record.failed(began, reason(err))
-				time.AfterFunc(pause, func() { next(caller) })
+				time.AfterFunc(retryAfter, func() { next(caller) })
+				return
+			}
+			record.answered(began, 1)
+			if o.pause > 0 {
+				time.AfterFunc(time.Duration(rand.ExpFloat64()*float64(o.pause)), func() { next(caller) })
 			} else {
-				record.answered(began, 1)
 				next(caller)
 			}
 		})

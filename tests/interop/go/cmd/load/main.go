@@ -29,6 +29,8 @@ type options struct {
 	duration    time.Duration
 	rate        float64
 	connections int
+	pause       time.Duration
+	warmup      time.Duration
 }
 
 func main() {
@@ -40,14 +42,16 @@ func main() {
 	flag.DurationVar(&o.duration, "duration", 3*time.Second, "duration of the run")
 	flag.Float64Var(&o.rate, "rate", 0, "calls per second, sent whether or not responses arrive; 0: each caller waits for its response before the next call")
 	flag.IntVar(&o.connections, "connections", 1, "connections to each server, shared by the callers")
+	flag.DurationVar(&o.pause, "pause", 0, "mean of the random time between a response and the caller's next call; not for streams or --rate")
+	flag.DurationVar(&o.warmup, "warmup", 0, "time before the run, in which responses are not recorded; not for streams or --rate")
 	flag.Parse()
 	o.targets = strings.Split(*targets, ",")
 	kind, known := kinds[o.request]
 	if !known {
 		log.Fatalf("load: unknown --request %q: want one of %s", o.request, strings.Join(names(), ", "))
 	}
-	if o.size < 1 || o.concurrency < 1 || o.connections < 1 || o.duration <= 0 || o.rate < 0 {
-		log.Fatal("load: --size, --concurrency, --connections and --duration must be positive, --rate not negative")
+	if o.size < 1 || o.concurrency < 1 || o.connections < 1 || o.duration <= 0 || o.rate < 0 || o.pause < 0 || o.warmup < 0 {
+		log.Fatal("load: --size, --concurrency, --connections and --duration must be positive, --rate, --pause and --warmup not negative")
 	}
 	debug.SetGCPercent(-1)
 	debug.SetMemoryLimit(memory)

@@ -33,6 +33,9 @@ func newRecord(calls int) *record {
 
 func (r *record) answered(began time.Time, values int) {
 	now := time.Now()
+	if now.Before(r.begun) { // The warmup is not over.
+		return
+	}
 	r.Lock()
 	defer r.Unlock()
 	r.latencies = append(r.latencies, now.Sub(began))

@@ -18,6 +18,7 @@ var kinds = map[string]kind{
 	"add_word":          {method: "/Example/AddWord", encode: addWord},
 	"add_words":         {method: "/Example/AddWords", stream: true, encode: addWords},
 	"get_words":         {method: "/Example/GetWords", encode: func(uint64, int) []byte { return nil }},
+	"get_words_quorum":  {method: "/Example/GetWords", encode: func(uint64, int) []byte { return []byte{1<<3 | 0, 1} }},
 	"echo":              {method: "/Echo/Unary", encode: addWord},
 	"etcd_put":          {method: "/etcdserverpb.KV/Put", encode: etcdPut},
 	"etcd_range_serial": {method: "/etcdserverpb.KV/Range", encode: func(uint64, int) []byte { return append(field(nil, 1, []byte("key")), 7<<3|0, 1) }},

@@ -70,7 +70,7 @@ func runStreams(o options, kind kind) (*record, error) {
 				if err := runStream(ctx, connection, o, kind, record, &number); err != nil {
 					channels.leave(server, err)
 					record.failed(began, reason(err))
-					time.Sleep(pause)
+					time.Sleep(retryAfter)
 				}
 			}
 		}(each)
