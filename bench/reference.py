@@ -6,6 +6,7 @@ A table in the docs follows a line ``<!-- bench: NAME -->``, which names its wor
 import json
 import re
 import shutil
+from collections.abc import Sequence
 from pathlib import Path
 
 import click
@@ -66,11 +67,33 @@ def adopt(run: Path, root: Path) -> None:
         (root / name).write_text(text)
 
 
+def adopt_workloads(run: Path, root: Path, names: Sequence[str]) -> None:
+    """Replaces only some workloads of the reference, and records the run that they come from."""
+    new = json.loads((run / "results.json").read_text())
+    file = root / REFERENCE / "results.json"
+    results = json.loads(file.read_text())
+    for name in names:
+        if name == "unary":
+            raise click.ClickException("the README's chart shows unary; adopt a run of all workloads to replace it")
+        if name not in new:
+            raise click.ClickException(f"{run} has no results for {name!r}; run scripts/bench --only {name}")
+        results[name] = new[name]
+        results["run"].setdefault("measured separately", {})[name] = new["run"]
+    pages = {name: rewritten((root / name).read_text(), results) for name in PAGES}
+    file.write_text(json.dumps(results, indent=1, ensure_ascii=False) + "\n")
+    for name, text in pages.items():
+        (root / name).write_text(text)
+
+
 @click.command()
+@click.option("--only", multiple=True, metavar="WORKLOAD", help="Replace only this workload's results; repeatable.")
 @click.argument("run", type=click.Path(exists=True, path_type=Path), default=ROOT / "build/bench/results")
-def main(run: Path) -> None:
+def main(only: tuple[str, ...], run: Path) -> None:
     """Makes the results in the directory RUN the reference, by default those of the last run of scripts/bench."""
-    adopt(run, ROOT)
+    if only:
+        adopt_workloads(run, ROOT, only)
+    else:
+        adopt(run, ROOT)
 
 
 if __name__ == "__main__":

@@ -53,10 +53,15 @@ def table(cases: Cases) -> str:
     rows = [(case, system, metrics) for case, systems in cases.items() for system, metrics in systems.items()]
     names = dict.fromkeys(name for _, _, metrics in rows for name in metrics)
     lines = [
-        [case, system, *(shown(metrics[name][0]) if name in metrics else "" for name in names)]
+        [case, system, *(_cell(name, metrics[name][0]) if name in metrics else "" for name in names)]
         for case, system, metrics in rows
     ]
     return markdown(["", "", *names], lines)
+
+
+def _cell(metric: str, value: float) -> str:
+    # Two significant digits would hide the difference between 1.0 and 1.04 round trips.
+    return f"{value:.2f}" if metric.endswith("round trips") else shown(value)
 
 
 def markdown(header: Sequence[str], rows: Sequence[Sequence[str]]) -> str:

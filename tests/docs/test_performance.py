@@ -6,7 +6,7 @@ import shutil
 import click
 import pytest
 
-from bench.reference import PAGES, REFERENCE, adopt, rewritten
+from bench.reference import PAGES, REFERENCE, adopt, adopt_workloads, rewritten
 from bench.results import table
 from tests.docs.walk_through import ROOT
 
@@ -79,6 +79,20 @@ def test_adopting_a_run_replaces_the_figures_and_keeps_the_text(tmp_path, reposi
         assert rewritten(page, results) == page
         text = [line for line in (ROOT / name).read_text().splitlines() if line and not line.startswith("|")]
         assert text == [line for line in page.splitlines() if line and not line.startswith("|")]
+
+
+def test_adopting_one_workload_keeps_the_others(tmp_path, repository):
+    failover = {"kill -9": {"raft-example": {"round trips": [1.034, 1, 2]}}}
+    save_run(tmp_path, {"run": {"commit": "abc"}, "failover": failover, "reads": {}})
+    with pytest.raises(click.ClickException, match="no results for 'overload'"):
+        adopt_workloads(tmp_path, repository, ["overload"])
+    adopt_workloads(tmp_path, repository, ["failover"])
+
+    saved = json.loads((repository / REFERENCE / "results.json").read_text())
+    assert saved["run"]["commit"] == KEPT["run"]["commit"]
+    assert saved["run"]["measured separately"]["failover"] == {"commit": "abc"}
+    assert saved == KEPT | {"run": saved["run"], "failover": failover}
+    assert "| kill -9 | raft-example | 1.03 |\n\n" in (repository / "docs/performance.md").read_text()
 
 
 def test_a_partial_run_is_rejected_and_changes_nothing(tmp_path, repository):
