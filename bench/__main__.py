@@ -24,9 +24,12 @@ from bench.clusters import ROOT, BenchCluster, EtcdCluster, GoCluster
 from bench.failover import failover
 from bench.idle_clients import idle_clients
 from bench.log_size import log_size
+from bench.network import SYSTEMS as NETWORK_SYSTEMS
+from bench.network import network
 from bench.objects import ObjectCluster, records
 from bench.overload import overload
 from bench.results import Measurement, Samples, table
+from bench.simulated_network import why_unavailable
 from bench.snapshot import LargeStateCluster, snapshot
 from pyraft_lite.testing.processes import LocalClusterError
 
@@ -41,6 +44,7 @@ WORKLOADS: dict[str, tuple[Workload, Sequence[Any]]] = {
     "reads": (reads, [BenchCluster, GoCluster, EtcdCluster]),
     "failover": (failover, [BenchCluster, GoCluster]),
     "overload": (overload, [BenchCluster, GoCluster, EtcdCluster]),
+    "network": (network, NETWORK_SYSTEMS),
     "snapshot": (snapshot, [LargeStateCluster]),
     "idle-clients": (idle_clients, [BenchCluster]),
     "log-size": (log_size, [BenchCluster]),
@@ -75,6 +79,11 @@ def main(only: tuple[str, ...], rounds: int, seconds: float, output: Path, base:
             plan = {name: WORKLOADS[name][1] for name in only or WORKLOADS}
         else:
             plan = plan_comparison(only or COMPARABLE, base, Path(directory))
+        if "network" in plan and (reason := why_unavailable()):
+            print(f"skipping the network workload: {reason}", file=sys.stderr)
+            del plan["network"]
+            if not plan:
+                sys.exit(1)
         for number in range(1, rounds + 1):
             for name, systems in plan.items():
                 print(f"round {number} of {rounds}: {name}", file=sys.stderr)

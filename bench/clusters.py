@@ -24,13 +24,15 @@ HTTP_TIMEOUT = 1.0
 class BenchCluster(ExampleCluster):
     """Nodes of raft-example with default settings.
 
-    Subclasses run other systems. ``write`` and ``read`` are the load generator's names for their requests.
+    Subclasses run other systems. ``write``, ``read`` and ``linearizable_read`` are the load generator's names for
+    their requests, or None if it has no such request.
     """
 
     title = "raft-example"
     program: Sequence[str] = (sys.executable, "-m", "raftexample.raft_example")
     write = "add_word"
     read = "get_words"
+    linearizable_read: str | None = "get_words_quorum"
 
     def command(self, node: LocalNode) -> list[str]:
         return [
@@ -54,6 +56,7 @@ class GoCluster(BenchCluster):
 
     title = "hashicorp/raft"
     program = (str(GO_PROGRAMS / "peer"),)
+    linearizable_read = None
 
 
 class EtcdCluster(BenchCluster):
@@ -62,6 +65,7 @@ class EtcdCluster(BenchCluster):
     title = "etcd"
     write = "etcd_put"
     read = "etcd_range_serial"
+    linearizable_read = None
 
     def __init__(self, directory: Path, names: Sequence[str] = NODES) -> None:
         super().__init__(directory, names)

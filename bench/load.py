@@ -37,7 +37,7 @@ class LoadResult:
     failed_p99_ms: float
 
 
-def start_load(targets: Sequence[str], request: str, seconds: float, **flags: float) -> "subprocess.Popen[str]":
+def start_load(targets: Sequence[str], request: str, seconds: float, **flags: float | str) -> "subprocess.Popen[str]":
     """Starts the load generator; :func:`finish` returns its result.
 
     Args:
@@ -67,6 +67,6 @@ def finish(process: "subprocess.Popen[str]") -> LoadResult:
     return result
 
 
-def run_load(targets: Sequence[str], request: str, seconds: float, **flags: float) -> LoadResult:
+def run_load(targets: Sequence[str], request: str, seconds: float, **flags: float | str) -> LoadResult:
     """Runs the load generator to its end; arguments as for :func:`start_load`."""
     return finish(start_load(targets, request, seconds, **flags))
