@@ -37,6 +37,22 @@ groups:
           summary: "{{ $labels.peer }} of {{ $labels.job }} is {{ $value }} entries behind the leader"
           next_step: Check the follower's disk and CPU, and the network between it and the leader.
 
+      - alert: RaftEntriesDoNotArrive
+        expr: increase(raft_link_faults_total{kind="entries"}[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Heartbeats from {{ $labels.instance }} of {{ $labels.job }} reach {{ $labels.peer }}, but entries do not"
+          next_step: Check the path MTU and the firewalls between the two nodes.
+          runbook: runbooks.md#blocked-link
+
+      - alert: RaftLeaderUnreachable
+        expr: increase(raft_link_faults_total{kind="connections"}[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.job }} receives heartbeats from {{ $labels.peer }}, but cannot connect to it"
+          next_step: Check the firewall in front of that node's port.
+          runbook: runbooks.md#blocked-link
+
       - alert: RaftLeaderChangesOften
         expr: sum by (job) (increase(raft_elections_won_total{cause!="leadership transfer"}[15m])) > 5
         labels: {severity: warning}

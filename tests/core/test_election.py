@@ -355,6 +355,15 @@ def test_a_candidate_that_lost_a_split_vote_tries_again_soon_with_a_pre_vote() -
     assert node.core.term == 2
 
 
+def test_after_a_split_vote_on_a_long_link_the_delay_ranges_over_several_round_trips() -> None:
+    node = candidate()
+    node.now += 0.15
+    node.answer(node.sent(RequestPreVoteRequest)[0][0])
+    for send, _ in node.sent(RequestVoteRequest):
+        node.answer(send, RequestVoteResponse(2, False))
+    assert node.deadline == pytest.approx(node.now + 4 * 0.15 * DIE)
+
+
 def test_a_vote_is_split_if_one_voter_refuses_and_the_crashed_leader_cannot_be_reached() -> None:
     node = standing()
     node.durable()

@@ -8,6 +8,7 @@ from pyraft_lite.core.events import Probed, ReadIndex
 from pyraft_lite.core.link import SAMPLES
 from pyraft_lite.core.messages import AppendEntriesRequest, AppendEntriesResponse, TimeoutNowRequest
 from tests.core.driver import Node, follower, leader, peer
+from tests.sim.mutants.links import the_read_lease_counts_from_arrival
 
 # -- long links --------------------------------------------------------------------------------------------------------
 
@@ -92,6 +93,19 @@ def test_a_dead_stream_delays_neither_heartbeats_nor_a_read_for_long():
     (heartbeat,) = [send for send in node.heartbeats("B") if not send.on_stream]
     node.answer(heartbeat)
     assert isinstance(node.outcomes["read"], ReadReady)
+
+
+def test_the_read_lease_counts_from_sending_and_lasts_half_a_second():
+    def has_lease_after(seconds):
+        node = leader(settings=Settings(lease_reads=True))
+        node.tick(after=0.2)
+        node.now += seconds
+        node.answer_all()
+        return node.core.role.lease_holds()
+
+    assert (has_lease_after(0.44), has_lease_after(0.46)) == (True, False)
+    with the_read_lease_counts_from_arrival.put_back():
+        assert has_lease_after(0.46)
 
 
 # -- a leader that cannot commit ---------------------------------------------------------------------------------------

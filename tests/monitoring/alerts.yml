@@ -10,6 +10,8 @@ tests:
       - {series: 'raft_tolerated_failures{job="raft", instance="a"}', values: 1x10 0x20}
       - {series: 'raft_peer_lag_entries{job="raft", instance="a", peer="b"}', values: 10000x10 10001x20}
       - {series: 'raft_elections_won_total{job="raft", instance="a", cause="leader gone"}', values: 1x10 2+1x20}
+      - {series: 'raft_link_faults_total{job="raft", instance="a", peer="b", kind="entries"}', values: 0x24 1x5}
+      - {series: 'raft_link_faults_total{job="raft", instance="b", peer="a", kind="connections"}', values: 0x24 1x5}
       - {series: 'raft_disk_full{job="raft", instance="a"}', values: 0x10 1x20}
       - {series: 'raft_idempotency_keys{job="raft", instance="a"}', values: 80x10 81x20}
       - {series: 'raft_idempotency_keys_limit{job="raft", instance="a"}', values: 100x30}
@@ -36,6 +38,8 @@ tests:
           - {labels: '{alertname="RaftNodeDown"}', value: 1}
           - {labels: '{alertname="RaftFollowerLags"}', value: 1}
           - {labels: '{alertname="RaftLeaderChangesOften"}', value: 1}
+          - {labels: '{alertname="RaftEntriesDoNotArrive"}', value: 1}
+          - {labels: '{alertname="RaftLeaderUnreachable"}', value: 1}
           - {labels: '{alertname="RaftDiskFull"}', value: 1}
           - {labels: '{alertname="RaftIdempotencyKeysNearLimit"}', value: 1}
           - {labels: '{alertname="RaftDiskHangs"}', value: 1}

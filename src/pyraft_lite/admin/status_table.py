@@ -35,7 +35,7 @@ INTERVAL = 1.0
 UNLIMITED = 100_000
 """Columns of a line in a pipe, so that other programs find each member in one line."""
 
-LONGEST_WAIT = 2.0
+LONGEST_WAIT = 4.0
 """Seconds that a node has to answer, unless ``--timeout`` is shorter. It asks the others for less than that."""
 
 MAX_DIFFERENCES = 5

@@ -38,7 +38,9 @@ class Candidate(Role):
         self._lost_disks: set[str] = set()
         self._unreachable: set[str] = set()
         self._is_pre_vote = not transfer
-        self._timeout_at = self._asked_at = 0.0
+        self._timeout_at = 0.0
+        self._began = node.now
+        self._round_trip = 0.0  # How long the pre-vote took.
         previous = node.role
         self._since: float = previous._since if isinstance(previous, Candidate) else node.now
 
@@ -114,7 +116,7 @@ class Candidate(Role):
         node = self.node
         for votes in (self._granted, self._refused, self._unreachable):
             votes.clear()
-        self._is_pre_vote, self._asked_at = False, node.now
+        self._is_pre_vote, self._round_trip = False, node.now - self._began
         node.set_hard_state(node.term + 1, node.me.vote)
         request = RequestVoteRequest(node.term, node.me, node.log.last_index, node.log.last_term, self._transfer)
         self._asked = node.ask_voters(request)
@@ -142,4 +144,4 @@ class Candidate(Role):
         voters = node.configurations.latest.voters
         can_win = majority_reached(voter.id not in self._refused for voter in voters)
         if not can_win and not self._is_pre_vote:
-            self._timeout_at = min(self._timeout_at, node.now + node.short_random_delay(node.now - self._asked_at))
+            self._timeout_at = min(self._timeout_at, node.now + node.short_random_delay(self._round_trip))

@@ -21,7 +21,7 @@ def the_quorum_check_uses_the_read_lease(patch: pytest.MonkeyPatch) -> None:
     )
 
 
-@mutant("R16", "R13", budget=2000, profile="leases")
+@mutant("R16", "R13", budget=0)
 def the_read_lease_counts_from_arrival(patch: pytest.MonkeyPatch) -> None:
     """A late response extends the lease beyond the promise of its sender."""
     patch.setattr(Leader, "_quorum_contact", lambda leader: leader.quorum_value(leader.node.now, lambda x: x.heard))

@@ -44,10 +44,10 @@ from pyraft_lite.runtime import Raft, State
 from pyraft_lite.runtime.transport import TransportError
 from pyraft_lite.transport.grpc_transport import GrpcTransport
 
-TIMEOUT = 0.8
-"""Seconds that a member has to answer."""
+TIMEOUT = 1.4
+"""Seconds that a member has to answer. With TLS, a new connection and the call take three round trips."""
 
-LEADER_TIMEOUT = 1.0
+LEADER_TIMEOUT = 2.2
 """Seconds that the leader has to answer for the cluster, for which it asks the members."""
 
 MAX_REASON = 300
