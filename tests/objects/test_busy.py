@@ -20,7 +20,9 @@ from pydantic import BaseModel, field_validator
 
 from pyraft_lite import Replicated, call_timeout, command, query
 from pyraft_lite.objects.codec.large import LARGE, decode_briefly
+from pyraft_lite.objects.codec.packing import Packer
 from pyraft_lite.objects.methods import Method
+from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.pb.raft_calls_pb2 import CallRequest
 from pyraft_lite.pb.raft_calls_pb2_grpc import CallsStub
 from pyraft_lite.runtime import state_thread
@@ -81,6 +83,9 @@ class Till(Replicated):
 
     @command
     def load(self, data: bytes) -> None: ...
+
+    @command
+    def book(self, amounts: list[float]) -> None: ...
 
     @query
     def third(self) -> decimal.Decimal:
@@ -194,6 +199,26 @@ def test_validators_whose_callers_have_gone_count_toward_their_limit(tmp_path):
 
 def test_no_collection_runs_inside_a_large_decoding():
     assert [decode_briefly(lambda _: gc.isenabled(), bytes(size)) for size in (10, LARGE)] == [True, False]
+    assert gc.isenabled()
+
+
+def test_no_collection_runs_while_a_large_call_is_encoded_or_checked(tmp_path, monkeypatch):
+    collects = {}
+
+    def spy(owner, name):
+        original = getattr(owner, name)
+
+        def record(*arguments, **keywords):
+            collects.setdefault(name, gc.isenabled())
+            return original(*arguments, **keywords)
+
+        monkeypatch.setattr(owner, name, record)
+
+    with running(tmp_path) as (till, _, _):
+        spy(Packer, "_encode")
+        spy(ObjectMachine, "check")
+        till.book([0.5] * LARGE)
+    assert collects == {"_encode": False, "check": False}
     assert gc.isenabled()
 
 
