@@ -3,12 +3,12 @@
 import pytest
 from msgspec import structs
 
-from pyraft_lite.core import State
+from pyraft_lite.core import Settings, State
 from pyraft_lite.core.configuration import Change, ChangeCommand
-from pyraft_lite.core.effects import Complete, ReadReady
+from pyraft_lite.core.effects import CompactLog, Complete, ReadReady
 from pyraft_lite.core.entry import Entry, EntryType
 from pyraft_lite.core.errors import DiskFullError
-from pyraft_lite.core.events import ChangeMembership, DiskSpace, Proposal, Propose, ReadIndex
+from pyraft_lite.core.events import ChangeMembership, DiskSpace, Proposal, Propose, ReadIndex, SnapshotTaken
 from pyraft_lite.core.messages import (
     AppendEntriesRequest,
     AppendEntriesResponse,
@@ -38,6 +38,20 @@ def hear(node: Node, **full_disks: bool) -> None:
 def asked(node: Node) -> list[str]:
     """Returns the servers that have not answered TimeoutNow."""
     return [send.to.id for send, _ in node.sent(TimeoutNowRequest)]
+
+
+@pytest.mark.parametrize("settings", [Settings(), Settings(trailing_logs=100)])
+def test_a_node_keeps_trailing_entries_only_while_it_has_room(settings: Settings) -> None:
+    node = follower(terms=[1] * 19, settings=settings)
+    node.ask(AppendEntriesRequest(1, peer("B"), 20, 1, leader_commit=20))
+    node.step(SnapshotTaken(node.core.snapshot_point(10)))
+    assert node.core.log.first_index == 1
+    assert full(node).of(CompactLog) == [CompactLog(10)]
+    node.step(SnapshotTaken(node.core.snapshot_point(15)))
+    assert node.core.log.first_index == 16
+    node.step(DiskSpace(False))
+    node.step(SnapshotTaken(node.core.snapshot_point(20)))
+    assert node.core.log.first_index == 16
 
 
 # -- the leader ------------------------------------------------------------------------------------------------------

@@ -31,8 +31,8 @@ class Disk(WatchedStore):
         if self.meanwhile:
             self.meanwhile()
 
-    def has_room(self) -> bool:
-        return super().has_room() and not self.is_full
+    def has_room(self, may_grow: Callable[[], bool] = lambda: True) -> bool:
+        return super().has_room(may_grow) and not self.is_full
 
 
 class Reports:
@@ -43,7 +43,7 @@ class Reports:
         self.full: asyncio.Queue[bool] = asyncio.Queue()
         self.failed: asyncio.Queue[str] = asyncio.Queue()
         self.store = store
-        self.writer = Writer(store, self.post)
+        self.writer = Writer(store, self.post, lambda: True)
         self.writer.start()
 
     def post(self, event: Event) -> None:

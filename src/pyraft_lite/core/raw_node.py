@@ -295,7 +295,7 @@ class RawNode:
 
     def compact(self) -> None:
         """Deletes the entries that the latest snapshot holds, except the trailing ones; see :class:`Settings`."""
-        trailing = self.settings.trailing_logs
+        trailing = 0 if self.disk_full else self.settings.trailing_logs  # A full disk needs their room (R18).
         if self.snapshot and isinstance(trailing, Default):
             trailing = self.log.count_trailing(max(TRAILING_BYTES, self.snapshot.size))
         to_index = min(self.log.snapshot_index, self.log.last_index - trailing)
@@ -464,6 +464,7 @@ class RawNode:
                     self.commit_to(index)
             case events.DiskSpace():
                 self.disk_full = event.is_full
+                self.compact()
             case events.Stop():
                 self.stop(event.reason)
 

@@ -20,7 +20,8 @@ COMPACTION_STEP = 512
 Writes wait for this commit."""
 
 CHECK_INTERVAL = 1.0
-"""Seconds between two checks for free disk space, and between two attempts to write to a full disk."""
+CHECK_BYTES = 2 * 1024 * 1024
+"""The most seconds and written bytes between two checks for free disk space. The seconds also separate retries."""
 
 NOTE_INTERVAL = 0.1
 """Seconds between two writes of the commit index."""
@@ -40,6 +41,7 @@ class Writer:
     Args:
         store: The store. Nothing else may write to it.
         post: Receives Written, DiskSpace and Stop events, on the event loop that :meth:`start` was called on.
+        may_grow: As for :meth:`JournaledStore.has_room`. Called on the thread.
 
     Attributes:
         committed: The commit index, for the next start.
@@ -47,13 +49,14 @@ class Writer:
         disk_hangs: Whether the disk has not finished a write for LONGEST_WRITE.
     """
 
-    def __init__(self, store: JournaledStore, post: Callable[[Event], None]) -> None:
+    def __init__(self, store: JournaledStore, post: Callable[[Event], None], may_grow: Callable[[], bool]) -> None:
         self._store = store
         self._post = post
+        self._may_grow = may_grow
         self._worker: Worker[StoreWrite | int] = Worker("raft-writer", self._work)
         self._unwritten: StoreWrite | None = None
         self._compact_to = 0
-        self._next_check = 0.0
+        self._next_check, self._unchecked_bytes = 0.0, 0
         self._is_full = False
         self._busy_since = inf
         self.committed = 0
@@ -110,10 +113,10 @@ class Writer:
             self._busy_since = inf
 
     def _serve(self, items: Sequence[StoreWrite | int]) -> float | None:
-        if system.monotonic() >= self._next_check:
-            self._set_full(not self._store.has_room())
-            self._next_check = system.monotonic() + CHECK_INTERVAL
-        write = self._unwritten
+        if system.monotonic() >= self._next_check or self._unchecked_bytes >= CHECK_BYTES:
+            self._set_full(not self._store.has_room(self._may_grow))
+            self._next_check, self._unchecked_bytes = system.monotonic() + CHECK_INTERVAL, 0
+        write = delayed = self._unwritten
         for item in items:
             if isinstance(item, StoreWrite):
                 write = write.followed_by(item) if write else item
@@ -122,9 +125,12 @@ class Writer:
         self._unwritten = write
         try:
             if write is not None:
+                if delayed is not None:
+                    self._compact_before(write)
                 began = system.monotonic()
                 self._store.write(write)
                 self._unwritten = None
+                self._unchecked_bytes += sum([entry.size for entry in write.entries])
                 self.timing.add(system.monotonic() - began)
                 self._post_soon(Written(write.seq))
             if self._store.log_start().index < self._compact_to:
@@ -146,6 +152,13 @@ class Writer:
             with suppress(OSError):  # The next start shows an older state.
                 self._store.commit_file.write(Position(index, term))
             self._known, self._next_note = index, now + NOTE_INTERVAL
+
+    def _compact_before(self, write: StoreWrite) -> None:
+        """Compacts the log ahead of a write that found no room, except for the entries that this write replaces."""
+        start, end = write.range_after(self._store.log_start(), self._store.last_index())
+        if start == self._store.log_start():  # Otherwise, the write replaces the whole log.
+            self._compact(min(self._compact_to, end))
+            self._store.write(StoreWrite(log_start=self._store.log_start()))  # LMDB reuses pages one commit later.
 
     def _compact(self, index: int) -> None:
         if (term := self._store.term(index)) is not None:

@@ -92,7 +92,11 @@ async def test_an_idle_cluster_writes_nothing(world, depot):
 async def test_a_follower_that_cannot_store_checks_asks_for_none(world, depot):
     follower, has_room = world.followers[0], JournaledStore.has_room
     await stop(world, follower)
-    with patch.object(JournaledStore, "has_room", lambda x: x is not follower.process.parts["store"] and has_room(x)):
+
+    def has_room_elsewhere(store, may_grow):
+        return store is not follower.process.parts["store"] and has_room(store, may_grow)
+
+    with patch.object(JournaledStore, "has_room", has_room_elsewhere):
         follower.start()
         await asyncio.sleep(5)
         before = world.leader.raft.last_index

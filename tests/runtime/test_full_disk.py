@@ -1,0 +1,143 @@
+"""A node on a small disk frees its log by itself, and keeps room for its snapshots (R18)."""
+
+import asyncio
+import os
+import subprocess
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, closing, suppress
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from pyraft_lite.core.effects import StoreWrite
+from pyraft_lite.core.entry import Entry, EntryType
+from pyraft_lite.core.errors import DiskFullError, NoRoomError
+from pyraft_lite.core.events import DiskSpace, Event, Written
+from pyraft_lite.runtime import Settings, snapshots, writer
+from pyraft_lite.storage import JournaledStore
+from tests.runtime.raft_cluster import STEADY, JournalSnapshot, Member, cluster
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small disk")
+
+MIB = 1024 * 1024
+COMMAND = bytes(MIB // 2)
+
+
+@pytest.fixture
+def disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    monkeypatch.setattr(snapshots, "CHECK_INTERVAL", 0.02)
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=82m", "small", tmp_path], check=True)
+    yield tmp_path
+    subprocess.run(["umount", "--lazy", tmp_path], check=True)
+
+
+@asynccontextmanager
+async def node_on(disk: Path, state_bytes: int, settings: Settings = STEADY) -> AsyncIterator[Member]:
+    """A single node whose state has a constant size, and which takes no snapshot while its disk has room."""
+    async with cluster(disk, 1, settings, snapshot_threshold=10**9) as members:
+        node = await members.leader()
+        node.journal.snapshot = lambda: JournalSnapshot(bytes(state_bytes))
+        yield node
+
+
+async def write(node: Member, mebibytes: int) -> None:
+    """Applies commands, and retries the rejected ones."""
+    async with asyncio.timeout(60):
+        for _ in range(mebibytes * MIB // len(COMMAND)):
+            while not await accepts(node):  # noqa: ASYNC110 - no event reports it
+                await asyncio.sleep(0.02)
+
+
+async def accepts(node: Member) -> bool:
+    with suppress(DiskFullError):
+        await node.raft.apply(COMMAND)
+        return True
+    return False
+
+
+def fill(disk: Path) -> None:
+    with (disk / "ballast").open("wb", buffering=0) as file, suppress(OSError):
+        while True:
+            file.write(bytes(MIB))
+
+
+def free_bytes(disk: Path) -> int:
+    return os.statvfs(disk).f_bavail * os.statvfs(disk).f_frsize
+
+
+def entries(first: int, last: int, term: int = 1) -> tuple[Entry, ...]:
+    return tuple(Entry(index, term, EntryType.COMMAND, bytes(MIB)) for index in range(first, last + 1))
+
+
+@pytest.mark.parametrize("settings", [STEADY, replace(STEADY, trailing_logs=10240)], ids=["default", "explicit"])
+async def test_a_node_writes_more_log_than_its_disk_holds(disk: Path, settings: Settings) -> None:
+    async with node_on(disk, 5 * MIB, settings) as node:
+        await write(node, 150)
+        assert node.raft.snapshot_error == ""
+
+
+async def test_outdated_snapshots_make_room_for_a_new_one(disk: Path) -> None:
+    async with node_on(disk, 14 * MIB) as node:
+        await write(node, 1)
+        for _ in range(3):
+            await node.raft.snapshot()
+        await write(node, 60)
+        assert node.raft.snapshot_error == ""
+
+
+async def test_a_disk_full_of_other_files_causes_no_snapshot(disk: Path) -> None:
+    async with node_on(disk, MIB) as node:
+        await write(node, 6)
+        fill(disk)
+        while await accepts(node):
+            pass
+        await asyncio.sleep(20 * snapshots.CHECK_INTERVAL)
+        assert (node.snapshots.list(), node.raft.snapshot_error) == ([], "")
+        (disk / "ballast").unlink()
+        await write(node, 1)
+
+
+async def test_a_disk_that_stays_full_causes_one_snapshot(disk: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with node_on(disk, MIB) as node:
+        await write(node, 6)
+        monkeypatch.setattr(node.store, "has_room", lambda _: False)
+        async with asyncio.timeout(60):
+            while not (taken := node.snapshots.list()):  # noqa: ASYNC110 - no event reports it
+                await asyncio.sleep(0.02)
+        await asyncio.sleep(20 * snapshots.CHECK_INTERVAL)
+        assert node.snapshots.list() == taken
+
+
+async def test_the_log_may_use_room_in_which_no_snapshot_fits(disk: Path) -> None:
+    async with node_on(disk, 30 * MIB) as node:
+        await write(node, 1)
+        await node.raft.snapshot()
+        assert all([await accepts(node) for _ in range(50)])
+
+
+def test_a_write_that_does_not_fit_leaves_the_free_space_alone(disk: Path) -> None:
+    with closing(JournaledStore(disk, "A")) as store:
+        before = free_bytes(disk)
+        with pytest.raises(NoRoomError):
+            store.write(StoreWrite(entries=entries(1, 90)))
+        assert free_bytes(disk) == before
+
+
+@pytest.mark.parametrize("truncate_from", [None, 46])
+async def test_a_compaction_overtakes_a_write_that_does_not_fit(disk: Path, truncate_from: int | None) -> None:
+    events: asyncio.Queue[Event] = asyncio.Queue()
+    with closing(JournaledStore(disk, "A")) as store:
+        store.write(StoreWrite(entries=entries(1, 50)))
+        first = truncate_from or 51
+        log = writer.Writer(store, events.put_nowait, lambda: True)
+        log.start()
+        log.submit(StoreWrite(1, truncate_from=truncate_from, entries=entries(first, 90, term=2)))
+        assert await events.get() == DiskSpace(True)
+        log.compact(48)
+        async with asyncio.timeout(60):
+            while not isinstance(event := await events.get(), Written):
+                assert isinstance(event, DiskSpace)
+        await log.close()
+        assert store.log_start() == (48, 2 if truncate_from else 1)
+        assert store.last_index() == 90
