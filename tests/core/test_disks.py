@@ -6,9 +6,10 @@ from dataclasses import replace
 import pytest
 from msgspec import structs
 
-from pyraft_lite.core.configuration import Configuration, Server, Suffrage
+from pyraft_lite.core.configuration import Change, ChangeCommand, Configuration, Server, Suffrage
 from pyraft_lite.core.effects import Level, LogMessage
 from pyraft_lite.core.errors import RaftError
+from pyraft_lite.core.events import ChangeMembership
 from pyraft_lite.core.messages import (
     AppendEntriesRequest,
     AppendEntriesResponse,
@@ -21,7 +22,7 @@ from pyraft_lite.core.messages import (
     Response,
     TimeoutNowRequest,
 )
-from tests.core.driver import Node, agreement, configuration_entry, elect, log_of, members, peer
+from tests.core.driver import Node, agreement, configuration_entry, elect, leader, log_of, members, peer
 
 MEMBERS = Configuration(tuple(replace(server, disk_id=f"disk {server.id}") for server in members("ABC")))
 
@@ -145,6 +146,36 @@ def test_another_server_at_the_address_of_a_member_is_no_new_disk() -> None:
     assert "X answers at this address" in str(node.of(LogMessage))
     run(node, {"C": "disk C"}, lambda: node.now > 110)
     assert node.core.configurations.latest.get("B") == MEMBERS.get("B")
+
+
+def answer_as_x(node: Node, server_id: str, seconds: float) -> None:
+    """Accepts all requests for a while. X answers those that are sent to ``server_id``."""
+    end = node.now + seconds
+    while node.now < end:
+        node.durable()
+        for send in list(node.unanswered.values()):
+            sender = Peer("X", send.to.address, disk_id="disk X") if send.to.id == server_id else Peer()
+            node.answer(send, structs.replace(agreement(send), sender=sender))
+        node.tick_at_deadline()
+
+
+@pytest.mark.parametrize("nonvoters", ["", "D"], ids=["new server", "nonvoter"])
+def test_a_different_node_cannot_catch_up_for_a_new_voter_with_an_unknown_disk(nonvoters: str) -> None:
+    """R11. The addresses may change while the request is queued."""
+    node = Node(log=log_of(members("ABC", nonvoters)))
+    elect(node)
+    answer_as_x(node, "D", 1)
+    node.step(ChangeMembership("add", Change(ChangeCommand.ADD_VOTER, "D", "d:1")))
+    answer_as_x(node, "D", 11)
+    assert not node.core.configurations.latest.is_voter("D")
+    assert "X answers at this address" in node.error("add")
+
+
+def test_a_legacy_voter_may_run_at_the_address_of_a_different_voter() -> None:
+    node = leader("AB")
+    node.propose("write")
+    answer_as_x(node, "B", 1)
+    assert node.outcomes["write"] == node.core.commit_index
 
 
 def test_the_leader_completes_the_configuration_of_an_earlier_version() -> None:

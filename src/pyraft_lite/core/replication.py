@@ -290,9 +290,10 @@ class Replication:
         """Returns False if another disk than before answers at the address of ``peer``. That is a new server, to which
         replication starts anew (R22)."""
         server = peer.server
-        if not sender.disk_id or (not server.disk_id and sender.id != server.id):
+        is_voter = self._node.configurations.latest.is_voter(server.id)  # Others must not earn a vote this way (R11).
+        if not sender.disk_id or (not server.disk_id and sender.id != server.id and is_voter):
             return True  # An earlier version does not name its disk, and accepts servers at each other's addresses.
-        if not server.disk_id:
+        if not server.disk_id and sender.id == server.id:
             peer.server = replace(server, disk_id=sender.disk_id)
             self.disks[server.id] = self.disks.get(server.id) or sender.disk_id
             self._count(server.id)
