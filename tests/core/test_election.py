@@ -5,6 +5,7 @@ import pytest
 from pyraft_lite.core import HardState, State
 from pyraft_lite.core.candidate import TIMEOUTS_BEFORE_WARNING
 from pyraft_lite.core.effects import Level, LogMessage, Removed
+from pyraft_lite.core.entry import Entry
 from pyraft_lite.core.events import RpcResponse
 from pyraft_lite.core.messages import (
     AppendEntriesRequest,
@@ -16,7 +17,7 @@ from pyraft_lite.core.messages import (
     TimeoutNowRequest,
     TimeoutNowResponse,
 )
-from tests.core.driver import DIE, Node, candidate, configuration_entry, follower, log_of, members, peer
+from tests.core.driver import DIE, Node, candidate, configuration_entry, follower, log_of, members, peer, snapshot_of
 
 
 def standing(voters: str = "ABC") -> Node:
@@ -123,6 +124,20 @@ def test_a_node_that_was_removed_while_it_was_down_is_told_so_and_stays_a_follow
         node.tick_at_deadline()
     assert node.core.state is State.FOLLOWER
     assert node.unanswered == {}
+
+
+@pytest.mark.parametrize(
+    ("has_joined", "later", "reports"),
+    [(True, (), 1), (False, (), 0), (True, (configuration_entry(6, 1, members("ABC")),), 0)],
+    ids=["removed", "never a member", "added again"],
+)
+def test_a_node_whose_snapshot_lacks_it_reports_a_removal_once(
+    has_joined: bool, later: tuple[Entry, ...], reports: int
+) -> None:
+    node = Node(snapshot=snapshot_of(5, 1, members("BC"), 5), log=later, has_joined=has_joined)
+    effects = [*node.tick(), *node.tick_at_deadline()]
+    assert sum(isinstance(each, Removed) for each in effects) == reports
+    assert str(effects).count("removed from the cluster") == reports
 
 
 def test_a_node_without_a_configuration_never_stands_and_says_so_once() -> None:

@@ -38,6 +38,8 @@ class OwnMembership:
         self._removed_at = 0
         if not has_joined and self._was_named():
             self._remember_joining()  # Earlier versions have not stored this.
+        if self.is_removed:  # The snapshot holds the removal, so no commit will report it.
+            self.check()
 
     @property
     def is_removed(self) -> bool:
