@@ -22,9 +22,10 @@ from grpc_lite.status import CallError
 from pyraft_lite.admin.comparison import DIFFERENT, EQUAL
 from pyraft_lite.admin.entrance import Target, reach, reach_leader
 from pyraft_lite.admin.status_table import ask_all
-from pyraft_lite.clients.leader_channel import RAFT_LEADER
+from pyraft_lite.clients.backoff import Backoff
+from pyraft_lite.clients.leader_channel import RAFT_LEADER, RETRIED
 from pyraft_lite.clients.targets import parse_target
-from pyraft_lite.core.errors import RaftError, StorageError
+from pyraft_lite.core.errors import LeadershipLostError, RaftError, StorageError
 from pyraft_lite.pb.raft_admin_pb2 import AwaitResponse, BarrierRequest
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
 from pyraft_lite.pb.raft_backup_pb2 import BackupRequest
@@ -137,10 +138,7 @@ async def from_best_member(
         receive: Takes a connection to the member, and an index that follows all acknowledged writes.
         file: The stale backup to suggest if there is no quorum.
     """
-    check = partial(_require_quorum, target, file)
-    async with reach_leader(target, RAFT_LEADER, check) as leader:
-        index = await _acknowledged(leader, target.timeout, check)
-        status: ClusterResponse = await RaftStatusStub(leader).Cluster(ClusterRequest(), timeout=target.timeout)
+    index, status = await _ask_leader(target, partial(_require_quorum, target, file))
     # Under other roles, a node of a different cluster or an empty node answers at the member's address.
     members = [each for each in status.members if not each.error and each.node.role in ("Follower", "Leader")]
     ranks = {EQUAL: -1, DIFFERENT: 1}
@@ -159,6 +157,27 @@ async def from_best_member(
                 click.echo(escape_control(f"{warning}: {member.comparison.reason}"), err=True)
             return member.id
     raise RaftError(f"no member can send a {noun}: {status.verdict}")
+
+
+async def _ask_leader(target: Target, check: Callable[[], Awaitable[None]]) -> tuple[int, ClusterResponse]:
+    """Returns an index that follows all acknowledged writes, and the status of the cluster.
+
+    If the leader dies or steps down, starts over with the next leader, for one timeout after the first failure.
+    """
+    backoff, deadline = Backoff(), float("inf")
+    while True:
+        try:
+            async with reach_leader(target, RAFT_LEADER, check) as leader:
+                index = await _acknowledged(leader, target.timeout, check)
+                return index, await RaftStatusStub(leader).Cluster(ClusterRequest(), timeout=target.timeout)
+        except (CallError, LeadershipLostError) as error:
+            if isinstance(error, CallError) and error.code() not in (*RETRIED, grpc.StatusCode.DEADLINE_EXCEEDED):
+                raise
+            deadline = min(deadline, system.monotonic() + target.timeout)
+            if system.monotonic() >= deadline:
+                raise
+            click.echo(escape_control(f"the request to the leader failed: {error}; retrying"), err=True)
+        await asyncio.sleep(backoff.after())
 
 
 async def _require_quorum(target: Target, file: Path) -> None:
@@ -187,7 +206,7 @@ async def _acknowledged(leader: GrpcConnection, timeout: float, check: Callable[
         raise RaftError(f"the leader has not applied its log within {timeout:g} s: raise --timeout") from error
     if outcome.error:
         await check()
-        raise RaftError(outcome.error)
+        raise LeadershipLostError(outcome.error)
     return outcome.index
 
 

@@ -16,10 +16,12 @@ from grpc_lite.client.channel import Channel
 from pyraft_lite import CallError
 from pyraft_lite.admin.backup import save
 from pyraft_lite.admin.entrance import Target
+from pyraft_lite.core.errors import NotLeaderError, RaftError
 from pyraft_lite.objects.server import serving
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.pb.raft_backup_pb2 import BackupRequest
 from pyraft_lite.pb.raft_backup_pb2_grpc import RaftBackupStub
+from pyraft_lite.runtime import Raft
 from pyraft_lite.storage.backups import open_backup
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
@@ -243,3 +245,48 @@ def test_a_follower_that_is_cut_off_gives_up_its_backup():
                 await RaftBackupStub(node).Read(BackupRequest(index=world.leader.raft.commit_index), timeout=60).read()
 
     play(story, [NODE])
+
+
+@pytest.mark.parametrize("fault", ["kill", "vanish", "isolate", "transfer"])
+def test_a_backup_survives_a_change_of_leader(tmp_path, capsys, fault):
+    async def story(world: World) -> None:
+        await world.form()
+        await add(world, 3)
+        leader, network = world.leader, world.loop.network
+        raft, arrived, resume = leader.raft, asyncio.Event(), asyncio.Event()
+
+        async def late_barrier() -> int:
+            arrived.set()
+            await resume.wait()
+            return await Raft.barrier(raft)
+
+        raft.barrier = late_barrier
+        saving = asyncio.create_task(back_up(world, tmp_path / "saved"))
+        await arrived.wait()
+        await asyncio.sleep(0.5)  # The operator now waits for the outcome.
+        if fault == "kill":
+            leader.kill()
+        elif fault == "transfer":
+            await raft.leadership_transfer()
+        else:
+            hosts = [each.host for each in world.followers] + (["10.0.1.1"] if fault == "vanish" else [])
+            network.disturb(network.cut, [link for x in hosts for link in ((x, leader.host), (leader.host, x))])
+        resume.set()
+        assert await saving == 3
+
+    play(story, [NODE])
+    assert "; retrying" in capsys.readouterr().err
+    assert [each.name for each in tmp_path.iterdir()] == ["saved"]
+
+
+def test_a_backup_gives_up_if_every_leader_steps_down(tmp_path):
+    async def story(world: World) -> None:
+        await world.form()
+        with patch.object(Raft, "barrier", side_effect=NotLeaderError) as barrier:
+            async with asyncio.timeout(30):
+                with pytest.raises(RaftError, match="node is not the leader"):
+                    await back_up(world, tmp_path / "saved")
+        assert 1 < barrier.call_count < 20
+
+    play(story, [NODE])
+    assert not [*tmp_path.iterdir()]
