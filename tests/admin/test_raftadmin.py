@@ -1,6 +1,7 @@
 """raftadmin prints the same, and exits with the same code, as the recorded Go original."""
 
 import asyncio
+import json
 import re
 
 import pytest
@@ -180,6 +181,61 @@ async def test_bytes_that_are_no_utf8_are_data_and_no_names():
         assert code == 1
         assert r"invalid id b'\xff': must be UTF-8" in errors
     assert raft.calls == [("apply", b"\xff'\"\n", "é".encode())]
+
+
+# -- JSON output ------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("method", [each for each in SERVICE.methods if each.name != "Await"], ids=lambda x: x.name)
+async def test_json_has_every_field_of_the_response(method):
+    values = [{"address": "localhost:1"}.get(each.name, "0") for each in method.input_type.fields]
+    async with serving(ScriptedRaft()) as address:
+        code, output, _ = await run("raftadmin", address, method.name, *values, "--output", "json")
+    kind = pb.AwaitResponse.DESCRIPTOR if method.output_type.name == "Future" else method.output_type
+    assert (code, json.loads(output).keys() - {"numbers"}) == (0, {each.name for each in kind.fields})
+
+
+@pytest.mark.parametrize(
+    ("command", "response", "expected"),
+    [
+        ("state", pb.StateResponse(), {"state": "FOLLOWER"}),
+        ("last_index", pb.LastIndexResponse(), {"index": "0", "numbers": {"index": 0}}),
+        ("stats", pb.StatsResponse(stats={"term": "7"}), {"stats": {"term": "7"}}),
+        ("barrier", pb.AwaitResponse(index=7), {"error": "", "index": "7", "numbers": {"index": 7}}),
+        (
+            "get_configuration",
+            pb.GetConfigurationResponse(servers=[{"id": "a", "address": "a:1"}]),
+            {"servers": [{"suffrage": "VOTER", "id": "a", "address": "a:1"}]},
+        ),
+    ],
+)
+async def test_json_replaces_the_log_of_the_calls(command, response, expected):
+    async with serving(answering(response)) as address:
+        code, output, errors = await run("raftadmin", address, command, "--output=json")
+    assert (code, json.loads(output), errors) == (0, expected, "")
+
+
+async def test_json_keeps_the_exit_code_and_the_error_of_a_failure():
+    async with serving(ScriptedRaft(outcomes={"barrier": RaftError("no luck")})) as address:
+        code, output, errors = await run("raftadmin", address, "barrier", "--output", "json")
+        assert (code, json.loads(output)["error"], normal(errors)) == (1, "no luck", "no luck")
+        code, output, errors = await run("raftadmin", address, "await", "--output", "json", "lost")
+        assert (code, output) == (1, "")
+        assert 'token "lost" unknown' in errors
+
+
+async def test_a_value_may_look_like_a_flag():
+    raft = ScriptedRaft()
+    async with serving(raft) as address:
+        assert (await run("raftadmin", address, "apply_log", "--output", "json"))[:2] == (0, "")
+        assert (await run("raftadmin", address, "apply_log", "-ab", "--help", "--output", "json"))[0] == 0
+    assert raft.calls == [("apply", b"--output", b"json"), ("apply", b"-ab", b"--help")]
+
+
+def test_an_unknown_output_format_names_the_valid_ones():
+    code, _, errors = run_here("raftadmin", "localhost:1", "state", "--output", "yaml")
+    assert code == 2
+    assert "'yaml' is not one of 'table', 'json'" in errors
 
 
 # -- flags ------------------------------------------------------------------------------------------------------------

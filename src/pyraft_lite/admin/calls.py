@@ -14,7 +14,7 @@ from grpc import StatusCode
 
 from grpc_lite.status import CallError
 from pyraft_lite.admin.entrance import Target
-from pyraft_lite.admin.status_table import output_option
+from pyraft_lite.admin.status_json import output_option
 from pyraft_lite.clients.leader_channel import RETRIED, LeaderChannel
 from pyraft_lite.core.errors import NotLeaderError, RaftError, TransferInProgressError
 from pyraft_lite.pb import raft_calls_pb2 as pb

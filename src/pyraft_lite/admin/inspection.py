@@ -12,7 +12,7 @@ from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.status import CallError
 from pyraft_lite.admin.backup import from_best_member
 from pyraft_lite.admin.entrance import Target
-from pyraft_lite.admin.status_table import output_option
+from pyraft_lite.admin.status_json import output_option
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.pb.raft_inspect_pb2 import DumpRequest, InspectPart, LogRequest
 from pyraft_lite.pb.raft_inspect_pb2_grpc import RaftInspectStub

@@ -18,6 +18,7 @@ from grpc_lite.status import CallError
 from grpc_lite.tls import Tls
 from pyraft_lite.admin.entrance import NoNodeError, Target, reach_leader
 from pyraft_lite.admin.no_effect import CHANGES, explain
+from pyraft_lite.admin.status_json import output_option, to_json
 from pyraft_lite.admin.textformat import multi_line, printable
 from pyraft_lite.clients.leader_channel import RAFT_LEADER
 from pyraft_lite.core.errors import RaftError
@@ -68,6 +69,16 @@ def find_method(command: str) -> MethodDescriptor:
     raise RaftError(f'unknown command "{command}"')
 
 
+def parse_output(method: MethodDescriptor, command: str, arguments: list[str]) -> tuple[bool, tuple[str, ...]]:
+    """Returns whether the arguments of a command include ``--output json``, and the other arguments."""
+    if len(arguments) == len(method.input_type.fields):  # All are values, even if they look like flags.
+        return False, tuple(arguments)
+    parser = output_option(click.Command(command, add_help_option=False))
+    name = f"raftadmin TARGET {command}"
+    context = parser.make_context(name, arguments, ignore_unknown_options=True, allow_extra_args=True)
+    return context.params["output"] == "json", tuple(context.args)
+
+
 def parse_request(method: MethodDescriptor, command: str, arguments: tuple[str, ...]) -> Message:
     """Builds a request from one argument per field, in the order of the field numbers."""
     fields = sorted(method.input_type.fields, key=lambda field: field.number)
@@ -100,10 +111,12 @@ def parse_value(field: FieldDescriptor, text: str) -> str | bytes | int:
     return number
 
 
-async def administer(target: Target, health_service: str | None, method: MethodDescriptor, request: Message) -> None:
+async def administer(
+    target: Target, health_service: str | None, method: MethodDescriptor, request: Message, as_json: bool
+) -> None:
     """Calls a method of any node at a target; with a ``health_service``, of the leader, on which that is SERVING.
 
-    If the call begins an operation, waits for the outcome.
+    If the call begins an operation, waits for the outcome. With ``as_json``, prints only the last response, to stdout.
 
     Raises:
         NoNodeError: There is no such node.
@@ -116,24 +129,35 @@ async def administer(target: Target, health_service: str | None, method: MethodD
         if method.name in CHANGES:
             with contextlib.suppress(CallError):  # The change itself reports the error.
                 members = (await admin.GetConfiguration(pb.GetConfigurationRequest(), timeout=target.timeout)).servers
-        response = await invoke(connection, target, method, request)
+        response = await invoke(connection, target, method, request, quiet=as_json)
         if isinstance(response, pb.Future):
-            token = response
-            response = await invoke(connection, target, SERVICE.methods_by_name["Await"], token, OUTCOME_TIMEOUTS)
+            token, wait = response, SERVICE.methods_by_name["Await"]
+            response = await invoke(connection, target, wait, token, OUTCOME_TIMEOUTS, quiet=as_json)
             with contextlib.suppress(CallError):  # The node drops old outcomes by itself.
                 await admin.Forget(token, timeout=SHORT_TIMEOUT)
+        if as_json:
+            click.echo(to_json(response))
         if isinstance(response, pb.AwaitResponse) and response.error:
+            if as_json:  # A script that captures stdout would otherwise fail silently.
+                log(response.error)
             sys.exit(1)
         if members and (remark := explain(method.name, request, members, *flags_for(target.tls), target.nodes)):
             log(remark)
 
 
 async def invoke(
-    connection: GrpcConnection, target: Target, method: MethodDescriptor, request: Message, timeouts: int = 1
+    connection: GrpcConnection,
+    target: Target,
+    method: MethodDescriptor,
+    request: Message,
+    timeouts: int = 1,
+    *,
+    quiet: bool,
 ) -> Message:
-    """Calls a method, and prints request and response. Errors have Go's format."""
+    """Calls a method, and prints request and response unless ``quiet``. Errors have Go's format."""
     timeout = timeouts * target.timeout
-    log(f"Invoking {method.name}({multi_line(request)})")
+    if not quiet:
+        log(f"Invoking {method.name}({multi_line(request)})")
     try:
         response: Message = await getattr(RaftAdminStub(connection), method.name)(request, timeout=timeout)
     except CallError as error:
@@ -146,7 +170,8 @@ async def invoke(
                 details += f"; the operation may still be under way, ask again: {again}"
         code = "".join(word.capitalize() for word in error.code().name.split("_")).replace("Cancelled", "Canceled")
         raise RaftError(f"rpc error: code = {code} desc = {details}") from error
-    log(f"Response: {multi_line(response)}".rstrip())
+    if not quiet:
+        log(f"Response: {multi_line(response)}".rstrip())
     return response
 
 
@@ -180,7 +205,8 @@ def main(leader: bool, health_check_service: str, timeout: float, tls: Tls | Non
 
     COMMAND is "status", which describes the whole cluster, "verify", which compares the states of its members,
     "backup FILE", which saves its state, or a method of the RaftAdmin service in any spelling: add_voter, AddVoter,
-    add-voter. Without COMMAND, all commands are listed.
+    add-voter. With "--output json" after it, a method prints its response to stdout as JSON. Without COMMAND, all
+    commands are listed.
 
     For a replicated class, "methods" lists its commands and queries, "call METHOD NAME=VALUE…" calls one,
     "dump [FIELD]" prints its state, and "log" prints its latest commands.
@@ -201,8 +227,9 @@ def main(leader: bool, health_check_service: str, timeout: float, tls: Tls | Non
                 click.echo(escape_control(line))
             return
         method = find_method(command)
-        request = parse_request(method, command, tuple(rest))
-        run_process(administer(target, health_check_service if leader else None, method, request))
+        as_json, values = parse_output(method, command, rest)
+        request = parse_request(method, command, values)
+        run_process(administer(target, health_check_service if leader else None, method, request, as_json))
     except (CallError, RaftError, ValueError) as error:
         log(f"rpc error: code = Unavailable desc = {error}" if isinstance(error, NoNodeError) else str(error))
         sys.exit(1)

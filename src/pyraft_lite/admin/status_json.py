@@ -1,30 +1,35 @@
-"""The status of a cluster as JSON."""
+"""``--output json``: the status of a cluster, or a response of RaftAdmin, as JSON."""
 
 import json
+from functools import partial
 from typing import Any
 
+import click
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.json_format import MessageToJson
+from google.protobuf.message import Message
 
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse, Difference, Findings, Member, NodeResponse
 
-_INTEGERS = {
-    field.name
-    for kind in (Member, NodeResponse, Findings, Difference)
-    for field in kind.DESCRIPTOR.fields
-    if field.cpp_type in (FieldDescriptor.CPPTYPE_INT64, FieldDescriptor.CPPTYPE_UINT64)
-}
+output_option = click.option("--output", type=click.Choice(["table", "json"]), default="table", show_default=True)
 
 
-def to_json(status: ClusterResponse, indent: int | None = 2) -> str:
-    """Returns a status as JSON, with all fields; on one line if ``indent`` is None.
+def to_json(message: Message, indent: int | None = 2) -> str:
+    """Returns a message as JSON, with all fields; on one line if ``indent`` is None.
 
     The JSON of protobuf has 64-bit integers as text. Each object with such fields has them as numbers in ``numbers``.
     """
-    text = MessageToJson(status, always_print_fields_with_no_presence=True, preserving_proto_field_name=True)
-    return json.dumps(json.loads(text, object_hook=_add_numbers), indent=indent)
+    kinds = (Member, NodeResponse, Findings, Difference) if isinstance(message, ClusterResponse) else (message,)
+    integers = {
+        field.name
+        for kind in kinds
+        for field in kind.DESCRIPTOR.fields
+        if field.cpp_type in (FieldDescriptor.CPPTYPE_INT64, FieldDescriptor.CPPTYPE_UINT64)
+    }
+    text = MessageToJson(message, always_print_fields_with_no_presence=True, preserving_proto_field_name=True)
+    return json.dumps(json.loads(text, object_hook=partial(_add_numbers, integers)), indent=indent)
 
 
-def _add_numbers(found: dict[str, Any]) -> dict[str, Any]:
-    numbers = {name: int(text) for name, text in found.items() if name in _INTEGERS and isinstance(text, str)}
+def _add_numbers(integers: set[str], found: dict[str, Any]) -> dict[str, Any]:
+    numbers = {name: int(text) for name, text in found.items() if name in integers and isinstance(text, str)}
     return found | {"numbers": numbers} if numbers else found

@@ -17,7 +17,7 @@ from grpc_lite.status import CallError
 from pyraft_lite.admin.comparison import compare, find_leader
 from pyraft_lite.admin.entrance import Target
 from pyraft_lite.admin.phrases import ASK_ANOTHER, CANNOT_JOIN, CHECK_FIREWALL, IDLE_STEPS, IF_BLOCKED, NO_CLUSTER
-from pyraft_lite.admin.status_json import to_json
+from pyraft_lite.admin.status_json import output_option, to_json
 from pyraft_lite.clients.targets import endpoints_of, parse_target
 from pyraft_lite.pb.raft_status_pb2 import ClusterRequest, ClusterResponse, Member
 from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub
@@ -42,8 +42,6 @@ MAX_DIFFERENCES = 5
 """Differences below the table. The JSON has all."""
 
 NO_SERVICE = "hashicorp/raft has no such command"
-
-output_option = click.option("--output", type=click.Choice(["table", "json"]), default="table", show_default=True)
 
 
 @click.command("raftadmin TARGET status")

@@ -10,7 +10,8 @@ import grpc
 from grpc_lite.status import CallError
 from pyraft_lite.admin.comparison import DIFFERENT, EQUAL, compare, find_leader
 from pyraft_lite.admin.entrance import Target, reach
-from pyraft_lite.admin.status_table import EXIT_CODES, NO_SERVICE, ask_all, output_option, print_status
+from pyraft_lite.admin.status_json import output_option
+from pyraft_lite.admin.status_table import EXIT_CODES, NO_SERVICE, ask_all, print_status
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse, Member, VerifyRequest
 from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub
