@@ -1,8 +1,11 @@
 """A starting node names the settings that are well-formed, but do not have the intended effect."""
 
+import asyncio
 import logging
 import re
+import shutil
 import socket
+from contextlib import ExitStack, closing
 
 import pytest
 from click.testing import CliRunner
@@ -12,7 +15,8 @@ from grpc_lite.addresses import ListenError
 from grpc_lite.server.engines import ENGINES
 from pyraft_lite.core.settings import Default
 from pyraft_lite.objects.server.command_line import read_arguments
-from pyraft_lite.testing.processes import free_ports
+from pyraft_lite.storage import JournaledStore
+from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from tests.certificates import Authority
 from tests.compat.surface import PROGRAMS
 
@@ -114,3 +118,53 @@ def test_only_the_default_of_trailing_logs_is_limited_by_bytes():
     )
     assert default == given
     assert [isinstance(each.trailing_logs, Default) for each in (default, given)] == [True, False]
+
+
+OLDER = "holds older data"
+
+
+def add_on(*ids, addresses=None, **keywords):
+    """Runs nodes whose directories share a parent, and returns the result of a write."""
+    addresses = addresses or [f"127.0.0.1:{port}" for port in free_ports(len(ids))]
+    keywords = {"heartbeat_timeout": 0.3, "election_timeout": 0.3, "leader_lease_timeout": 0.3, **keywords}
+    keywords |= {"bootstrap": True} if len(ids) == 1 else {"peers": addresses}
+    with ExitStack() as running:
+        nodes = [
+            running.enter_context(Counter.node(address, id=id, data=f"data/{id}", timeout=WAIT_TIMEOUT, **keywords))
+            for id, address in zip(ids, addresses, strict=True)
+        ]
+        return [each.add() for each in nodes][-1]
+
+
+def test_a_node_that_bootstraps_beside_older_data_names_its_id(caplog):
+    addresses = [f"127.0.0.1:{free_ports(1)[0]}"]
+    assert add_on("old", addresses=addresses) == 1
+    assert add_on("new", addresses=addresses) == 1
+    (warning,) = warnings(caplog, OLDER)
+    assert "move that directory away" in warning
+    assert add_on(re.search(r"restart this node with the id (\w+)", warning)[1], addresses=addresses) == 2
+    assert warnings(caplog, OLDER) == [warning]
+
+
+def test_nodes_that_form_a_cluster_name_older_data_but_not_each_other(caplog):
+    add_on("old")
+    addresses = [f"127.0.0.1:{port}" for port in free_ports(4)]
+    add_on("a", "b", "c", addresses=addresses[:3])
+    found = sorted(each.partition(":")[0] for each in warnings(caplog, OLDER))
+    assert [re.sub(" forms .* of the node", "", each) for each in found] == ["a old", "b old", "c old"]
+    caplog.clear()
+    shutil.rmtree("data/c")
+    add_on("a", "b", "c", "d", addresses=addresses)  # One replaces its disk, and one joins.
+    assert not warnings(caplog, OLDER)
+
+
+def test_a_node_that_waits_to_be_added_is_not_older_data(tmp_path, caplog):
+    with closing(JournaledStore(tmp_path / "data/b", "b")):
+        add_on("a")
+    assert not warnings(caplog, OLDER)
+
+
+async def test_the_neighbors_of_a_directory_that_is_not_named_after_the_id_are_ignored(caplog):
+    await asyncio.to_thread(add_on, "old")
+    await start(data="data/other")
+    assert not warnings(caplog, OLDER)

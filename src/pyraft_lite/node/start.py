@@ -6,7 +6,7 @@ import logging
 import os
 import shlex
 from collections.abc import Collection
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from pyraft_lite.core.configuration import Configuration, Server
@@ -16,6 +16,7 @@ from pyraft_lite.core.messages import IntroduceRequest, IntroduceResponse, Peer
 from pyraft_lite.core.recovery import restored_id
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.program.addresses import check_address
+from pyraft_lite.program.flags import nodes_in
 from pyraft_lite.runtime import Raft, read_peers_json, recover_cluster
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore
 from pyraft_lite.storage.backups import open_backup
@@ -67,6 +68,8 @@ async def choose_start(
         RaftError: The backup cannot be used.
     """
     has_data = store.last_index() or snapshots.list() or snapshots.unreadable()
+    if not has_data and (options.bootstrap or options.peers or options.restore) and (older := _older_nodes(options)):
+        raft.supervise("reporting older data", _warn_of_older_nodes(options, raft, older))
     if options.restore and has_data:
         step = "to replace it, stop all nodes, and empty their directories"
         logger.warning("--restore has no effect: %s already has data; %s", options.directory, step)
@@ -103,6 +106,29 @@ def report_membership(options: NodeOptions, raft: Raft) -> None:
     else:
         step = "restart the nodes with --peers" if stored.disk_id else "recover with peers.json"
         logger.warning("%s; if there is no leader, %s; otherwise tell it the new address: %s", known, step, command)
+
+
+def _older_nodes(options: NodeOptions) -> list[Path]:
+    """Returns the neighboring directories whose nodes have committed entries. Opens no file: they may be running."""
+    if options.directory.name != options.raft.local_id:
+        return []  # Unless directories are named after ids, the neighbors may belong to any program.
+    parent = options.directory.parent
+    return [parent / each for each in sorted(nodes_in(parent)) if os.path.exists(parent / each / "commit")]
+
+
+async def _warn_of_older_nodes(options: NodeOptions, raft: Raft, older: list[Path]) -> None:
+    """Warns if this node forms a cluster without the ``older`` nodes, as after a change of its host name."""
+    if not {*options.peers} <= {raft.me.address}:  # Then it may join an existing cluster instead.
+        with suppress(RaftError):  # The node has stopped.
+            await raft.wait_applied(1)
+        is_new_cluster = raft.configuration_index == 1 or options.restore
+        if not (is_new_cluster and raft.configuration.names(raft.id, raft.me.disk_id)):
+            return
+    for each in older:
+        if raft.configuration.get(each.name) is None:
+            found = f"{raft.id} forms a new cluster, but {each} holds older data of the node {each.name}"
+            step = f"to use that data, restart this node with the id {each.name} and that directory"
+            logger.warning("%s: %s; to keep the new cluster, move that directory away", found, step)
 
 
 async def _stage(backup: Path, raft: Raft, *, is_alone: bool) -> StagedBackup:
