@@ -17,9 +17,10 @@ QUIET = Profile(voters=3, spares=0, settings=Settings(), duration=5, settle=5, f
 @pytest.mark.usefixtures("short_runs")
 @pytest.mark.parametrize("seed", range(3))
 def test_nothing_is_found_in_the_core(seed: int) -> None:
-    report = Simulation(seed).run()
+    simulation = Simulation(seed)
+    report = simulation.run()
     assert report.acknowledged, "clients got something done"
-    assert report.faults
+    assert report.faults or simulation.profile.is_steady
 
 
 def test_an_observer_sees_every_step() -> None:

@@ -100,11 +100,13 @@ def a_lost_disk_is_replaced_in_one_change(patch: pytest.MonkeyPatch) -> None:
 def a_lost_disk_is_demoted_without_a_quorum(patch: pytest.MonkeyPatch) -> None:
     """The answers of a new disk keep a leader without a quorum in office, so that it appends the demotion."""
 
-    def quorum_contact(leader: Leader) -> float:
-        me, peers, voters = leader.node.me.id, leader.replication.peers, leader.node.configurations.latest.voters
-        return majority_reached([leader.node.now if voter.id == me else peers[voter.id].contact for voter in voters])
+    def lease_end(leader: Leader) -> float:
+        node, peers = leader.node, leader.replication.peers
+        voters = node.configurations.latest.voters
+        heard = [node.now if voter.id == node.me.id else peers[voter.id].heard for voter in voters]
+        return majority_reached(heard) + node.settings.quorum_timeout
 
-    patch.setattr(Leader, "_quorum_contact", quorum_contact)
+    patch.setattr(Leader, "_lease_end", lease_end)
     patch.setattr(Leader, "is_alive", lambda leader, configuration, without="": True)
 
 
