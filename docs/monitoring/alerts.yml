@@ -17,7 +17,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} will lose its quorum if one more voter fails"
-          next_step: Run "raftadmin HOST:PORT status". Restart or replace the failed voters. If none has failed, add voters.
+          next_step: Run "raftadmin HOST:PORT status", which names the cause, such as a failed voter, a blocked link or a full disk. If there is none, add voters.
           runbook: runbooks.md#lost-machine
 
       - alert: RaftNodeDown
@@ -58,7 +58,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} has changed leaders {{ $value | humanize }} times in 15 minutes"
-          next_step: Look for an overloaded machine, a slow disk or an unreliable network. On slow networks, raise --election_timeout.
+          next_step: Look for an overloaded machine, a slow disk or an unreliable network. On slow networks, raise --heartbeat_timeout and --election_timeout.
+
+      - alert: RaftNodeStuck
+        expr: raft_busy_seconds >= 10
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has been running one call for {{ $value | humanizeDuration }}, and serves no others"
+          next_step: Run "raftadmin HOST:PORT status" to find the method. The node's log has the stack trace.
+          runbook: runbooks.md#stuck-node
 
       - alert: RaftDiskFull
         expr: raft_disk_full == 1
@@ -132,8 +140,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is rejecting {{ $value | humanize }} calls per second with {{ $labels.code }}"
-          next_step: "For PERMISSION_DENIED, the node's log names the rejected clients. For RESOURCE_EXHAUSTED, reduce the load."
+          summary: "{{ $labels.instance }} is rejecting {{ $value | printf \"%.1f\" }} calls per second with {{ $labels.code }}"
+          next_step: "For PERMISSION_DENIED, the node's log names the rejected clients. For RESOURCE_EXHAUSTED, reduce the load, unless a disk is full."
 
       - alert: RaftHandshakesFail
         expr: rate(tls_failed_handshakes_total[5m]) > 0.1

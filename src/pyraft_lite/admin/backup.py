@@ -203,7 +203,8 @@ async def _acknowledged(leader: GrpcConnection, timeout: float, check: Callable[
     except CallError as error:
         if error.code() is not grpc.StatusCode.DEADLINE_EXCEEDED:
             raise
-        raise RaftError(f"the leader has not applied its log within {timeout:g} s: raise --timeout") from error
+        step = "raise --timeout, unless the status says that it is stuck"
+        raise RaftError(f"the leader has not applied its log within {timeout:g} s: {step}") from error
     if outcome.error:
         await check()
         raise LeadershipLostError(outcome.error)

@@ -49,7 +49,7 @@ class Progress:
         snapshot_failures: How many snapshots failed since the last success.
         retry_at: After a failed snapshot, no other is sent before this time.
         probe_step: How far to go back after the next rejection. Doubles with each rejection (R8).
-        last_error: Why an append failed; empty after a success.
+        last_error: Why an append failed; empty after a success on the append stream.
         last_log: The last index of the follower's log, durable or not, according to its latest response.
         failing_since: When the first of the appends or snapshots was sent that have failed to arrive, one after the
             other, while heartbeats did arrive; otherwise ``inf``.

@@ -63,7 +63,7 @@ class Probes:
         self.unreachable, self.error = tuple(event.errors), event.errors[leader.id]
         node.link_faults[leader.id, LinkFault.CONNECTIONS] += 1
         if self._failures == ROUNDS:
-            text = "the leader sends heartbeats, but accepts no connection from this node: check the firewalls"
+            text = "the leader sends heartbeats, but this node cannot connect to it: check the firewalls"
             node.log_message(Level.WARNING, text, leader=leader.id, error=self.error)
 
 

@@ -347,16 +347,19 @@ class Replication:
         """The follower has stored the entries or the snapshot."""
         peer = sent.peer
         peer.match = max(peer.match, sent.last_index)
-        peer.last_error = ""
         peer.probe_step = 1
         peer.snapshot_failures = 0
         if peer.mode is Mode.STREAM:
+            if peer.last_error:  # A probe proves too little: it uses the connection of the heartbeats.
+                self._node.log_message(Level.INFO, "pipelining replication", peer=str(peer.server))
+                peer.last_error = ""
             return
         peer.next = sent.last_index + 1
         if sent.purpose is Purpose.SNAPSHOT:
             peer.mode = Mode.PROBE
             return
-        self._node.log_message(Level.INFO, "pipelining replication", peer=str(peer.server))
+        if not peer.last_error:
+            self._node.log_message(Level.INFO, "pipelining replication", peer=str(peer.server))
         peer.mode = Mode.STREAM
         if peer.sent_commit < self._node.commit_index:
             self.schedule_commit_notice()

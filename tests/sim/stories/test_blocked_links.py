@@ -96,6 +96,24 @@ def test_a_leader_behind_a_closed_port_gives_way_within_a_minute():
     play_tracker(story)
 
 
+def test_a_follower_behind_a_closed_port_is_reported_without_flooding_the_log(caplog):
+    async def story(world):
+        await world.form()
+        former = world.leader
+        with closed_ports(world, former):
+            leader = await elected(world, former)
+            caplog.clear()
+            for _ in range(30):
+                await add_word(leader, "word")
+                await asyncio.sleep(1)
+            found = await status(leader.address)
+        problem = f"{former.raft.id} accepts no new connections: check its firewall"
+        assert found.verdict == f"degraded, tolerates 1 failure: {problem}"
+        assert caplog.text.count("failed to replicate") == 1
+
+    play_tracker(story)
+
+
 def test_leadership_does_not_circle_if_no_node_can_be_reached():
     async def story(world):
         await world.form()

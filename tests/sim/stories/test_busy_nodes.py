@@ -5,7 +5,9 @@ from functools import partial
 
 import pytest
 
-from pyraft_lite import OutcomeUnknownError, call_timeout
+from pyraft_lite import CallError, OutcomeUnknownError, call_timeout
+from pyraft_lite.admin.backup import save_stale
+from pyraft_lite.admin.entrance import Target
 from pyraft_lite.core import State
 from pyraft_lite.objects.server import serving
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
@@ -77,6 +79,14 @@ async def test_a_command_that_blocks_every_node_causes_no_election(world, worksh
     await asyncio.sleep(1)
     await check_answers(world, term)
     assert [await probe(each) for each in world.machines] == ["ok"] * 3
+
+
+@story()
+async def test_a_stale_backup_of_stuck_nodes_fails_with_the_reason(world, workshop, other):
+    slow = await started(workshop.make(1, 10 * STUCK))
+    with pytest.raises(CallError, match="has been running .+ for 10 s"):
+        await save_stale(Target(world.target, None, 5.0), world.machines[0].directory / "stale.backup")
+    assert await slow == 1
 
 
 @story()

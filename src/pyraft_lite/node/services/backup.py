@@ -45,8 +45,12 @@ class BackupService(RaftBackupServicer):
 
 
 async def catch_up(raft: Raft, index: int) -> None:
-    """Waits until an entry is applied. Fails if the leader does not reach this node, so that another can serve."""
-    while raft.applied_index < index:
+    """Waits until an entry is applied. Fails if this node is stuck or cut off, so that another can serve."""
+    while True:
+        if (busy := raft.application.busy() if raft.application else None) and busy.is_stuck:
+            raise RaftError(f"{raft.id} has been running {busy.method} for {busy.seconds:.0f} s")
+        if raft.applied_index >= index:
+            return
         known = raft.commit_index
         with suppress(TimeoutError):
             await asyncio.wait_for(raft.wait_applied(index), STALL_TIMEOUT)

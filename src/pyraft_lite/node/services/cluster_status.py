@@ -20,7 +20,7 @@ from pyraft_lite.core.configuration import Configuration, Server
 from pyraft_lite.core.entry import NANOSECONDS
 from pyraft_lite.core.messages import Peer
 from pyraft_lite.core.recovery import first_id
-from pyraft_lite.node.services.verdict import LONGEST_SILENCE, TLS_FAILED, judge, judge_outsider, judge_without_answer
+from pyraft_lite.node.services.verdict import LONGEST_SILENCE, is_blocked, judge, judge_outsider, judge_without_answer
 from pyraft_lite.node.services.watches import Watches
 from pyraft_lite.pb.raft_admin_pb2 import StatsRequest
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
@@ -195,7 +195,7 @@ class StatusService(RaftStatusServicer):
         for member in members:
             member.silence = silences.get(member.id, -1)
             answers = 0 <= member.silence < LONGEST_SILENCE
-            if answers and _REFUSED not in member.error and TLS_FAILED not in member.error:
+            if answers and _REFUSED not in member.error and not is_blocked(member):
                 member.error = ""  # It works: only this question failed, perhaps for want of a name server.
             if member.node.role:
                 member.lag = max(committed - member.node.applied_index, 0)

@@ -24,9 +24,7 @@ EXPIRING_PART = 1 / 6
 """The verdict mentions a certificate that expires within this many seconds, and within this part of its lifetime: one
 that is valid for a day is renewed every day."""
 
-TLS_FAILED = "TLS failed: "
-"""Begins the reason in the error of a member whose certificate others refuse. It works while its connections last."""
-
+_TLS_FAILED = "TLS failed: "
 _FOREIGN = "belongs to another cluster"
 _SEPARATED = "was separated from this cluster by a recovery or a restored backup"
 _EMPTY = "has no data"
@@ -34,6 +32,11 @@ _NEW = "has lost its disk"
 _FULL = "has a full disk"
 _LACKS_SNAPSHOT = "cannot receive the snapshot that it needs"
 _IF_STUCK = 'if the call does not finish, see the runbook "Stuck node"'
+
+
+def is_blocked(member: Member) -> bool:
+    """Returns whether a bad certificate or a firewall stops new connections. A member works while its old ones last."""
+    return _TLS_FAILED in member.error or "failed to connect: no answer" in member.error
 
 
 def judge_outsider(me: Peer, waits_for: str, *, has_data: bool) -> str:
@@ -135,8 +138,10 @@ def _divergences(members: Sequence[Member]) -> tuple[list[str], str]:
 def _defect(member: Member, last_index: int) -> str:
     """Returns why a member does not count for a quorum, or "". Without a leader, ``last_index`` is the end of the
     longest log, else 0."""
-    if reason := member.error.partition(TLS_FAILED)[2]:
-        return "" if 0 <= member.silence <= LONGEST_SILENCE else f"is unreachable: {reason}"
+    if is_blocked(member) and 0 <= member.silence <= LONGEST_SILENCE:
+        return ""
+    if reason := member.error.partition(_TLS_FAILED)[2]:
+        return f"is unreachable: {reason}"
     if member.error:
         return f"has been unreachable for {member.silence:.0f} s" if member.silence >= 1 else "is unreachable"
     if member.node.role == "Foreign":
@@ -186,7 +191,7 @@ def _snapshot_cure(reasons: Sequence[str]) -> str:
 def _worry(member: Member, lacks_snapshot: Mapping[str, str]) -> str:
     """Returns a warning about a member that still works, or "". ``lacks_snapshot`` has the reasons by id."""
     if member.error:
-        return f"accepts no new connections: {member.error.partition(TLS_FAILED)[2]}"
+        return f"accepts no new connections: {member.error.partition(_TLS_FAILED)[2] or 'check its firewall'}"
     if member.node.snapshot_error:
         return f"cannot take a snapshot, so its log grows: {member.node.snapshot_error}"
     if member.id in lacks_snapshot:
