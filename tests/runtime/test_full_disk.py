@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -114,6 +115,28 @@ async def test_the_log_may_use_room_in_which_no_snapshot_fits(disk: Path) -> Non
         await write(node, 1)
         await node.raft.snapshot()
         assert all([await accepts(node) for _ in range(50)])
+
+
+async def test_the_log_may_use_the_room_of_a_snapshot_that_has_failed(disk: Path) -> None:
+    async with node_on(disk, 10 * MIB) as node:
+        await write(node, 1)
+        await node.raft.snapshot()
+        node.journal.snapshot = lambda: JournalSnapshot(bytes(80 * MIB))
+        await write(node, 35)
+        assert "No space left" in node.raft.snapshot_error
+
+
+async def test_a_full_disk_that_cannot_be_inspected_stops_no_node(disk: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with node_on(disk, MIB) as node:
+        await write(node, 6)
+        fill(disk)
+        while await accepts(node):
+            pass
+        with monkeypatch.context() as patch:
+            patch.setattr(node.snapshots, "list", Mock(side_effect=OSError("Too many open files")))
+            await asyncio.sleep(20 * snapshots.CHECK_INTERVAL)
+        (disk / "ballast").unlink()
+        await write(node, 1)
 
 
 def test_a_write_that_does_not_fit_leaves_the_free_space_alone(disk: Path) -> None:

@@ -118,14 +118,11 @@ def _older_nodes(options: NodeOptions) -> list[Path]:
 
 async def _warn_of_older_nodes(options: NodeOptions, raft: Raft, older: list[Path]) -> None:
     """Warns if this node forms a cluster without the ``older`` nodes, as after a change of its host name."""
-    if not {*options.peers} <= {raft.me.address}:  # Then it may join an existing cluster instead.
-        with suppress(RaftError):  # The node has stopped.
-            await raft.wait_applied(1)
-        is_new_cluster = raft.configuration_index == 1 or options.restore
-        if not (is_new_cluster and raft.configuration.names(raft.id, raft.me.disk_id)):
-            return
+    with suppress(RaftError):  # The node has stopped.
+        await raft.wait_applied(1)
+    is_new = (raft.configuration_index == 1 or options.restore) and raft.configuration.names(raft.id, raft.me.disk_id)
     for each in older:
-        if raft.configuration.get(each.name) is None:
+        if is_new and raft.configuration.get(each.name) is None:
             found = f"{raft.id} forms a new cluster, but {each} holds older data of the node {each.name}"
             step = f"to use that data, restart this node with the id {each.name} and that directory"
             logger.warning("%s: %s; to keep the new cluster, move that directory away", found, step)
