@@ -50,7 +50,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} of {{ $labels.job }} receives heartbeats from {{ $labels.peer }}, but cannot connect to it"
-          next_step: Check the firewall in front of that node's port.
+          next_step: Check that node's address, and the firewall in front of its port.
           runbook: runbooks.md#blocked-link
 
       - alert: RaftLeaderChangesOften

@@ -1,5 +1,7 @@
 """R17, R28, R29: long links, and links on which only heartbeats get through."""
 
+from dataclasses import replace
+
 import pytest
 
 from pyraft_lite.core import Settings, State
@@ -13,13 +15,15 @@ from tests.sim.mutants.links import the_read_lease_counts_from_arrival
 # -- long links --------------------------------------------------------------------------------------------------------
 
 
-def distant(round_trip: float, **more) -> Node:
-    """Returns a leader that has measured its links."""
+def distant(round_trip: float, disk_id: str = "disk", **more) -> Node:
+    """Returns a leader that has measured its links. Followers without a ``disk_id`` are those of hashicorp/raft."""
     node = leader(**more)
     for _ in range(SAMPLES):
         node.tick(after=0.2)
         node.now += round_trip
         node.answer_all()
+    for each in node.core.role.replication.peers.values():
+        each.server = replace(each.server, disk_id=disk_id)
     return node
 
 
@@ -37,6 +41,12 @@ def test_only_a_long_link_with_default_settings_carries_further_appends(round_tr
     node = distant(round_trip, settings=settings)
     propose_steadily(node, 20)
     assert len(node.appends("B")) == appends
+
+
+def test_a_go_follower_gets_no_further_appends():
+    node = distant(0.15, disk_id="")
+    propose_steadily(node, 20)
+    assert len(node.appends("B")) == 2
 
 
 def test_a_burst_on_a_long_link_is_batched_and_leaves_without_a_response():
@@ -212,6 +222,13 @@ def test_a_follower_reports_its_leader_after_three_failed_probes_and_keeps_follo
     assert (node.core.leader, node.core.probes.error) == (peer("B"), "no answer")
     node.step(Probed(next_probe(node).term, {}))
     assert report(node) == ()
+
+
+def test_a_nonvoter_neither_probes_nor_reports():
+    node = follower("BC", nonvoters="A")
+    with pytest.raises(AssertionError, match="no probe"):
+        next_probe(node)
+    assert report(node) is None
 
 
 def test_failures_do_not_count_for_the_next_term():

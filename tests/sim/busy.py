@@ -20,7 +20,6 @@ from pyraft_lite.sim import Violation
 from pyraft_lite.testing.simulation import draw_faults, draw_profile, play
 from pyraft_lite.testing.world.cluster import RECOVERY_TIMEOUT, World
 from pyraft_lite.testing.world.loop import PROCESS
-from pyraft_lite.testing.world.state_thread import work_for
 from tests.sim.ledger import check_no_alarm, no_traceback
 
 FOREVER = 20 * RECOVERY_TIMEOUT
@@ -30,6 +29,11 @@ HEALTHY_TIME = 15.0
 
 RUNS: Counter[object] = Counter()
 """How often each slow query has run, on any node."""
+
+
+def work_for(seconds: float) -> None:
+    """Lets the calling method of a replicated class take so many virtual seconds."""
+    asyncio.get_running_loop().work += seconds
 
 
 @dataclass

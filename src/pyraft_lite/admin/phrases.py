@@ -7,6 +7,6 @@ IDLE_STEPS = ADD_IT, REMOVED = "add it to its cluster", "removed from the cluste
 """The steps of nodes that are no members, and do not try to join."""
 
 ASK_ANOTHER = "ask another member"
-CHECK_FIREWALL = "check the firewall in front of the leader's port"
+CHECK_FIREWALL = "check the leader's address, and the firewall in front of its port"
 
 IF_BLOCKED = 'if its process is busy but does not answer, a restart may not help: see the runbook "Poison command"'

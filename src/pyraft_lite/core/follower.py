@@ -157,9 +157,8 @@ def handle_append_entries(node: RawNode, rpc: Token, request: AppendEntriesReque
         return
     node.leader_commit = max(node.leader_commit, request.leader_commit)
     if request.is_heartbeat:
-        node.probes.start_if_due()
         # A restarted node does not know the commit index. An idle leader sends it only on request.
-        wants_commit, report = not node.leader_commit, node.probes.unreachable
+        wants_commit, report = not node.leader_commit, node.probes.report()
         node.respond(rpc, _response(node, success=True, no_retry_backoff=wants_commit, report=report), after_log=False)
     elif not _matches(node, request):
         node.respond(rpc, _response(node, success=False, no_retry_backoff=True), after_log=False)

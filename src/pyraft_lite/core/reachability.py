@@ -42,14 +42,16 @@ class Probes:
         self.unreachable: tuple[str, ...] = ()
         self.error = ""
 
-    def start_if_due(self) -> None:
-        node = self._node
-        if node.now < self._due or (leader := node.configurations.latest.get(self._leader.id)) is None:
-            return
-        voters = node.configurations.latest.voters if self._failures else ()
-        others = [voter for voter in voters if voter.id not in (leader.id, node.me.id)]
-        self._due = inf
-        node.emit(Probe(self._term, tuple(map(node.locator.locate, (leader, *others)))))
+    def report(self) -> tuple[str, ...] | None:
+        """Starts a round if one is due, and returns ``unreachable``; None on a nonvoter, which needs no connection."""
+        node, latest = self._node, self._node.configurations.latest
+        if not latest.is_voter(node.me.id):
+            return None
+        if node.now >= self._due and (leader := latest.get(self._leader.id)):
+            others = [voter for voter in latest.voters if self._failures and voter.id not in (leader.id, node.me.id)]
+            self._due = inf
+            node.emit(Probe(self._term, tuple(map(node.locator.locate, (leader, *others)))))
+        return self.unreachable
 
     def ended(self, event: Probed) -> None:
         node, leader = self._node, self._leader
@@ -63,7 +65,7 @@ class Probes:
         self.unreachable, self.error = tuple(event.errors), event.errors[leader.id]
         node.link_faults[leader.id, LinkFault.CONNECTIONS] += 1
         if self._failures == ROUNDS:
-            text = "the leader sends heartbeats, but this node cannot connect to it: check the firewalls"
+            text = "the leader sends heartbeats, but this node cannot connect to it: check its address and firewall"
             node.log_message(Level.WARNING, text, leader=leader.id, error=self.error)
 
 
@@ -74,7 +76,7 @@ def give_way_if_unreachable(leader: Leader) -> None:
     reports = {name: peer.unreachable for name, peer in alive.items() if peer.unreachable is not None}
     if not reports or any(node.me.id not in unreachable for unreachable in reports.values()):
         return
-    text = "no follower can connect to this leader: check the firewall in front of its port"
+    text = "no follower can connect to this leader: check its address, and the firewall in front of its port"
     node.log_state(Level.WARNING, text, address=node.me.address, followers=",".join(reports))
 
     def is_better(name: str) -> bool:

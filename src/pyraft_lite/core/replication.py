@@ -140,8 +140,9 @@ class Replication:
         return self._room_for_append_at(peer)
 
     def _room_for_append_at(self, peer: Progress) -> float:
+        """hashicorp/raft, which names no disk, syncs each append by itself, so it needs the larger batches."""
         limit = self._node.settings.max_in_flight
-        may_exceed = isinstance(limit, Default) and peer.bytes_in_flight < MAX_MESSAGE_BYTES
+        may_exceed = isinstance(limit, Default) and peer.server.disk_id and peer.bytes_in_flight < MAX_MESSAGE_BYTES
         return peer.link.has_room_at(peer.appends, limit) if may_exceed or peer.appends.count < limit else inf
 
     def tick(self) -> None:

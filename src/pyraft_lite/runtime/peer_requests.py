@@ -81,7 +81,7 @@ class PeerRequests:
             try:
                 if connect := getattr(self.transport, "probe", None):  # A user's transport may lack it.
                     await connect(server.address, me)
-            except TransportError as error:
+            except Exception as error:  # Whatever a transport raises, a probe must not stop the node.
                 errors[server.id] = str(error).removeprefix("AppendEntries to ")
 
         await asyncio.gather(*map(probe, effect.servers))

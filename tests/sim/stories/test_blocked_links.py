@@ -7,7 +7,9 @@ from unittest.mock import patch
 import pytest
 
 from grpc_lite.status import CallError
+from pyraft_lite.admin.phrases import CHECK_FIREWALL
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
+from pyraft_lite.transport.grpc_transport import GrpcTransport
 from tests.advice.test_flags import status
 from tests.sim.stories.harness import add_word, elected, play_tracker
 
@@ -126,6 +128,17 @@ def test_leadership_does_not_circle_if_no_node_can_be_reached():
     play_tracker(story)
 
 
+def test_a_transport_whose_probe_raises_anything_stops_no_node():
+    async def story(world):
+        await world.form()
+        with patch.object(GrpcTransport, "probe", side_effect=OSError("no route")):
+            await asyncio.sleep(30)
+            assert [each.raft.leader_error for each in world.followers] == ["no route"] * 2
+            await add_word(world.leader, "word")
+
+    play_tracker(story)
+
+
 def test_the_status_blames_the_firewall_of_a_leader_that_has_no_successor():
     async def story(world):
         await world.form()
@@ -138,7 +151,7 @@ def test_the_status_blames_the_firewall_of_a_leader_that_has_no_successor():
             ):
                 await asyncio.sleep(seconds)
                 found = await status(world.target)
-                assert found.verdict.endswith(f"{problem}; check the firewall in front of the leader's port")
+                assert found.verdict.endswith(f"{problem}; {CHECK_FIREWALL}")
         assert world.leader is leader
 
     play_tracker(story, size=2)

@@ -11,11 +11,6 @@ PROMPT = 0.8
 """The share of short jobs that finish while the event loop waits."""
 
 
-def work_for(seconds: float) -> None:
-    """Lets the calling method of a replicated class take so many virtual seconds."""
-    cast(SimulatedLoop, asyncio.get_running_loop()).work += seconds
-
-
 class SimulatedStateThread(StateThread):
     """Runs each job as one step, and reports its outcome after the time that the job has taken."""
 
