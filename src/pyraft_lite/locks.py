@@ -90,7 +90,7 @@ class Hold:
     def _begin(self, *, is_blocking: bool) -> None:
         if self._is_entered:
             raise RuntimeError("a Hold can be entered only once: call hold() again")
-        if isinstance(self._locks._client, BlockingCalls) is not is_blocking:
+        if isinstance(self._locks.__replicated_client__, BlockingCalls) is not is_blocking:
             right = "async with" if is_blocking else "with"
             raise TypeError(f"the connection was opened using `{right}`, so hold() needs `{right}` too")
         if hidden := _hidden_commands(type(self._locks).__bases__[-1]):
@@ -116,7 +116,7 @@ class Hold:
 
     def __enter__(self) -> int:
         self._begin(is_blocking=True)
-        self._locks, self._thread = self._locks._client.for_coroutines(self._locks)
+        self._locks, self._thread = self._locks.__replicated_client__.for_coroutines(self._locks)
         try:
             token: int = self._thread.run(self._wait())
         except BaseException:  # Ctrl-C may come when the client has just got the lock.

@@ -90,12 +90,12 @@ def test_a_closed_or_dropped_watch_releases_its_stream(is_closed: bool, address:
     with Counter.connect(address) as counter:
         results = counter.watch(Counter.read)
         next(results)
-        (stream,) = counter._client._client._watched.values()
+        (stream,) = counter.__replicated_client__._client._watched.values()
         if is_closed:
             results.close()
         else:
             del results
-        assert counter._client._thread.run(asyncio.wait([stream._reading], timeout=WAIT_TIMEOUT))[0]
+        assert counter.__replicated_client__._thread.run(asyncio.wait([stream._reading], timeout=WAIT_TIMEOUT))[0]
 
 
 def test_a_new_watch_of_a_closed_connection_raises() -> None:

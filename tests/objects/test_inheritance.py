@@ -1,6 +1,7 @@
 """Several classes on one cluster, as the bases of one class."""
 
 import asyncio
+import re
 import sys
 import warnings
 from abc import ABC, abstractmethod
@@ -89,9 +90,11 @@ Cats, Dogs = counter("Cats", "cat"), counter("Dogs", "dog")
 
 @pytest.mark.parametrize("members", [{}, {"expire": Leases.expire}, {"expire": Locks.expire}])
 @pytest.mark.parametrize("bases", [(Leases, Locks), (Locks, Leases)])
-def test_a_hidden_timed_command_is_rejected(bases, members):
-    with pytest.raises(TypeError, match=r"hides the timed command L\w+\.expire.*rename.*expire\.on\(self\) and"):
+def test_a_hidden_timed_command_is_reported(bases, members):
+    with pytest.warns(RuntimeWarning) as caught:
         combine(*bases, **members)
+    advice = r"hides the timed command L\w+\.expire.*rename.*expire\.on\(self\) and"
+    assert any(re.search(advice, str(each.message)) for each in caught)
 
 
 def test_both_timed_commands_run_after_the_advice():

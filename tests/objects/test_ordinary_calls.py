@@ -82,7 +82,7 @@ def opened() -> Iterator[Callable[[Connection], Any]]:
 
     yield open_one
     for proxy in proxies:
-        proxy._client._thread.run(proxy._client._client.__aexit__())
+        proxy.__replicated_client__._thread.run(proxy.__replicated_client__._client.__aexit__())
 
 
 def test_threads_share_a_connection(cluster: LocalCluster) -> None:
@@ -120,9 +120,9 @@ def test_a_forked_process_that_leaves_the_context_does_not_close_it_for_its_pare
             connection.__exit__(None, None, None)
             os._exit(0)
         assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
-        session = connection._client._session
+        session = connection.__replicated_client__._session
         seats.take(301, "parent")
-        assert connection._client._session is session
+        assert connection.__replicated_client__._session is session
 
 
 def test_a_module_opens_a_connection_that_begins_with_the_first_call(

@@ -163,7 +163,7 @@ async def test_a_command_that_never_ran_is_sent_again_in_a_new_session(details, 
     machine = ObjectMachine(Account)
     account = await connected(machine)
     assert await account.deposit(5) == 5
-    account._client._channel.outcomes = [unavailable(details)]
+    account.__replicated_client__._channel.outcomes = [unavailable(details)]
     machine._sessions.by_token.clear()
     if is_certain:
         assert await account.deposit(5) == 10
@@ -176,9 +176,9 @@ async def test_a_client_ends_its_session():
     machine = ObjectMachine(Account)
     account = await connected(machine)
     await account.deposit(5)
-    token = account._client._session.token
+    token = account.__replicated_client__._session.token
     assert token in machine._sessions.by_token
-    await account._client.__aexit__(None, None, None)
+    await account.__replicated_client__.__aexit__(None, None, None)
     assert token not in machine._sessions.by_token
 
 

@@ -339,8 +339,8 @@ def test_an_entry_of_0_11_is_replayed_after_a_change_of_its_annotation(annotatio
 
 
 def test_a_result_that_would_change_says_that_the_command_ran():
-    memory = echo_class(Refund, Payment).in_memory()
-    with memory as client, pytest.raises(CommandError, match=r"^echo ran, but .* result: Refund would arrive as"):
+    memory = echo_class(Refund, int).in_memory()
+    with memory as client, pytest.raises(CommandError, match=r"^echo ran, but .* result: expected int, got Refund"):
         client.echo(Refund(1))
     assert memory.state.seen == [Refund(1)]
 

@@ -66,7 +66,7 @@ def run_ledger(seed: int, only: Collection[int] | None = None) -> Run[Ledger]:
 
     async def use(ledger: Ledger, random: Random) -> None:
         name, choice = random.choice(ACCOUNTS), random.random()
-        nodes = ledger._client.nodes.split(",")
+        nodes = ledger.__replicated_client__.nodes.split(",")
         try:
             if choice < 0.5:
                 await pay(ledger, name)

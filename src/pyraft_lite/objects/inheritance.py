@@ -21,7 +21,7 @@ def check_bases(kind: type) -> None:
     """Warns of each name that one base of a new class hides from an unrelated one, unless the class defines it.
 
     Raises:
-        TypeError: A timed command is hidden, so it would never run; or the class is a pydantic model or a Struct.
+        TypeError: The class is a pydantic model or a Struct.
     """
     # A model that accepts the field ``log`` ran on 0.11, so it must keep working.
     is_strict_model = is_model(kind) and not vars(kind)["model_config"].get("arbitrary_types_allowed")
@@ -38,8 +38,9 @@ def check_bases(kind: type) -> None:
             if _is_timed(vars(loser).get(name)) and getattr(kind, name) is not vars(loser)[name]:
                 advice = f"rename one of them, or define a timed command {name} in {app} that calls {second}.on(self)"
                 advice += f" and {first}.on(self)" if _is_timed(vars(winner).get(name)) else ""
-                raise TypeError(f"in {app}, {first} hides the timed command {second}, which would never run: {advice}")
-            if name not in vars(kind):
+                text = f"in {app}, {first} hides the timed command {second}, which never runs: {advice}"
+                warnings.warn(text, RuntimeWarning, stacklevel=3)
+            elif name not in vars(kind):
                 text = f"in {app}, {first} hides {second}: rename one of them, or define {name} in {app}"
                 warnings.warn(text, RuntimeWarning, stacklevel=3)
 

@@ -16,22 +16,22 @@ from pyraft_lite.objects.methods import Method
 class Proxy:
     """Stands before the replicated class in the bases of a client's class, and sends its commands and queries."""
 
-    _client: Any
+    __replicated_client__: Any
 
     def __init_subclass__(cls) -> None:
         """Keeps the hooks of the program from seeing this class."""
 
-    def _call_replicated(self, method: Method, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+    def __replicated_call__(self, method: Method, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         # All this happens now: a coroutine may be awaited after its arguments or the idempotency key have changed.
         began = system.monotonic()
         arguments = method.encode_arguments(args, kwargs)
         key = key_for(method, arguments)
         if len(arguments) > LARGE_ARGUMENTS:
             STALLS.seconds += system.monotonic() - began
-        return self._client.call(method, arguments, key)
+        return self.__replicated_client__.call(method, arguments, key)
 
     def __repr__(self) -> str:
-        return f"<{type(self).__name__} on {self._client.nodes}>"
+        return f"<{type(self).__name__} on {self.__replicated_client__.nodes}>"
 
     # Those of a dataclass would read the fields.
     __eq__ = object.__eq__
@@ -74,5 +74,5 @@ def make_proxy(kind: type, client: Any) -> Any:
     # This skips the program's ``__new__``. A base such as ``dict`` rules out ``object.__new__``.
     new: Any = next(vars(each)["__new__"] for each in kind.__mro__ if inspect.isbuiltin(vars(each).get("__new__")))
     proxy = new(subclass)
-    vars(proxy)["_client"] = client
+    vars(proxy)["__replicated_client__"] = client
     return proxy

@@ -211,7 +211,7 @@ class BlockingCalls(_CallsOnThread):
     def for_coroutines(self, connected: T) -> tuple[T, LoopThread]:
         """Returns the same object for coroutines on a thread, and this thread."""
         twin = copy(connected)
-        twin.__dict__["_client"] = self._client
+        twin.__dict__["__replicated_client__"] = self._client
         return twin, self._thread
 
     def call(self, method: Method, arguments: bytes, key: Key | None = None) -> Any:

@@ -22,7 +22,7 @@ from pyraft_lite.objects.codec.annotations import Schema
 from pyraft_lite.objects.codec.canonical import encode_canonical
 from pyraft_lite.objects.codec.forms import MAX_DEPTH, MismatchError, Shape
 from pyraft_lite.objects.codec.large import decode_briefly
-from pyraft_lite.objects.codec.packing import Packer, PostInitNeededError, check_remade, encode_scalars
+from pyraft_lite.objects.codec.packing import Packer, PostInitNeededError, encode_scalars
 from pyraft_lite.objects.codec.unpacking import LegacyUnpacker, Unpacker
 
 UNDECODABLE = "cannot decode the arguments"
@@ -98,7 +98,7 @@ class Arguments:
         try:
             items = packer.encode(values)
         except PostInitNeededError as error:
-            check_remade(self.schema, error, values, lambda: self.decode(_to_compatible(values)).values())
+            packer.check_remade(error, values, lambda: self.decode(_to_compatible(values)).values())
             return _to_compatible(values), error.warning(self.names)
         return _join(items, exact=self.is_new or self._has_renames or not packer.is_plain), packer.warning
 

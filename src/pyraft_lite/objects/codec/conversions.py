@@ -2,6 +2,7 @@
 
 import sys
 from collections import Counter, OrderedDict, defaultdict, deque
+from collections.abc import Callable
 from fractions import Fraction
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 from pathlib import PurePath
@@ -81,22 +82,22 @@ def decoder_for(hint: Any) -> Decoder[Any] | None:
         return None
 
 
-def convert(value: Any, hint: Any) -> Any:
-    """Returns a value as the annotated type.
+def reject_key(key: object) -> None:
+    """Raises a MismatchError for a key or field that the annotated class lacks."""
+    raise MismatchError(f"{key!r:.100} would be lost: remove it, or add it to the annotated class")
 
-    Raises:
-        MismatchError: A key or field would be lost.
-        Exception: There is no such conversion.
-    """
+
+def convert(value: Any, hint: Any, on_loss: Callable[[object], None] = reject_key) -> Any:
+    """Returns a value as the annotated type. Raises any exception if there is no such conversion."""
     data = encode(value)
     converted = msgspec.msgpack.decode(data, type=unfrozen(hint), dec_hook=_decode_other)
     if hint not in (Any, msgspec.Raw) and not isinstance(value, str):
-        check_keys(msgspec.msgpack.decode(data), converted)
+        check_keys(msgspec.msgpack.decode(data), converted, on_loss)
     return converted
 
 
-def check_keys(before: Any, after: Any) -> None:
-    """Checks that records and dictionaries have kept all keys."""
+def check_keys(before: Any, after: Any, on_loss: Callable[[object], None] = reject_key) -> None:
+    """Calls ``on_loss`` with each key that a record or dictionary has lost."""
     if isinstance(before, dict) and not isinstance(after, dict):
         names = getattr(after, "__struct_encode_fields__", ())
         tag = getattr(getattr(after, "__struct_config__", None), "tag_field", None)
@@ -107,9 +108,10 @@ def check_keys(before: Any, after: Any) -> None:
         before, after = [*before.values()], [*after.values()]  # The keys were converted.
     if isinstance(before, dict):
         for key, each in before.items():
-            if key not in after:
-                raise MismatchError(f"{key!r:.100} would be lost: remove it, or add it to the annotated class")
-            check_keys(each, after[key])
+            if key in after:
+                check_keys(each, after[key], on_loss)
+            else:
+                on_loss(key)
     elif isinstance(before, list) and isinstance(after, list | tuple | deque):
-        for pair in zip(before, after, strict=False):
-            check_keys(*pair)
+        for sent, arrived in zip(before, after, strict=False):
+            check_keys(sent, arrived, on_loss)

@@ -19,7 +19,7 @@ import msgspec
 from msgspec.msgpack import Ext
 
 from pyraft_lite.objects.codec.annotations import Schema
-from pyraft_lite.objects.codec.conversions import convert, to_base
+from pyraft_lite.objects.codec.conversions import convert, reject_key, to_base
 from pyraft_lite.objects.codec.encoder import are_scalars, can_pack, in_order
 from pyraft_lite.objects.codec.forms import ANY, MAX_DEPTH, OPEN, Form, Layout, MismatchError, Option
 from pyraft_lite.objects.codec.large import MANY, without_collections
@@ -56,10 +56,11 @@ class Packer:
     Args:
         details: Keep what ``==`` ignores: time zones, the length of a ``deque``, the factory of a ``defaultdict``.
         attributes: Keep the attributes of records that are not fields.
+        narrow: Drop the fields and keys that the annotated class lacks, instead of rejecting the value.
 
     Attributes:
         is_plain: The values have only classes of MessagePack, so they are encoded as 0.11 did.
-        warning: Says which value has changed for want of an annotation; "" if none has.
+        warning: Says which value has changed because of its annotation; "" if none has.
     """
 
     is_plain = _may_convert = True
@@ -67,7 +68,8 @@ class Packer:
     _conversions = 0
     warning = ""
 
-    def __init__(self, schema: Schema, *, details: bool = True, attributes: bool = True) -> None:
+    def __init__(self, schema: Schema, *, details: bool = True, attributes: bool = True, narrow: bool = False) -> None:
+        self._may_narrow = narrow
         self._schema = schema
         self._details = details
         self._attributes = attributes
@@ -95,6 +97,14 @@ class Packer:
                 raise mismatch from None
         return encoded
 
+    def check_remade(self, error: PostInitNeededError, values: Sequence[Any], remake: Callable[[], Any]) -> None:
+        """Raises ``error`` unless all fields survive ``remake``: the legacy encoding, which runs ``__post_init__``."""
+        packer = Packer(self._schema, details=False, attributes=False, narrow=self._may_narrow)
+        with suppress(Exception):  # Also those of the program.
+            if packer.encode(remake()) == packer.encode(values):
+                return
+        raise error
+
     def _encode(self, form: Form, value: Any) -> bytes:
         return _encode(self._pack(form, value, 1))
 
@@ -117,14 +127,14 @@ class Packer:
 
     def _one_of(self, form: Form, options: list[Option], value: Any, depth: int) -> Any:
         """Prefers an option that needs no conversion: ``[1]`` stays as it is for ``list[float] | list[int]``."""
-        allowed = self._may_convert
+        allowed = self._may_convert, self._may_narrow
         try:
-            for self._may_convert in sorted({False, allowed}):
+            for self._may_convert, self._may_narrow in sorted({(False, False), (allowed[0], False), allowed}):
                 for option in options:
                     with suppress(MismatchError):
                         return self._option(option, value, depth)
         finally:
-            self._may_convert = allowed
+            self._may_convert, self._may_narrow = allowed
         raise MismatchError(f"this {type(value).__name__} fits none of {form}: correct it, or extend the annotation")
 
     def _option(self, option: Option, value: Any, depth: int) -> Any:
@@ -202,7 +212,11 @@ class Packer:
         if option.layout:
             self.is_plain = False  # A node of 0.11 would drop the keys that it does not know.
             layout = self._schema.shape.layouts[option.layout]
-            _check_names(layout, value)
+            if lost := [key for key in value if key not in layout.fields]:
+                self._lose(lost[0])
+                value = {key: each for key, each in value.items() if key in layout.fields}
+            if lacking := [name for name in layout.required if name not in value]:
+                raise MismatchError(f"the key {lacking[0]!r} is missing: add it, or annotate it as NotRequired")
             return dict(
                 zip(value, self._all(map(layout.fields.__getitem__, value), value.values(), value, depth), strict=True)
             )
@@ -264,7 +278,8 @@ class Packer:
         for option, target in targets:
             if target is not None and is_model(target) and generic_of(target) is generic_of(kind):
                 return self._option(option, value, depth)
-            if target is not None and option.name not in CLASSES and isinstance(value, target):
+            narrows = self._may_narrow and not is_model(kind)  # msgspec does that below.
+            if target is not None and option.name not in CLASSES and isinstance(value, target) and not narrows:
                 text = f"{kind.__name__} would arrive as its base class {target.__name__}"
                 raise MismatchError(f"{text}: annotate it as {target.__name__} | {kind.__name__}")
         if not self._may_convert and not form.is_open:
@@ -280,7 +295,7 @@ class Packer:
                 f"no annotation names the class {kind.__qualname__}: use it in a field, or a standard type"
             )
         try:
-            converted = convert(value, form.hint)
+            converted = convert(value, form.hint, self._lose)
         except MismatchError:
             raise
         except Exception as error:
@@ -288,6 +303,11 @@ class Packer:
         if type(converted) is kind:
             raise _unexpected(form, value)
         return self._pack(form, converted, depth + 1)
+
+    def _lose(self, key: object) -> None:
+        if not self._may_narrow:
+            reject_key(key)
+        self.warning = f"{key!r:.100} is dropped: remove it first, or add it to the annotated class"
 
     def _any(self, value: Any, depth: int, *, is_key: bool = False) -> Any:
         """Encodes a value without an annotation. Only the classes of MessagePack arrive."""
@@ -320,22 +340,6 @@ def encode_scalars(schema: Schema, values: Sequence[Any]) -> bytes | None:
         return None
 
 
-def check_remade(schema: Schema, error: PostInitNeededError, values: Sequence[Any], remake: Callable[[], Any]) -> None:
-    """Checks that the legacy encoding, whose decoder runs ``__post_init__``, keeps the fields of some values.
-
-    Args:
-        remake: Returns the values as they arrive in that encoding.
-
-    Raises:
-        PostInitNeededError: ``error``, if it does not.
-    """
-    packer = Packer(schema, details=False, attributes=False)
-    with suppress(Exception):  # Also those of the program.
-        if packer.encode(remake()) == packer.encode(values):
-            return
-    raise error
-
-
 def _unexpected(form: Form, value: Any, error: Exception | None = None) -> MismatchError:
     is_useful = isinstance(error, msgspec.ValidationError) and not re.search(
         r"^Expected[^-]*$|cannot be sent", str(error)
@@ -343,16 +347,6 @@ def _unexpected(form: Form, value: Any, error: Exception | None = None) -> Misma
     reason = f" ({error})" if is_useful else ""
     text = f"expected {form}, got {'None' if value is None else type(value).__qualname__}{reason}"
     return MismatchError(f"{text}: convert the value, or change the annotation")
-
-
-def _check_names(layout: Layout, value: dict[Any, Any]) -> None:
-    """Checks the keys of a ``TypedDict``."""
-    for key in value:
-        if key not in layout.fields:
-            raise MismatchError(f"{key!r:.100} would be lost: remove it, or add it to the annotated class")
-    for name in layout.required:
-        if name not in value:
-            raise MismatchError(f"the key {name!r} is missing: add it, or annotate it as NotRequired")
 
 
 def _check_constraints(form: Form, value: Any) -> None:

@@ -74,6 +74,9 @@ class Unpacker:
             options = options if len({each.layout for each in options}) == 1 else []
         if not options:
             raise MismatchError(f"expected {form}, got {name.removeprefix(OWN):.100}")
+        if self._is_result and len(options) > 1:  # Prefers an option that has all of the keys.
+            with suppress(MismatchError):
+                return Unpacker(self._shape, self._classes)._unpack(form, packed, depth)
         parts = packed[1:] if is_tagged else packed
         for option in options[:-1]:
             with suppress(MismatchError):
