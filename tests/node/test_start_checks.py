@@ -5,6 +5,7 @@ import logging
 import re
 import shutil
 import socket
+import time
 from contextlib import ExitStack, closing
 
 import pytest
@@ -13,6 +14,7 @@ from click.testing import CliRunner
 from examples.counter import Counter
 from grpc_lite.addresses import ListenError
 from grpc_lite.server.engines import ENGINES
+from pyraft_lite import RaftError
 from pyraft_lite.core.settings import Default
 from pyraft_lite.objects.server.command_line import read_arguments
 from pyraft_lite.storage import JournaledStore
@@ -155,6 +157,22 @@ def test_nodes_that_form_a_cluster_name_older_data_but_not_each_other(caplog):
     caplog.clear()
     shutil.rmtree("data/c")
     add_on("a", "b", "c", "d", addresses=addresses)  # One replaces its disk, and one joins.
+    assert not warnings(caplog, OLDER)
+
+
+def test_a_wiped_node_that_restarts_with_bootstrap_does_not_call_its_cluster_older_data(caplog):
+    addresses = dict(zip("abc", (f"127.0.0.1:{port}" for port in free_ports(3)), strict=True))
+    add_on(*addresses, addresses=[*addresses.values()])
+    shutil.rmtree("data/a")
+
+    def node(id, **keywords):
+        return Counter.node(addresses[id], id=id, data=f"data/{id}", timeout=WAIT_TIMEOUT, **keywords)
+
+    wiped = node("a", bootstrap=True, election_timeout=WAIT_TIMEOUT)  # It listens until a member calls it.
+    reason, deadline = "did not bootstrap a cluster", time.monotonic() + WAIT_TIMEOUT
+    with node("b"), node("c"), pytest.raises(RaftError, match=reason), wiped:  # noqa: PT012 - the exit raises
+        while reason not in caplog.text and time.monotonic() < deadline:
+            time.sleep(0.02)
     assert not warnings(caplog, OLDER)
 
 

@@ -2,8 +2,10 @@
 
 import asyncio
 import os
+import shutil
 import subprocess
-from collections.abc import AsyncIterator, Iterator
+import threading
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -16,6 +18,7 @@ from pyraft_lite.core.entry import Entry, EntryType
 from pyraft_lite.core.errors import DiskFullError, NoRoomError
 from pyraft_lite.core.events import DiskSpace, Event, Written
 from pyraft_lite.runtime import Settings, snapshots, writer
+from pyraft_lite.runtime.fsm import Sink
 from pyraft_lite.storage import JournaledStore
 from tests.runtime.raft_cluster import STEADY, JournalSnapshot, Member, cluster
 
@@ -65,6 +68,17 @@ def fill(disk: Path) -> None:
 
 def free_bytes(disk: Path) -> int:
     return os.statvfs(disk).f_bavail * os.statvfs(disk).f_frsize
+
+
+def leave_free(disk: Path, size: int) -> None:
+    """Resizes the disk so that ``size`` bytes are free."""
+    subprocess.run(["mount", "-o", f"remount,size={shutil.disk_usage(disk).used + size}", disk], check=True)
+
+
+async def until(condition: Callable[[], object]) -> None:
+    async with asyncio.timeout(60):
+        while not condition():  # noqa: ASYNC110 - no event reports it
+            await asyncio.sleep(0.02)
 
 
 def entries(first: int, last: int, term: int = 1) -> tuple[Entry, ...]:
@@ -124,6 +138,64 @@ async def test_the_log_may_use_the_room_of_a_snapshot_that_has_failed(disk: Path
         node.journal.snapshot = lambda: JournalSnapshot(bytes(80 * MIB))
         await write(node, 35)
         assert "No space left" in node.raft.snapshot_error
+
+
+async def test_the_log_leaves_room_for_a_slow_snapshot_that_frees_a_full_disk(
+    disk: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    started, may_finish = threading.Event(), threading.Event()
+
+    class SlowSnapshot(JournalSnapshot):
+        def persist(self, sink: Sink) -> None:
+            started.set()
+            may_finish.wait(60)
+            super().persist(sink)
+
+    async with node_on(disk, 40 * MIB, replace(STEADY, trailing_logs=0)) as node:
+        await node.raft.apply(b"first")
+        first = await node.raft.snapshot()
+        await write(node, 6)
+        node.journal.snapshot = lambda: SlowSnapshot(bytes(40 * MIB))
+        leave_free(disk, 50 * MIB)  # The snapshot fits, unless the log grows once more.
+        try:
+            while await accepts(node):
+                pass
+            await until(started.is_set)
+            monkeypatch.setattr(node.store, "has_room", has_room := Mock(wraps=node.store.has_room))
+            await until(lambda: has_room.call_count > 1)  # The first check has finished.
+        finally:
+            may_finish.set()
+        await until(lambda: node.raft.snapshot_error or node.snapshots.list()[0].id != first)
+        assert node.raft.snapshot_error == ""
+        await write(node, 1)
+
+
+async def test_a_follower_deletes_outdated_snapshots_to_receive_one(
+    disk: Path, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    directory = tmp_path_factory.mktemp("roomy")
+    (directory / "node3").symlink_to(disk)
+    async with cluster(directory, 3, replace(STEADY, trailing_logs=0)) as members:
+        leader, follower = await members.leader(), members["node3"]
+        leader.journal.snapshot = follower.journal.snapshot = lambda: JournalSnapshot(bytes(8 * MIB))
+        for _ in range(3):
+            await leader.raft.apply(b"seen")
+            await follower.until_applied(leader.raft.applied_index)
+            latest = await follower.raft.snapshot()
+        await follower.stop()
+        await leader.raft.apply(b"missed")
+        missed = leader.raft.applied_index
+        await leader.raft.snapshot()
+        leave_free(disk, 4 * MIB)
+        await follower.start()
+        await until(
+            lambda: (
+                follower.raft.applied_index >= missed
+                or "No space left" in leader.raft.snapshot_transfer_errors.get(follower.id, "")
+            )
+        )
+        assert follower.raft.applied_index >= missed, leader.raft.snapshot_transfer_errors
+        assert [each.id for each in follower.snapshots.list()[1:]] == [latest]
 
 
 async def test_a_full_disk_that_cannot_be_inspected_stops_no_node(disk: Path, monkeypatch: pytest.MonkeyPatch) -> None:
