@@ -8,6 +8,7 @@ import threading
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import replace
+from itertools import chain
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -31,6 +32,7 @@ COMMAND = bytes(MIB // 2)
 @pytest.fixture
 def disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     monkeypatch.setattr(snapshots, "CHECK_INTERVAL", 0.02)
+    monkeypatch.setattr(snapshots, "RETRY_PAUSE", 0.5)
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=82m", "small", tmp_path], check=True)
     yield tmp_path
     subprocess.run(["umount", "--lazy", tmp_path], check=True)
@@ -131,7 +133,7 @@ async def test_the_log_may_use_room_in_which_no_snapshot_fits(disk: Path) -> Non
         assert all([await accepts(node) for _ in range(50)])
 
 
-async def test_the_log_may_use_the_room_of_a_snapshot_that_has_failed(disk: Path) -> None:
+async def test_the_log_may_use_the_room_of_a_snapshot_that_keeps_failing(disk: Path) -> None:
     async with node_on(disk, 10 * MIB) as node:
         await write(node, 1)
         await node.raft.snapshot()
@@ -196,6 +198,17 @@ async def test_a_follower_deletes_outdated_snapshots_to_receive_one(
         )
         assert follower.raft.applied_index >= missed, leader.raft.snapshot_transfer_errors
         assert [each.id for each in follower.snapshots.list()[1:]] == [latest]
+
+
+async def test_one_failed_snapshot_does_not_give_up_the_room_for_the_next(disk: Path, monkeypatch) -> None:
+    monkeypatch.setattr(snapshots, "RETRY_PAUSE", 3)
+    async with node_on(disk, 15 * MIB) as node:
+        await write(node, 1)
+        await node.raft.snapshot()
+        working = node.journal.snapshot
+        node.journal.snapshot = Mock(side_effect=chain([ValueError("once")], iter(working, None)))
+        await write(node, 60)
+        assert node.journal.snapshot.call_count > 1
 
 
 async def test_a_full_disk_that_cannot_be_inspected_stops_no_node(disk: Path, monkeypatch: pytest.MonkeyPatch) -> None:

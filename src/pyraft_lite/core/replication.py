@@ -219,7 +219,7 @@ class Replication:
         last_index = prev_index + len(entries)
         size = sum(entry.size for entry in entries) if peer.link.extra else 0
         self._note_sent(rpc_id, Sent(peer, Purpose.APPEND, peer.appends, node.now, prev_index, last_index, size))
-        peer.sent_commit = node.commit_index
+        peer.sent_commit = 0 if is_probe and peer.last_error else node.commit_index  # A notice then tests the stream.
         if not is_probe:
             peer.next = last_index + 1
 

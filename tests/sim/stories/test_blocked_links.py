@@ -116,6 +116,22 @@ def test_a_follower_behind_a_closed_port_is_reported_without_flooding_the_log(ca
     play_tracker(story)
 
 
+def test_each_outage_of_a_follower_is_logged(caplog):
+    async def story(world):
+        await world.form()
+        follower = world.followers[0]
+        caplog.clear()
+        for _ in range(3):
+            follower.kill()
+            await add_word(world.leader, "word")
+            await asyncio.sleep(5)
+            follower.start()
+            await asyncio.sleep(10)
+        assert caplog.text.count("failed to replicate") == 3
+
+    play_tracker(story)
+
+
 def test_leadership_does_not_circle_if_no_node_can_be_reached():
     async def story(world):
         await world.form()
