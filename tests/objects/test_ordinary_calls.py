@@ -120,9 +120,9 @@ def test_a_forked_process_that_leaves_the_context_does_not_close_it_for_its_pare
             connection.__exit__(None, None, None)
             os._exit(0)
         assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
-        session = connection.__replicated_client__._session
+        session = connection._client._session
         seats.take(301, "parent")
-        assert connection.__replicated_client__._session is session
+        assert connection._client._session is session
 
 
 def test_a_module_opens_a_connection_that_begins_with_the_first_call(
