@@ -42,15 +42,15 @@ class ServicerContext:
     """A :class:`~grpc_lite.server.interface.CallContext`. It sends the responses.
 
     Attributes:
+        method: The method that is called.
         deadline: When the server interrupts the call, by the monotonic clock.
         code, details: The status, as the servicer has set it.
-        requests: The stream of requests, if the client sends one.
     """
 
     # Few calls change these.
     code: grpc.StatusCode | None = None
     details = ""
-    requests: Requests | None = None
+    _requests: Requests | None = None  # In most calls, a whole request arrives at once, and needs no reader.
     _initial_metadata = b""
     _trailing_metadata = b""
     _encoding = b""
@@ -62,7 +62,7 @@ class ServicerContext:
         self, method: ServerMethod, headers: RequestHeaders, stream: Stream, connection: ClientConnection
     ) -> None:
         self.deadline = inf if headers.timeout is None else system.monotonic() + headers.timeout
-        self._method = method
+        self.method = method
         self._headers = headers
         self._stream = stream
         self._connection = connection
@@ -77,7 +77,7 @@ class ServicerContext:
         return None if self.deadline == inf else max(self.deadline - system.monotonic(), 0)
 
     async def read(self) -> Any:
-        return EOF if self.requests is None else await self.requests.read()
+        return await self._requests.read() if self._requests and self.method.streams_requests else EOF
 
     def set_code(self, code: grpc.StatusCode) -> None:
         self.code = code
@@ -121,7 +121,7 @@ class ServicerContext:
     async def write(self, message: Any) -> None:
         if not self._has_started:
             self._start()
-        self._stream.send_data(self.frame(message))
+        self._stream.send_data(self._frame(message))
         self._connection.flush()
         if self._stream.unsent > MAX_UNSENT:
             self._drained = asyncio.get_running_loop().create_future()
@@ -133,21 +133,21 @@ class ServicerContext:
         """Lets the servicer send more: the connection has taken all queued data."""
         wake(self._drained)
 
-    def abort_write(self) -> None:
+    def _abort_write(self) -> None:
         """Cancels the servicer's task that waits for a slow client. It may be another one than that of the call."""
         if self._drained is not None:
             self._drained.cancel()
 
-    def frame(self, response: Any) -> bytes:
+    def _frame(self, response: Any) -> bytes:
         """Returns a response as it is sent."""
-        message = self._method.serialize(response)
+        message = self.method.serialize(response)
         compresses, self._compress_next = self._encoding and self._compress_next, True
         return compressed_frame(message, self._encoding) if compresses else frame(message)
 
-    def finish(self, body: bytes | None) -> None:
+    def _send_status(self, body: bytes | None) -> None:
         """Sends the response, if the method has one, and the status."""
         code = self.code or grpc.StatusCode.OK
-        self._method.outcomes[code._name_] += 1
+        self.method.outcomes[code._name_] += 1
         if self._stream.sent_all:  # The client has gone, perhaps with thousands of calls.
             return
         if code is grpc.StatusCode.OK and not self.details:
