@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-import ssl
 from math import inf
 
 import grpc
@@ -21,7 +20,7 @@ from grpc_lite.server.connections import Connections, Places, connection_limit
 from grpc_lite.server.listener import Listener
 from grpc_lite.server.methods import Methods, ServerMethod, parse_headers
 from grpc_lite.status import Status
-from grpc_lite.tls import Tls, explain_mismatch, names_of
+from grpc_lite.tls import Tls, dates_of, explain_mismatch, names_of
 
 logger = logging.getLogger(__name__)
 
@@ -193,7 +192,7 @@ class AcceptedConnection(Http2Protocol[ServerConnection]):
             self.names = names_of(certificate)
             presented = transport.get_extra_info("ssl_object").getpeercert(binary_form=True)
             self._is_own_certificate = self._server.tls is not None and self._server.tls.is_own(presented)
-            self.expires_at = min(system.unix_time() + MAX_TLS_AGE, ssl.cert_time_to_seconds(certificate["notAfter"]))
+            self.expires_at = min(system.unix_time() + MAX_TLS_AGE, dates_of(certificate)[1])
         self._server.connected(self)  # First, since it may refuse the connection.
         super().connection_made(transport)
 

@@ -202,7 +202,7 @@ class Cluster:
     def _count_open(self, cluster: Members) -> int:
         """Counts the given nodes that may belong to another cluster, and have neither answered nor failed."""
         unknown = self._given - _addresses(cluster)
-        silent = (each.members is None and not each.failure for each in self._nodes if each.address in unknown)
+        silent = (each.is_open for each in self._nodes if each.address in unknown)
         return sum(silent) + len(unknown - {each.address for each in self._nodes})
 
 
