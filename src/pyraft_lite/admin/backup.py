@@ -25,7 +25,7 @@ from pyraft_lite.admin.status_table import ask_all
 from pyraft_lite.clients.backoff import Backoff
 from pyraft_lite.clients.leader_channel import RAFT_LEADER, RETRIED
 from pyraft_lite.clients.targets import parse_target
-from pyraft_lite.core.errors import LeadershipLostError, RaftError, StorageError
+from pyraft_lite.core.errors import LeadershipLostError, RaftError
 from pyraft_lite.pb.raft_admin_pb2 import AwaitResponse, BarrierRequest
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
 from pyraft_lite.pb.raft_backup_pb2 import BackupRequest
@@ -38,7 +38,7 @@ from pyraft_lite.program.process import run_process
 from pyraft_lite.program.security import flags_for
 from pyraft_lite.program.signals import stop_signals
 from pyraft_lite.storage.backups import open_backup, stale_note
-from pyraft_lite.storage.files import begin_writeback, sync_directory, sync_file
+from pyraft_lite.storage.files import begin_writeback, sync_directory, sync_file, trying_to
 
 STALE_ATTEMPTS = 10
 """A load balancer may send the first connections to nodes that are down."""
@@ -215,24 +215,22 @@ async def _receive(node: GrpcConnection, index: int, file: Path, prefix: bytes =
     """Writes the backup of a node to ``file``, as :func:`_open` explains."""
     parts = aiter(RaftBackupStub(node).Read(BackupRequest(index=index)))
     size, is_stream = (await anext(parts)).size, _is_stream(file)
-    try:
-        with (
-            _open(file) as written,
-            click.progressbar(length=size, file=sys.stderr, hidden=not sys.stderr.isatty()) as progress,
-        ):
-            written.write(prefix)
-            async for part in parts:
-                data = part.data  # Each access copies it.
-                if is_stream:  # Its reader may be slow.
-                    await asyncio.to_thread(written.write, data)
-                else:
-                    written.write(data)
-                    begin_writeback(written, len(data))
-                progress.update(len(data))
-            written.flush()
-            _sync(written)
-    except OSError as error:
-        raise StorageError(f"cannot write {file}: {error.strerror}") from error
+    with (
+        trying_to(f"write {file}"),
+        _open(file) as written,
+        click.progressbar(length=size, file=sys.stderr, hidden=not sys.stderr.isatty()) as progress,
+    ):
+        written.write(prefix)
+        async for part in parts:
+            data = part.data  # Each access copies it.
+            if is_stream:  # Its reader may be slow.
+                await asyncio.to_thread(written.write, data)
+            else:
+                written.write(data)
+                begin_writeback(written, len(data))
+            progress.update(len(data))
+        written.flush()
+        _sync(written)
 
 
 @contextmanager
