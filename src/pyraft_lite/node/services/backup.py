@@ -48,7 +48,7 @@ async def catch_up(raft: Raft, index: int) -> None:
     """Waits until an entry is applied. Fails if this node is stuck or cut off, so that another can serve."""
     while True:
         if (busy := raft.application.busy() if raft.application else None) and busy.is_stuck:
-            raise RaftError(f"{raft.id} has been running {busy.method} for {busy.seconds:.0f} s; retry afterward")
+            raise RaftError(f"{raft.id} {busy}; retry afterward")
         if raft.applied_index >= index:
             return
         known = raft.commit_index
