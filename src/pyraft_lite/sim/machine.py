@@ -61,7 +61,6 @@ class Machine:
     def restore(self, index: int, state: bytes) -> None:
         """Replaces the state by that of a snapshot up to ``index``."""
         self._to_restore = index, state
-        self._committed = max(self._committed, index)
         self._start_batch()
 
     def when_applied(self, index: int, reader: Callable[[FSM], None]) -> None:
@@ -102,4 +101,3 @@ class Machine:
         for replaced in [each for each in self._tokens if each <= index]:
             self._oracle.failed(self._tokens.pop(replaced), LeadershipLostError())
         self.applied = max(self.applied, index)
-        self._committed = max(self._committed, self.applied)
