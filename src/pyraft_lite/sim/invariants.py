@@ -347,9 +347,7 @@ class FullDisk(Invariant):
 class OneChangeAtATime(Invariant):
     """A leader has at most one configuration that is not committed (R10)."""
 
-    def __init__(self, simulation: Cluster) -> None:
-        super().__init__(simulation)
-        self._committed = 0  # the highest commit index of any node so far
+    _committed = 0  # the highest commit index of any node so far
 
     def on_step(self, step: Step) -> None:
         self._committed = max(self._committed, step.after.commit_index)
