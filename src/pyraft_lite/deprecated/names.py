@@ -5,6 +5,7 @@ To move a module, add its previous name to :data:`MODULES`. To move or rename a 
 """
 
 from importlib import import_module
+from importlib.abc import Loader
 from importlib.machinery import ModuleSpec
 from types import CodeType, ModuleType
 from typing import Any, NamedTuple
@@ -118,23 +119,18 @@ def find_module(name: str) -> ModuleSpec | None:
     """Returns the spec of a deprecated module or package, or None if there never was one of this name."""
     if name not in MODULES and name not in PACKAGES:
         return None
-    return ModuleSpec(name, _Loader, is_package=name in PACKAGES)  # type: ignore[arg-type]
+    return ModuleSpec(name, _Loader(), is_package=name in PACKAGES)
 
 
-class _Loader:
-    @staticmethod
-    def create_module(_spec: ModuleSpec) -> None: ...
-
-    @staticmethod
-    def exec_module(module: ModuleType) -> None:
+class _Loader(Loader):
+    def exec_module(self, module: ModuleType) -> None:
         if module.__name__ in MODULES:
             since, provider, replacement = MODULES[module.__name__]
             warn(module.__name__, since, replacement or provider, depth=1)
             names = vars(import_module(provider))
             vars(module).update({name: value for name, value in names.items() if not name.startswith("__")})
 
-    @staticmethod
-    def get_code(name: str) -> CodeType:
+    def get_code(self, name: str) -> CodeType:
         """Returns the code that ``python -m`` runs."""
         source = f"import runpy\nrunpy.run_module({MODULES[name].provider!r}, None, '__main__', True)"
         return compile(source, name, "exec")
