@@ -21,7 +21,7 @@ from pyraft_lite.runtime import FSM, Config, Raft
 from pyraft_lite.runtime.guard import Difference
 from pyraft_lite.sim.machine import frozen
 from pyraft_lite.storage import JournaledStore
-from pyraft_lite.testing.world.disks import Disks, InterruptedJournal, Writing
+from pyraft_lite.testing.world.disks import InterruptedJournal, Writing
 from pyraft_lite.testing.world.loop import PROCESS, Process
 from pyraft_lite.testing.world.network import NetworkedLoop
 from pyraft_lite.testing.world.state_thread import SimulatedStateThread
@@ -69,7 +69,6 @@ _INITIALIZE = Node.__init__
 def simulated(seed: int) -> Iterator[NetworkedLoop]:
     """Replaces the system for everything in this context."""
     loop = NetworkedLoop(random.Random(seed))
-    loop.disks = disks = Disks()
     number = loop.random
     replaced: dict[Any, dict[str, Any]] = {
         system: {
@@ -91,7 +90,7 @@ def simulated(seed: int) -> Iterator[NetworkedLoop]:
             "_rewrite_in_child": lambda *_: None,
             "RESERVE_BYTES": 64 * 1024,
         },
-        os: {"fsync": disks.sync},
+        os: {"fsync": loop.disks.sync},
     }
     with ExitStack() as undo:
         undo.callback(random.setstate, random.getstate())

@@ -290,11 +290,10 @@ class Network:
 class NetworkedLoop(SimulatedLoop):
     """An event loop with a simulated network, and the disks of its machines."""
 
-    disks: Disks
-
     def __init__(self, random: Any) -> None:
         super().__init__(random)
         self.network = Network(self)
+        self.disks = Disks()
 
     def add_reader(self, fd: Any, callback: Any, *args: Any) -> None:  # type: ignore[override]
         fd.on_event = partial(callback, *args)
