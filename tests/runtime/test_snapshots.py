@@ -132,7 +132,7 @@ async def test_a_failure_is_known_until_a_snapshot_succeeds(tmp_path, monkeypatc
         with pytest.raises(RaftError, match=kind.__name__):
             await node.raft.snapshot()
         reported = StatusService(node.raft, None, None).node().snapshot_error
-        assert reported.endswith(f"{kind.__name__}: two lines ?")
+        assert reported.endswith(f": {kind.__name__}; see the node's log")  # Its text may quote the state.
         node.journal.snapshot = snapshot
         began = time()
         await node.raft.snapshot()

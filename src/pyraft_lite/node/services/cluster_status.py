@@ -3,9 +3,12 @@
 import asyncio
 import errno
 import os
+import re
 from collections.abc import AsyncIterator, Iterable
 from contextlib import suppress
+from dataclasses import asdict
 from importlib.metadata import PackageNotFoundError, version
+from typing import Any
 
 import grpc
 
@@ -28,7 +31,6 @@ from pyraft_lite.pb.raft_status_pb2 import (
     Busy,
     ClusterRequest,
     ClusterResponse,
-    Difference,
     Findings,
     Member,
     Members,
@@ -246,33 +248,20 @@ def findings_of(raft: Raft) -> Findings | None:
     """Returns the findings of the node's guard as a message of bounded size, or None if it compares nothing."""
     if (found := raft.guard.findings()) is None:
         return None
-    differences = [
-        Difference(
-            time=each.time,
-            fields=map(_shorten, each.fields[:MAX_NAMES]),
-            first=each.first,
-            last=each.last,
-            commands=map(_shorten, each.commands[:MAX_NAMES]),
-            text=_shorten(each.text),
-            is_rollout=each.is_rollout,
-            resolution=_shorten(each.resolution),
-            obstacle=_shorten(each.obstacle),
-        )
-        for each in found.differences
-    ]
-    return Findings(
-        outcome=found.outcome.value,
-        reason=_shorten(found.reason),
-        index=found.index,
-        progress=found.progress,
-        differences=differences,
-        count=found.count,
-        refusal=_shorten(found.refusal),
-    )
+    values = asdict(found, dict_factory=_bounded)
+    del values["is_ready"]  # Only the node's own probe needs it.
+    return Findings(**values)
+
+
+def _bounded(fields: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Shortens the texts of a report, and its lists of names."""
+    values = {name: _shorten(each) if isinstance(each, str) else each for name, each in fields}
+    return values | {name: map(_shorten, each[:MAX_NAMES]) for name, each in fields if name in ("fields", "commands")}
 
 
 def _shorten(reason: str) -> str:
-    """Returns one line of UTF-8: an exception of the state machine can have any text."""
+    """Returns one line of UTF-8, without the text of an exception of the state machine, which may quote the state."""
+    reason = re.sub(r"(?s)(state machine failed to [^:]+: \w+): .*", r"\1; see the node's log", reason)
     return " ".join(reason.split())[:MAX_REASON].encode(errors="replace").decode()
 
 
