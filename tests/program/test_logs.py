@@ -115,8 +115,16 @@ def test_a_value_is_quoted_if_it_would_not_stand_for_itself(value: object, shown
 
 def test_an_exception_comes_with_its_traceback() -> None:
     assert re.fullmatch(
-        r"\[ERROR\] raft: no\nTraceback .*\nKeyError: 1", failed(TextFormatter()).partition("Z ")[2], re.S
+        r"\[ERROR\] raft: no\n  Traceback .*\n  KeyError: 1", failed(TextFormatter()).partition("Z ")[2], re.S
     )
+
+
+def test_text_of_a_user_cannot_forge_a_record_or_control_a_terminal() -> None:
+    forged = "ada\x1b[2J\r\n2026-01-01T00:00:00.000Z [ERROR] raft: forged"
+    record = logging.makeLogRecord({"msg": forged, "exc_info": (ValueError, ValueError(forged), None)})
+    lines = TextFormatter().format(record).splitlines()
+    assert lines[0].endswith(r"ada\x1b[2J\r")
+    assert lines[1:] == [f"  {forged[9:]}", r"  ValueError: ada\x1b[2J\r", f"  {forged[9:]}"]
 
 
 def failed(formatter: logging.Formatter, **fields: str) -> str:

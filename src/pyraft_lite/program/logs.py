@@ -84,7 +84,8 @@ class TextFormatter(logging.Formatter):
         time = datetime.fromtimestamp(record.created, UTC).strftime("%Y-%m-%dT%H:%M:%S.%f")[:-3]
         label = f"[{_label(record).upper()}]"
         line = f"{time}Z {label:<7} {record.name}: {record.getMessage()}"
-        return f"{line}\n{self.formatException(record.exc_info)}" if record.exc_info else line
+        text = f"{line}\n{self.formatException(record.exc_info)}" if record.exc_info else line
+        return "\n  ".join(map(escape_control, text.split("\n")))  # Indented, no text of a user looks like a record.
 
 
 class JsonFormatter(logging.Formatter):
@@ -118,4 +119,4 @@ def _quoted(value: object) -> str:
 
 def escape_control(text: str) -> str:
     """Replaces each character that a terminal does not print, or would obey, by its escape sequence in Python."""
-    return "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)
+    return text if text.isprintable() else "".join(c if c.isprintable() else ascii(c)[1:-1] for c in text)
