@@ -233,7 +233,17 @@ def test_text_in_the_shell_stays_text():
         (Literal["1", 2], "value=2", 2),
         (Any, "value=[1]", [1]),
         (Any, "value=Ada", "Ada"),
+        (Any, 'value=\ufeff{"a": 1}\r\n', {"a": 1}),
+        (list[int], "value:=\ufeff[1]", [1]),
+        (datetime, "value=1772391600", datetime(2026, 3, 1, 19, tzinfo=UTC)),
     ],
 )
 def test_other_values_in_the_shell_are_json(hint, argument, value):
     assert typed(hint, argument) == value
+
+
+@pytest.mark.parametrize("hint", [datetime, datetime | None, pydantic.AwareDatetime])
+@pytest.mark.parametrize("digits", ["2026", "20260301", "202603011900"])
+def test_a_date_without_separators_is_not_taken_for_a_unix_time(hint, digits):
+    with pytest.raises(ValueError, match=f"value: {digits} would be a Unix time: write a date such as"):
+        typed(hint, f"value={digits}")

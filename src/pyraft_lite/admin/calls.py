@@ -110,6 +110,7 @@ def to_member(argument: str, parameters: dict[str, Any]) -> str:
     is_json, name = name.endswith(":"), name.removesuffix(":")
     schema = parameters.get(name, {})
     if is_json or not _is_text(value, schema, schema.get("$defs", {})):
+        value = value.removeprefix("\ufeff")  # Some editors start a file with a byte order mark.
         try:
             msgspec.json.decode(value, type=msgspec.Raw)
             return f"{json.dumps(name)}: {value}"  # As typed, so that no number is rounded.

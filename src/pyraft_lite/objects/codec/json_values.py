@@ -5,6 +5,7 @@ import math
 import re
 from collections import Counter, deque
 from collections.abc import Iterable, Iterator
+from datetime import datetime
 from decimal import Decimal
 from fractions import Fraction
 from types import UnionType
@@ -78,9 +79,11 @@ class JsonType:
         """Returns the validated value of parsed JSON. Raises ValueError, which names the place but quotes no secret."""
         try:
             if self._adapter is not None:
-                return self._adapter.validate_json(_write(data))
-            value = self._decoder.decode(_write(data))
-            conversions.check_keys(data, value)
+                value = self._adapter.validate_json(_write(data))
+            else:
+                conversions.check_keys(data, value := self._decoder.decode(_write(data)))
+            if isinstance(value, datetime) and isinstance(data, str) and re.fullmatch(r"\d{4,8}|\d{12}", data):
+                raise ValueError(f"{data} would be a Unix time: write a date such as 2026-03-01T19:00:00Z")
             return value
         except (Exception, SystemExit) as error:  # The program's validators may raise any.
             if self._adapter is not None and isinstance(error, ValueError) and hasattr(error, "errors"):
