@@ -2,6 +2,7 @@
 
 import dataclasses
 import itertools
+import re
 import sys
 from collections import OrderedDict, deque
 from datetime import UTC, date, datetime, time, timedelta, timezone
@@ -60,6 +61,7 @@ LEAVES = {
     time: [time(1, 2, 3, 4, zone) for zone in ZONES[:3]],
     datetime: [datetime(2026, 10, 25, 2, 30, tzinfo=zone, fold=fold) for zone in ZONES for fold in (0, 1)],
     timedelta: [timedelta.min, timedelta(microseconds=1)],
+    re.Pattern: [re.compile("a+", re.I), re.compile(b"\xff")],
     Size: [*Size],
     Access: [Access(0), Access.READ, Access(3)],
     Literal[1, "a", None]: [1, "a", None],

@@ -72,7 +72,6 @@ class Arguments:
         self._defaults = {each.name: each.default for each in parameters if each.default is not each.empty}
         required = max((at + 1 for at, name in enumerate(self.names) if name not in self._defaults), default=0)
         self.schema = Schema([hints.get(name, Any) for name in self.names], required)
-        self._unpacker = Unpacker(self.schema.shape, self.schema.classes)
         self._legacy = None
         with suppress(TypeError):  # A required keyword follows an optional parameter.
             fields: Any = [
@@ -112,13 +111,15 @@ class Arguments:
         if not self.names and data == self._head:
             return {}
         if is_exact(data) or self._legacy is None or self._has_renames:
-            unpacker = self._unpacker if is_exact(data) else LegacyUnpacker(self.schema.shape, self.schema.classes)
+            unpacker = (Unpacker if is_exact(data) else LegacyUnpacker)(self.schema.shape, self.schema.classes)
             found = dict(zip(self.names, _unpack(unpacker, data), strict=False))
             return found | {name: deepcopy(self._defaults[name]) for name in self.names[len(found) :]}
         try:
             return msgspec.structs.asdict(decode_briefly(self._legacy.decode, data))
         except (msgspec.DecodeError, RecursionError) as error:
             text = _PLACE.sub(lambda place: self.names[int(place[1])], str(error), count=1)
+            if short := re.fullmatch(r"Expected `array` of at least length \d+, got (\d+)", text):
+                text = f"{self.names[int(short[1])]}: this parameter is required"
             raise ValueError(text) from None
 
     def complete(self, data: bytes) -> bytes:
@@ -148,7 +149,7 @@ class Arguments:
         if self._legacy is None:
             return None
         with suppress(Exception):  # Decoding runs the program's ``__post_init__``.
-            values = _unpack(self._unpacker, data)
+            values = _unpack(Unpacker(self.schema.shape, self.schema.classes), data)
             compatible = _to_compatible(values)
             packer = Packer(self.schema, details=False)
             if packer.encode([*self.decode(compatible).values()][: len(values)]) == packer.encode(values):

@@ -3,7 +3,11 @@
 import sys
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable
+from contextlib import suppress
+from datetime import timezone
 from fractions import Fraction
+from functools import lru_cache
+from importlib.resources import files
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 from pathlib import PurePath
 from typing import Any, get_args, get_origin
@@ -33,6 +37,22 @@ def to_base(value: Any) -> Any:
     if is_numpy and value.dtype.kind in "biufcS":
         return value.item()
     return value
+
+
+def to_portable(value: Any) -> Any:
+    """Replaces a time zone that other machines lack or define differently, such as "localtime", with its offset."""
+    if not isinstance(zone := getattr(value, "tzinfo", value), ZoneInfo) or _is_in_tzdata(zone.key):
+        return value
+    if zone is value or value.utcoffset() is None:
+        raise MismatchError(f"the time zone {zone.key!r:.100} is not in tzdata: use a name such as 'Europe/Paris'")
+    return value.replace(tzinfo=timezone(value.utcoffset()))
+
+
+@lru_cache(1024)
+def _is_in_tzdata(key: str | None) -> bool:
+    with suppress(ImportError, OSError):  # PyInstaller may have left the package out.
+        return key in files("tzdata").joinpath("zones").read_text().split()
+    return key not in (None, "local", "localtime")
 
 
 def _encode_other(value: Any) -> Any:

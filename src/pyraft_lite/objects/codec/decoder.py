@@ -5,6 +5,7 @@ library.
 """
 
 import copyreg
+import re
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from functools import cached_property, partial
@@ -26,7 +27,7 @@ from pyraft_lite.objects.codec.records import (
     is_record,
     post_init_of,
 )
-from pyraft_lite.objects.codec.standard import TEXTS
+from pyraft_lite.objects.codec.standard import TEXTS, compile_pattern
 
 _CONTAINERS = frozenset((list, dict))
 _SET_THEMSELVES = ("attr._make", "pydantic.main", "pydantic.root_model")
@@ -261,8 +262,9 @@ class Decoder:
         parts = self._rest(value)
         kind, args = next(parts), next(parts)
         is_call = value[0] == tags.CALL or kind in TEXTS  # ``Path()`` has no arguments, but needs its ``__init__``.
+        call: Any = compile_pattern if kind is re.compile else kind
         try:
-            self._objects[number] = found = kind(*args) if is_call else kind.__new__(kind, *args)
+            self._objects[number] = found = call(*args) if is_call else kind.__new__(kind, *args)
         except TypeError as error:  # From a NamedTuple, for example.
             text = f"the snapshot has a {kind.__qualname__} that this version of the program cannot construct: {error}"
             raise StorageError(text) from None

@@ -103,7 +103,7 @@ class Round:
                     is_last = next(steps, True)
                 parts[name] = walk.held or walk.part(bool(is_last))
             except Exception as error:
-                reason = str(error) if type(error) is _LimitError else f"its digest failed with {error!a:.200}"
+                reason = str(error) if type(error) is _LimitError else f"its digest failed with {type(error).__name__}"
                 parts[name] = Part(0, {}, True, reason)
             self.costs[name] = walk.cost
             if parts[name].is_last:

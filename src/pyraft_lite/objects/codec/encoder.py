@@ -14,6 +14,7 @@ objects. A version of the class that lacks such a field can ignore it.
 """
 
 import copyreg
+import re
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Sized
 from contextlib import closing
@@ -32,6 +33,7 @@ import msgspec
 
 from pyraft_lite.objects.codec.classes import Names
 from pyraft_lite.objects.codec.records import (
+    HASH,
     attributes_of,
     fields_of,
     fixed_defaults,
@@ -55,8 +57,9 @@ _CHUNK = 1000
 _LEVELS = 50
 """Levels from which on the contents of objects are encoded later."""
 
-_MAX_LEVELS = 150
-"""Levels of objects that must be whole from the beginning, such as tuples. Decoding them needs no deeper recursion."""
+_MAX_LEVELS, _MAX_OBJECTS = 150, 110
+"""Levels of objects that must be whole from the beginning, such as tuples. Decoding them needs no deeper recursion.
+The second limit omits the levels within a reduced object, and admits all that a call can carry."""
 
 _pack = msgspec.msgpack.Encoder().encode
 _CANNOT_PACK = (OverflowError, UnicodeEncodeError)
@@ -91,7 +94,7 @@ class Encoder:
         self._unshared: object = None  # An object that is in one place only, so that nothing can refer to it.
         self._temporary: list[object] = []  # Keeps their ids from being used again.
         self._definitions: dict[object, int] = {}
-        self._level = 0
+        self._level = self._inner_levels = 0
         self._is_whole = False  # Nothing may be left for later.
         self._later: deque[Any] = deque()  # Objects without their contents.
         self._unfinished: set[int] = set()  # Ids of objects to which nothing can refer yet.
@@ -107,6 +110,7 @@ class Encoder:
             dict: self._dict,
             ZoneInfo: lambda value: self._define(("zone", value.key), ZONE, value.key),
             FunctionType: self._function,
+            re.Pattern: lambda value: self._reference(value) or self._pattern(value),
         }
 
     def encode(self, value: Any) -> tuple[bytes, ...]:
@@ -152,7 +156,7 @@ class Encoder:
         rule = self._rules.get(kind)
         if rule is None:
             rule = self._rules[kind] = self._rule_for(kind, value)
-        if self._level >= _MAX_LEVELS:
+        if self._level >= _MAX_LEVELS and self._level - self._inner_levels >= _MAX_OBJECTS:
             raise TypeError(f"objects of the class {kind.__qualname__} are nested too deeply: use a list")
         self._level += 1
         encoded = rule(value)
@@ -178,7 +182,7 @@ class Encoder:
         self._names.add_factories(kind)
         if issubclass(kind, msgspec.Struct):
             return self._struct
-        has_extras = hasattr(kind, "__slots__") or hasattr(kind, "__class_getitem__")
+        has_extras = hasattr(kind, "__slots__") or hasattr(kind, "__class_getitem__") or hasattr(value, HASH)
         read: Callable[[Any], Any] = attributes_of if has_extras else vars  # The second is faster.
         if _is_mutable(kind):  # Else a set or dictionary needs the contents at once.
             self._contents[kind] = lambda value: self._shaped(kind, read(value))
@@ -304,11 +308,15 @@ class Encoder:
         self._temporary.append((args, state, lists))
         self._unfinished.add(id(value))
         was_whole, self._is_whole = self._is_whole, True  # The object may copy its arguments.
+        self._inner_levels += (inner := 1 + (type(state) is dict and "__dict__" in state))
         encoded = [tag, self._named(kind), self._encode(args)]
         self._unfinished.remove(id(value))
         encoded.append(self._encode(state))
-        self._is_whole = was_whole
+        self._is_whole, self._inner_levels = was_whole, self._inner_levels - inner
         return [*encoded, *(each if each is None else self._rules[list](each) for each in lists)]
+
+    def _pattern(self, value: re.Pattern[Any]) -> list[Any]:
+        return [CALL, self._named(re.compile), [TUPLE, value.pattern, value.flags], None, None, None]
 
     def _function(self, value: FunctionType) -> list[Any]:
         place = self._names.place_of(value)

@@ -19,7 +19,7 @@ import msgspec
 from msgspec.msgpack import Ext
 
 from pyraft_lite.objects.codec.annotations import Schema
-from pyraft_lite.objects.codec.conversions import convert, reject_key, to_base
+from pyraft_lite.objects.codec.conversions import convert, reject_key, to_base, to_portable
 from pyraft_lite.objects.codec.encoder import are_scalars, can_pack, in_order
 from pyraft_lite.objects.codec.forms import ANY, MAX_DEPTH, OPEN, Form, Layout, MismatchError, Option
 from pyraft_lite.objects.codec.large import MANY, without_collections
@@ -150,7 +150,7 @@ class Packer:
         if kind is not None:
             if not self._details and kind.__name__ == "datetime" and value.utcoffset() is not None:
                 value = value.astimezone(UTC)
-            return self._tagged(option.name, LEAVES[kind][0](value))
+            return self._tagged(option.name, LEAVES[kind][0](to_portable(value)))
         layout = self._schema.shape.layouts[option.layout]
         if isinstance(value, Enum) and value.name in type(value).__members__:
             return self._tagged(option.name, [value.name])

@@ -4,6 +4,7 @@ Neither pydantic nor attrs is imported here. A program that has their classes ha
 """
 
 import builtins
+import copyreg
 import dataclasses
 import logging
 import sys
@@ -22,6 +23,9 @@ from pyraft_lite.objects.codec.hints import evaluating
 
 MODEL_SLOTS = ("__pydantic_fields_set__", "__pydantic_extra__", "__pydantic_private__")
 """The attributes that a pydantic model has besides its fields."""
+
+HASH = "_attrs_cached_hash"
+"""With ``cache_hash``, attrs needs this attribute. It is None until the hash is computed."""
 
 logger = logging.getLogger("node")
 
@@ -226,7 +230,7 @@ def fill(target: Any, attributes: Mapping[str, Any], unset: Collection[str] = ()
             object.__setattr__(target, name, default_for(target, name))
     for name, value in attributes.items():
         if name not in fields and name not in MODEL_SLOTS:
-            object.__setattr__(target, name, value)
+            object.__setattr__(target, name, None if name == HASH else value)  # 0.12.0 has logged hashes.
     if is_model(kind):
         _fill_model(target, *map(attributes.get, MODEL_SLOTS))
 
@@ -238,7 +242,8 @@ def _fill_model(model: Any, given: Any, extra: Any, private: Any) -> None:
     for name, info in kind.__private_attributes__.items():
         private = {} if private is None else private
         if name not in private and info.default_factory is not None:
-            private[name] = info.default_factory()
+            takes_data = getattr(info, "default_factory_takes_validated_data", False)
+            private[name] = info.default_factory(vars(model) | private) if takes_data else info.default_factory()
         elif name not in private and info.default is not sys.modules["pydantic_core"].PydanticUndefined:
             private[name] = info.get_default()
     renamed, _ = changes_of(kind)
@@ -252,12 +257,27 @@ def attributes_of(value: Any) -> dict[str, Any]:
     """Returns the attributes of an object, also those in slots."""
     if isinstance(value, msgspec.Struct):
         return {name: getattr(value, name) for name in value.__struct_fields__}
-    state: Any = object.__getstate__(value)
+    state: Any = _attrs_state(value) if hasattr(type(value), "__attrs_attrs__") else object.__getstate__(value)
     if type(state) is tuple:
         state = {**(state[0] or {}), **state[1]}
     if state and "__orig_class__" in state:  # Python adds it to objects of ``Kind[int]()``, and nothing depends on it.
         return {name: each for name, each in state.items() if name != "__orig_class__"}
     return state or {}
+
+
+def _attrs_state(value: Any) -> dict[str, Any]:
+    """Neither computes a cached property, nor returns a cached hash, which differs between processes."""
+    slots = {name: getattr(value, name) for name in _data_slots(type(value)) if hasattr(value, name)}
+    state = (vars(value) if type(value).__dictoffset__ else {}) | slots
+    return state | {HASH: None} if HASH in state else state
+
+
+@_cached
+def _data_slots(kind: type) -> list[str]:
+    """attrs turns a ``cached_property`` into a slot, which ``__getattr__`` fills."""
+    bases = [vars(each) for each in kind.__mro__ if {"__attrs_attrs__", "__getattr__"} <= vars(each).keys()]
+    caches = {name for each in bases for name in each.get("__slots__", ())} - {*fields_of(kind), HASH}
+    return [name for name in copyreg._slotnames(kind) if name not in caches]  # type: ignore[attr-defined]
 
 
 def has_only_attributes(value: Any) -> bool:

@@ -9,6 +9,7 @@ import pathlib
 import re
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable
+from concurrent import futures
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from fractions import Fraction
@@ -59,12 +60,21 @@ def _read_bytes(kind: Callable[[bytes], Any], data: bytes) -> Any:
     return kind(b"" + data)  # Not a number, from which some would make that many bytes.
 
 
+def compile_pattern(pattern: Any, flags: int) -> re.Pattern[Any]:
+    """Compiles what any other node has compiled, however deep the caller's stack is."""
+    try:
+        return re.compile(pattern, flags)
+    except RecursionError:
+        with futures.ThreadPoolExecutor(1) as thread:
+            return thread.submit(re.compile, pattern, flags).result()
+
+
 LEAVES: dict[type, tuple[Callable[[Any], list[Any]], Callable[..., Any]]] = {
     **{kind: (lambda value: [str(value)], kind) for kind in TEXTS},
     **{kind: (lambda x: [bytes(x)], partial(_read_bytes, kind)) for kind in (bytearray, memoryview, msgspec.Raw)},
     **{kind: (_write_time, partial(_read_time, kind)) for kind in (unfrozen(datetime), time)},
     unfrozen(date): (lambda value: [value.isoformat()], unfrozen(date).fromisoformat),
-    re.Pattern: (lambda value: [value.pattern, value.flags], re.compile),
+    re.Pattern: (lambda value: [value.pattern, value.flags], compile_pattern),
     timedelta: (lambda value: [value.days, value.seconds, value.microseconds], timedelta),
     Fraction: (lambda x: [*map(hex, x.as_integer_ratio())], lambda a, b: Fraction(int(a, 16), int(b, 16))),
     UUID: (lambda value: [value.bytes], lambda data: UUID(bytes=data)),

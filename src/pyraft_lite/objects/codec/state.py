@@ -146,7 +146,7 @@ class StateCodec:
         found = {}
         for name, value in _state_of(example).items():
             try:
-                self.encode_value(value)
+                (Encoder if name in fields_of(self._kind) else _WithoutPatterns)(self._names).encode(value)
             except TypeError as error:
                 if name in fields_of(self._kind):
                     raise TypeError(f"the field {self._kind.__name__}.{name} cannot be stored: {error}") from None
@@ -165,6 +165,11 @@ class StateCodec:
                     with suppress(TypeError):
                         found[f"{kind.__name__}.{name}"] = self.encode_value(value)
         return found
+
+
+class _WithoutPatterns(Encoder):
+    def _pattern(self, value: object) -> list[Any]:
+        raise TypeError("a new object makes its regular expressions again, since a release may change them")
 
 
 def _sizes_of(value: object) -> list[int]:

@@ -355,6 +355,8 @@ class ObjectMachine:
             arguments = method.decode_arguments(data)
         except (KeyError, ValueError, UpgradeNeededError) as error:
             # The leader has checked them, so this node is out of date. It must stop, since the others run the command.
+            if " required" in str(error):
+                raise StorageError(f"the log has an older call, and {error}; give it a default") from None
             text = f"the log has a command that this version of the program lacks: {error}"
             raise StorageError(f"{text}; install a newer version, or declare what was renamed or removed") from None
         self._index, self._time = index, time
