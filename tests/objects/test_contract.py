@@ -4,13 +4,13 @@ import json
 import re
 import sys
 import zoneinfo
-from collections import deque
+from collections import OrderedDict, deque
 from dataclasses import dataclass, field
 from datetime import datetime, time, timedelta, timezone
 from functools import cached_property
 from importlib.resources import files
 from types import ModuleType
-from typing import NamedTuple, Optional
+from typing import ClassVar, NamedTuple, Optional
 
 import attrs
 import msgspec
@@ -143,6 +143,49 @@ def test_a_regular_expression_of_post_init_comes_from_the_running_release():
     assert (found.rules, found.words) == ([re.compile("old")], re.compile("new"))
 
 
+def test_a_class_may_cache_regular_expressions():
+    @dataclass
+    class Filter(Replicated):
+        compiled: ClassVar[dict] = {}
+        count: int = 1
+
+    machine = ObjectMachine(Filter)
+    Filter.compiled["a"] = re.compile("a")
+    assert restored(machine, Filter).count == 1
+
+
+class Patch(msgspec.Struct):
+    name: str | msgspec.UnsetType = msgspec.UNSET
+
+
+@pytest.mark.parametrize("value", [Patch(), memoryview(b"a"), msgspec.Raw(b"\x01"), msgspec.msgpack.Ext(1, b"a")])
+def test_buffers_and_the_values_of_msgspec_can_be_stored(value):
+    for (found,) in on_all_paths(list[type(value)], [[value, value]]):
+        assert [(type(each), each) for each in found] == [(type(value), value)] * 2
+
+
+class Settings:
+    def __init__(self):
+        self.values = {}
+
+    def __getattr__(self, name):
+        if name.startswith("__"):
+            raise AttributeError(name)
+        return self.values.setdefault(name, None)
+
+
+def test_a_snapshot_does_not_ask_an_object_for_attributes_that_it_lacks():
+    assert restart(Box(Settings())).value.values == {}
+
+
+@pytest.mark.parametrize("wrap", [lambda x: deque([x]), lambda x: OrderedDict(a=x)])
+def test_the_deepest_containers_that_can_be_written_can_be_restored(wrap):
+    value = None
+    for _ in range(148):
+        value = wrap(value)
+    assert restart(Box(value)).value == value
+
+
 @pytest.mark.parametrize("key", ["localtime", "local", "/etc/localtime", "posix/Asia/Tokyo", None])
 def test_a_time_zone_that_tzdata_lacks_travels_as_its_offset(key):
     with files("tzdata").joinpath("zoneinfo/Asia/Tokyo").open("rb") as file:
@@ -241,5 +284,5 @@ Order = msgspec.defstruct("Order", [("amount", int)])
 def test_an_older_call_in_the_log_asks_for_a_default(old, value, new, name):
     log = Log(ObjectMachine(new))
     arguments = msgspec.Raw(methods_of(shop(old))["place"].encode_arguments([value], {}))
-    with pytest.raises(StorageError, match=rf" {name}: this \w+ is required; give it a default$"):
+    with pytest.raises(StorageError, match=rf" {name}: this \w+ is required; give it a default, or upgrade this node$"):
         log.apply(Command(log.session, 1, 0, "place", arguments))

@@ -264,7 +264,8 @@ async def test_a_node_whose_repair_fails_keeps_its_state_and_stores_no_snapshot(
         assert not findings(follower).is_ready
         found = await status(world)
         assert found.health == ClusterResponse.DEGRADED
-        assert all(each in found.verdict for each in (follower.address, "vault", "unknown field"))
+        assert all(each in found.verdict for each in (follower.address, "vault", "ValueError; see the node's log"))
+        assert "unknown field" not in str(found)  # The text of an exception may quote the state.
         error = await operate(world.target, "LeadershipTransferToServer", id=follower.address)
         assert f"{follower.address} differs" in error
         assert not [*(follower.directory / "snapshots").iterdir()]

@@ -259,8 +259,7 @@ class Decoder:
     def _reduced(self, value: list[Any]) -> Any:
         number = len(self._objects)
         self._objects.append(None)
-        parts = self._rest(value)
-        kind, args = next(parts), next(parts)
+        kind, args = map(self._decode, value[1:3])
         is_call = value[0] == tags.CALL or kind in TEXTS  # ``Path()`` has no arguments, but needs its ``__init__``.
         call: Any = compile_pattern if kind is re.compile else kind
         try:
@@ -270,7 +269,7 @@ class Decoder:
             raise StorageError(text) from None
         if isinstance(found, tuple) and (added := getattr(kind, "_fields", ())[len(args) :]):
             self._note_filled(kind, added)
-        state, items, pairs = parts
+        state, items, pairs = map(self._decode, value[3:])  # A generator would need one more frame per level.
         if state is not None and (added := _set_state(found, state, self._marks)):
             self._note_filled(kind, added)
         if items:

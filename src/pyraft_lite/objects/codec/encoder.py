@@ -41,13 +41,14 @@ from pyraft_lite.objects.codec.records import (
     is_model,
     stored_fields,
 )
-from pyraft_lite.objects.codec.standard import SCALARS, STANDARD
+from pyraft_lite.objects.codec.standard import LEAVES, SCALARS, STANDARD
 
 # The tags. Higher numbers are definitions. All numbers are part of the format.
 REFERENCE, LIST, TUPLE, SET, FROZENSET, PAIRS, INTEGER, TEXT = range(8)
 NAME, MEMBER, ZONE, FACTORY, SHAPE, NEW, CALL, CHUNKS, DICT, EMPTY, WITH_CONTENTS = range(8, 19)
 FIRST_DEFINITION = 32
 
+_OPAQUE = re.Pattern, memoryview, msgspec.Raw, msgspec.msgpack.Ext, msgspec.UnsetType  # They do not reduce to parts.
 _PLAIN = frozenset(SCALARS)
 are_scalars = _PLAIN.issuperset
 
@@ -82,9 +83,8 @@ class Encoder:
         self._valued = set() if valued is None else valued
         self._has_marks = marks
         self._fields_of = fields_of if marks else stored_fields
-        self._marked: dict[
-            type, list[tuple[str, Any]]
-        ] = {}  # The fields that are unchanged so far, and their defaults.
+        # The fields that are unchanged so far, and their defaults.
+        self._marked: dict[type, list[tuple[str, Any]]] = {}
         self._mutable: dict[tuple[type, str], list[object]] = defaultdict(list)  # The mutable parts of their values.
         self._check = check
         self._chunks: list[bytes] = []
@@ -110,7 +110,7 @@ class Encoder:
             dict: self._dict,
             ZoneInfo: lambda value: self._define(("zone", value.key), ZONE, value.key),
             FunctionType: self._function,
-            re.Pattern: lambda value: self._reference(value) or self._pattern(value),
+            **dict.fromkeys(_OPAQUE, lambda value: self._reference(value) or self._opaque(value)),
         }
 
     def encode(self, value: Any) -> tuple[bytes, ...]:
@@ -182,7 +182,7 @@ class Encoder:
         self._names.add_factories(kind)
         if issubclass(kind, msgspec.Struct):
             return self._struct
-        has_extras = hasattr(kind, "__slots__") or hasattr(kind, "__class_getitem__") or hasattr(value, HASH)
+        has_extras = hasattr(kind, "__slots__") or hasattr(kind, "__class_getitem__") or HASH in attributes_of(value)
         read: Callable[[Any], Any] = attributes_of if has_extras else vars  # The second is faster.
         if _is_mutable(kind):  # Else a set or dictionary needs the contents at once.
             self._contents[kind] = lambda value: self._shaped(kind, read(value))
@@ -315,8 +315,9 @@ class Encoder:
         self._is_whole, self._inner_levels = was_whole, self._inner_levels - inner
         return [*encoded, *(each if each is None else self._rules[list](each) for each in lists)]
 
-    def _pattern(self, value: re.Pattern[Any]) -> list[Any]:
-        return [CALL, self._named(re.compile), [TUPLE, value.pattern, value.flags], None, None, None]
+    def _opaque(self, value: Any) -> list[Any]:
+        build = re.compile if type(value) is re.Pattern else type(value)
+        return [CALL, self._named(build), [TUPLE, *LEAVES[type(value)][0](value)], None, None, None]
 
     def _function(self, value: FunctionType) -> list[Any]:
         place = self._names.place_of(value)

@@ -146,7 +146,7 @@ class StateCodec:
         found = {}
         for name, value in _state_of(example).items():
             try:
-                (Encoder if name in fields_of(self._kind) else _WithoutPatterns)(self._names).encode(value)
+                (Encoder if name in fields_of(self._kind) else _WithoutOpaque)(self._names).encode(value)
             except TypeError as error:
                 if name in fields_of(self._kind):
                     raise TypeError(f"the field {self._kind.__name__}.{name} cannot be stored: {error}") from None
@@ -163,13 +163,13 @@ class StateCodec:
             for name, value in vars(kind).items():
                 if not name.startswith("__"):
                     with suppress(TypeError):
-                        found[f"{kind.__name__}.{name}"] = self.encode_value(value)
+                        found[f"{kind.__name__}.{name}"] = _WithoutOpaque(self._names).encode(value)
         return found
 
 
-class _WithoutPatterns(Encoder):
-    def _pattern(self, value: object) -> list[Any]:
-        raise TypeError("a new object makes its regular expressions again, since a release may change them")
+class _WithoutOpaque(Encoder):
+    def _opaque(self, value: object) -> list[Any]:
+        raise TypeError("outside of the fields, a regular expression or a buffer belongs to the code, or is a cache")
 
 
 def _sizes_of(value: object) -> list[int]:

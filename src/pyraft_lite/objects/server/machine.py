@@ -355,9 +355,9 @@ class ObjectMachine:
             arguments = method.decode_arguments(data)
         except (KeyError, ValueError, UpgradeNeededError) as error:
             # The leader has checked them, so this node is out of date. It must stop, since the others run the command.
-            if " required" in str(error):
-                raise StorageError(f"the log has an older call, and {error}; give it a default") from None
             text = f"the log has a command that this version of the program lacks: {error}"
+            if " required" in text:
+                raise StorageError(f"{text}; give it a default, or upgrade this node") from None
             raise StorageError(f"{text}; install a newer version, or declare what was renamed or removed") from None
         self._index, self._time = index, time
         self.last_runs[method.name] = index

@@ -22,7 +22,7 @@ from pyraft_lite.objects.server.checks.comparison import Comparison
 from pyraft_lite.objects.server.checks.peers import Fetch, Peers
 from pyraft_lite.objects.server.filled import Filled, find_guarded
 from pyraft_lite.runtime import Raft, State
-from pyraft_lite.runtime.fsm import FSMSnapshot, Sink
+from pyraft_lite.runtime.fsm import FSMSnapshot, Sink, failure
 from pyraft_lite.runtime.guard import Difference, Replacement
 from pyraft_lite.storage.backups import write_backup
 from pyraft_lite.storage.files import CHUNK_BYTES, make_directory
@@ -141,7 +141,7 @@ class Repair:
         try:
             contents, codec = await asyncio.to_thread(machine.load, data)
         except Exception as error:  # The application's code runs, such as ``__post_init__``.
-            raise RaftError(f"cannot restore the state of {name}: {error}") from error
+            raise RaftError(f"cannot restore the state of {name}: {failure('restore it', error)}") from error
         await self._check_loss(contents.filled, codec.filled)
 
         def install() -> None:
