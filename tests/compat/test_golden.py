@@ -1,0 +1,59 @@
+"""The state machine produces the bytes that the releases recorded; see ``record_golden.py``.
+
+Nodes of different releases share clusters and logs, so any other output would make replicas diverge.
+"""
+
+import json
+from io import BytesIO
+
+import pytest
+
+from pyraft_lite.core.entry import Entry
+from pyraft_lite.objects.codec.digests import Round
+from pyraft_lite.objects.messages import ClusterVersion
+from pyraft_lite.objects.server.machine import ObjectMachine
+from tests.compat.golden import RELEASES, Player, path_of, read_logs
+from tests.compat.ledger import Ledger
+
+
+def new_player():
+    return Player(ObjectMachine(Ledger, ClusterVersion.FIRST), Entry, Round)
+
+
+LOGS = {f"{release} {name}": steps for release in RELEASES for name, steps in read_logs(release).items()}
+
+# Where 0.12.0 differs from the release that wrote a log, its output counts:
+# - Snapshots have a 32-bit length, announcements, and each session's ``opened``, which version 2 needs. An announcement
+#   without a version gets "(rules)": 1, since nodes store it as a ``Member``.
+# - ``End`` returns the numbers of the commands that ran, so that the client learns their fate.
+# - Errors have clearer texts: for too many parameters, an unencodable result, and a nested call in the first release.
+# Since 0.12.0, the rejection of too few arguments names the missing parameter. No released client matches on that text,
+# and no log or snapshot stores it.
+CHANGES = json.loads(path_of(RELEASES[-1]).read_text())["changes"]
+REWORDED = "Expected `array` of at least length 1, got 0", "account: this parameter is required"
+
+SNAPSHOTS = [
+    pytest.param(log, at, id=f"{log}: {step.name}")
+    for log, steps in LOGS.items()
+    for at, step in enumerate(steps)
+    if step.action == "snapshot" and not step.output.startswith("sha256:")
+]
+
+
+def assert_outputs(player, log, start=0):
+    changes = dict(CHANGES.get(log, []))
+    for step in LOGS[log][start:]:
+        expected = changes.get(step.name, step.output).replace(*REWORDED)
+        assert player.play(step.action, step.inputs) == expected, step.name
+
+
+@pytest.mark.parametrize("log", LOGS)
+def test_a_replayed_log_yields_the_recorded_bytes(log):
+    assert_outputs(new_player(), log)
+
+
+@pytest.mark.parametrize(("log", "at"), SNAPSHOTS)
+def test_a_restored_snapshot_continues_with_the_recorded_bytes(log, at):
+    player = new_player()
+    player.machine.restore(BytesIO(bytes.fromhex(LOGS[log][at].output)))
+    assert_outputs(player, log, start=at)
