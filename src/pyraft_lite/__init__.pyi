@@ -10,9 +10,9 @@ from .deprecated.generators import READ as READ
 from .deprecated.generators import ReplicatedService as ReplicatedService
 from .deprecated.generators import replicated as replicated
 from .deprecated.generators import replicated_stream as replicated_stream
+from .node.command_line import node_program as node_program
 from .node.node import Node as Node
 from .node.options import NodeOptions as NodeOptions
-from .node.program import node_program as node_program
 from .objects.errors import CommandError as CommandError
 from .objects.errors import IdempotencyKeyError as IdempotencyKeyError
 from .objects.errors import OutcomeUnknownError as OutcomeUnknownError

@@ -17,9 +17,15 @@ import msgspec
 import pydantic
 
 from pyraft_lite import Replicated
-from pyraft_lite.objects.codec.digests import BUDGET, Round
-from pyraft_lite.objects.codec.state import StateCodec
 from pyraft_lite.objects.methods import Method
+
+try:
+    from pyraft_lite.objects.codec.state.codec import StateCodec
+    from pyraft_lite.objects.codec.state.digests import BUDGET, Round
+except ImportError:  # Release 0.12.0.
+    from pyraft_lite.objects.codec.digests import BUDGET, Round
+
+    from pyraft_lite.objects.codec.state import StateCodec
 
 
 class Size(Enum):

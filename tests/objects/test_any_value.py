@@ -23,7 +23,7 @@ import pydantic
 import pytest
 from typing_extensions import TypedDict  # pydantic rejects that of Python 3.11.
 
-from pyraft_lite.objects.codec.forms import Shape
+from pyraft_lite.objects.codec.calls.forms import Shape
 from pyraft_lite.objects.methods import methods_of
 from pyraft_lite.objects.server.machine import ObjectMachine
 from tests.objects.test_machine import Log

@@ -19,8 +19,8 @@ import pytest
 from pydantic import BaseModel, field_validator
 
 from pyraft_lite import Replicated, call_timeout, command, query
-from pyraft_lite.objects.codec.large import LARGE, decode_briefly
-from pyraft_lite.objects.codec.packing import Packer
+from pyraft_lite.objects.codec.calls.encoder import CallEncoder
+from pyraft_lite.objects.codec.calls.large import LARGE, decode_briefly
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.pb.raft_calls_pb2 import CallRequest
@@ -215,7 +215,7 @@ def test_no_collection_runs_while_a_large_call_is_encoded_or_checked(tmp_path, m
         monkeypatch.setattr(owner, name, record)
 
     with running(tmp_path) as (till, _, _):
-        spy(Packer, "_encode")
+        spy(CallEncoder, "_encode")
         spy(ObjectMachine, "check")
         till.book([0.5] * LARGE)
     assert collects == {"_encode": False, "check": False}

@@ -19,8 +19,8 @@ import pytest
 
 from pyraft_lite import Replicated, command
 from pyraft_lite.core.errors import StorageError
-from pyraft_lite.objects.codec.digests import BUDGET, Round, compare
-from pyraft_lite.objects.codec.display import JsonWriter
+from pyraft_lite.objects.codec.state.digests import BUDGET, Round, compare
+from pyraft_lite.objects.codec.state.display import JsonWriter
 from pyraft_lite.objects.messages import Command
 from pyraft_lite.objects.methods import methods_of
 from pyraft_lite.objects.server.machine import ObjectMachine

@@ -27,9 +27,9 @@ import pydantic
 import pytest
 
 from pyraft_lite import Replicated
-from pyraft_lite.objects.codec import digests
-from pyraft_lite.objects.codec.digests import BUDGET, Round, Slice, choose_share, compare
-from pyraft_lite.objects.codec.state import StateCodec
+from pyraft_lite.objects.codec.state import digests
+from pyraft_lite.objects.codec.state.codec import StateCodec
+from pyraft_lite.objects.codec.state.digests import BUDGET, Round, Slice, choose_share, compare
 from tests.isolation import in_quiet_process
 from tests.objects.test_any_value import LEAVES, Generator
 from tests.objects.test_state import Animal, Bag, Cents, Dog, Frozen, Person, Place, Slotted, Stack, Struct, Visits

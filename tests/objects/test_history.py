@@ -8,7 +8,7 @@ import pytest
 
 from pyraft_lite import Replicated, command
 from pyraft_lite.core.entry import NANOSECONDS, Entry, EntryType
-from pyraft_lite.objects.codec.arguments import NO_ARGUMENTS
+from pyraft_lite.objects.codec.calls.arguments import NO_ARGUMENTS
 from pyraft_lite.objects.messages import SESSION_TIMEOUT, Check, Command, End, KeyedCommand, Member, SessionCommand
 from pyraft_lite.objects.server.history import History
 from pyraft_lite.objects.server.machine import ObjectMachine

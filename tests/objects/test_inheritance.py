@@ -19,9 +19,9 @@ from grpc_lite.server.engines import ENGINES
 from pyraft_lite import Replicated, UpgradeNeededError, command, idempotency_key, query
 from pyraft_lite.core import State
 from pyraft_lite.locks import Locks
-from pyraft_lite.objects.codec.digests import Round, compare
 from pyraft_lite.objects.codec.exceptions import unpack_exception
-from pyraft_lite.objects.codec.state import StateCodec
+from pyraft_lite.objects.codec.state.codec import StateCodec
+from pyraft_lite.objects.codec.state.digests import Round, compare
 from pyraft_lite.objects.messages import ClusterVersion, ExactResponse, Member, Raised
 from pyraft_lite.objects.methods import methods_of
 from pyraft_lite.objects.server import serving

@@ -27,7 +27,7 @@ import pydantic
 import pytest
 
 from pyraft_lite import Replicated, command, query
-from pyraft_lite.objects.server.inspection import FIRST_CALLS, Inspector
+from pyraft_lite.objects.server.linter import FIRST_CALLS, Linter
 from pyraft_lite.objects.server.machine import ObjectMachine
 from tests.objects.harness import simulate_briefly
 from tests.objects.test_machine import Log
@@ -216,10 +216,10 @@ def test_a_command_that_raises_after_a_change_is_reported_with_the_line(recwarn)
 def test_the_cost_of_comparisons_is_linear_in_the_calls():
     def encoded_bytes(calls):
         log = Log(ObjectMachine(Shop))
-        inspector = log.machine.runner.inspector = Inspector(is_test=True)
+        linter = log.machine.runner.linter = Linter(is_test=True)
         for number in range(1, calls):
             log.call(number, "add", str(number))
-        return inspector._encoded_bytes["add"]
+        return linter._encoded_bytes["add"]
 
     assert 0 < encoded_bytes(4000) < 4 * encoded_bytes(1000)
 

@@ -13,7 +13,7 @@ import pytest
 
 from pyraft_lite import CommandError, Replicated, command, query
 from pyraft_lite.clients.leader_channel import LeaderChannel
-from pyraft_lite.objects.codec.packing import Packer
+from pyraft_lite.objects.codec.calls.encoder import CallEncoder
 from pyraft_lite.objects.server.local_queries import LocalQueries
 from pyraft_lite.testing.processes import free_ports
 from tests.objects.test_machine import snapshot_of
@@ -193,7 +193,7 @@ def test_a_time_limit_that_interrupts_the_copy_of_a_result_arrives_as_itself(acc
         raise TimeoutError("soft limit")
 
     accounts.all()
-    monkeypatch.setattr(Packer, "encode", interrupt)
+    monkeypatch.setattr(CallEncoder, "encode", interrupt)
     with pytest.raises(TimeoutError, match="soft limit"):
         accounts.all()
 

@@ -19,7 +19,7 @@ import pytest
 
 from pyraft_lite import CallInterrupted, CommandError, Replicated, command, query
 from pyraft_lite.objects import base
-from pyraft_lite.objects.codec.arguments import NO_ARGUMENTS
+from pyraft_lite.objects.codec.calls.arguments import NO_ARGUMENTS
 from pyraft_lite.objects.messages import ClusterVersion, Member, decode_response
 from pyraft_lite.objects.server import watchdog
 from pyraft_lite.objects.server.machine import ObjectMachine

@@ -8,7 +8,7 @@ import pytest
 from pydantic import BaseModel
 
 from pyraft_lite import Replicated, command
-from pyraft_lite.objects.codec.forms import MismatchError, decode_shape
+from pyraft_lite.objects.codec.calls.forms import MismatchError, decode_shape
 from pyraft_lite.objects.methods import methods_of
 
 LARGE, SURROGATE = 2**70, "\udc80"

@@ -413,7 +413,7 @@ def trace(frame, *_):
     return trace
 sys.settrace(trace)
 from pyraft_lite import Replicated
-from pyraft_lite.objects.codec.state import StateCodec
+from pyraft_lite.objects.codec.state.codec import StateCodec
 sys.settrace(None)
 class State(Replicated): ...
 state, codec = State(), StateCodec(State())

@@ -43,6 +43,7 @@ MODULES = {
     "pyraft_lite.http": Deprecation("0.8.0", "pyraft_lite.node.http"),
     "pyraft_lite.logs": Deprecation("0.8.0", "pyraft_lite.program.logs"),
     "pyraft_lite.metrics": Deprecation("0.8.0", "pyraft_lite.node.metrics"),
+    "pyraft_lite.node.program": Deprecation("0.13.0", "pyraft_lite.node.command_line"),
     "pyraft_lite.node.services.replicated_service": Deprecation("0.12.0", _GENERATORS, _COROUTINES),
     "pyraft_lite.output": Deprecation("0.8.0", "pyraft_lite.program.output"),
     "pyraft_lite.process": Deprecation("0.8.0", "pyraft_lite.program.process"),

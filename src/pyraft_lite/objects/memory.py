@@ -16,7 +16,7 @@ from pyraft_lite.objects.client.contexts import Key, key_for
 from pyraft_lite.objects.client.interface import Client
 from pyraft_lite.objects.messages import ExactResponse, KeyedCommand, decode_response
 from pyraft_lite.objects.methods import Method
-from pyraft_lite.objects.server.inspection import Inspector
+from pyraft_lite.objects.server.linter import Linter
 from pyraft_lite.objects.server.machine import ObjectMachine, limit_response, log_error
 from pyraft_lite.storage.backups import open_backup
 
@@ -40,7 +40,7 @@ class MemoryClient(Client):
         self.kind = kind
         self._clock = clock
         self._machine = ObjectMachine(kind)
-        self._machine.runner.inspector = Inspector(is_test=True)
+        self._machine.runner.linter = Linter(is_test=True)
         self._machine.runner.is_proposer = lambda term: True
         self._index = 0
         self._changed = asyncio.Event()

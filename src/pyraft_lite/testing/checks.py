@@ -15,9 +15,9 @@ import msgspec
 from pyraft_lite.core.entry import Entry
 from pyraft_lite.objects.client.calls import ObjectClient
 from pyraft_lite.objects.client.contexts import Key
-from pyraft_lite.objects.codec.display import JsonWriter
 from pyraft_lite.objects.codec.exceptions import unpack_exception
 from pyraft_lite.objects.codec.records import attributes_of
+from pyraft_lite.objects.codec.state.display import JsonWriter
 from pyraft_lite.objects.errors import OutcomeUnknownError
 from pyraft_lite.objects.messages import SWITCHES, Command, ExactResponse, decode_response
 from pyraft_lite.objects.methods import READ_INDEX, Method

@@ -19,8 +19,8 @@ from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.inheritance import service_names
 from pyraft_lite.objects.replicated import Replicated
 from pyraft_lite.objects.server import serving
-from pyraft_lite.objects.server.inspection import Inspector
 from pyraft_lite.objects.server.interruptions import Interruptions
+from pyraft_lite.objects.server.linter import Linter
 from pyraft_lite.sim import Profile, Violation
 from pyraft_lite.sim.explain import find_causes
 from pyraft_lite.sim.faults import Fault
@@ -97,10 +97,10 @@ def run_object(
     state_checks: str = "report",
 ) -> "Run[T]":
     """Returns a simulation of a replicated class; see :func:`simulate`. By default, no repair hides a difference."""
-    inspector = Inspector(is_test=True)  # The nodes share it, so each place is reported once.
+    linter = Linter(is_test=True)  # The nodes share it, so each place is reported once.
 
     def serve(version: type[Replicated], options: NodeOptions) -> Coroutine[Any, Any, None]:
-        return serving.run(version, replace(options, state_checks=state_checks), inspector)
+        return serving.run(version, replace(options, state_checks=state_checks), linter)
 
     if earlier is not None and earlier.__name__ not in service_names(kind):
         text = f"{earlier.__name__} cannot be an earlier version of {kind.__name__}: it has a different name"

@@ -12,7 +12,7 @@ from grpc_lite.client.channel import Channel
 from grpc_lite.status import CallError
 from pyraft_lite import CommandError
 from pyraft_lite.core.entry import Entry, EntryType
-from pyraft_lite.objects.codec.arguments import NO_ARGUMENTS
+from pyraft_lite.objects.codec.calls.arguments import NO_ARGUMENTS
 from pyraft_lite.objects.messages import Check, Digests, Watch
 from pyraft_lite.objects.server.checks import comparison
 from pyraft_lite.objects.server.checks.comparison import Comparison

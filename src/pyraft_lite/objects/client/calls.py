@@ -23,7 +23,7 @@ from pyraft_lite.objects.client.interface import Client
 from pyraft_lite.objects.client.sending import REJECTIONS, Sender
 from pyraft_lite.objects.client.session import ClientSession
 from pyraft_lite.objects.client.sharing import SharedContext, SharedStream
-from pyraft_lite.objects.codec.arguments import NO_ARGUMENTS
+from pyraft_lite.objects.codec.calls.arguments import NO_ARGUMENTS
 from pyraft_lite.objects.errors import OutcomeUnknownError, UpgradeNeededError
 from pyraft_lite.objects.inheritance import hidden_methods, service_names
 from pyraft_lite.objects.messages import (

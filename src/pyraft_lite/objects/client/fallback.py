@@ -6,7 +6,7 @@ import grpc
 
 from grpc_lite import system
 from grpc_lite.status import CallError
-from pyraft_lite.objects.codec.arguments import UNDECODABLE, is_exact
+from pyraft_lite.objects.codec.calls.arguments import UNDECODABLE, is_exact
 from pyraft_lite.objects.errors import UpgradeNeededError
 from pyraft_lite.objects.messages import WAITS
 from pyraft_lite.objects.methods import Method

@@ -12,9 +12,9 @@ from typing import Any
 
 from pyraft_lite.objects import errors
 from pyraft_lite.objects.codec.classes import Names
-from pyraft_lite.objects.codec.decoder import Decoder
-from pyraft_lite.objects.codec.encoder import Encoder
 from pyraft_lite.objects.codec.records import attributes_of
+from pyraft_lite.objects.codec.state.decoder import Decoder
+from pyraft_lite.objects.codec.state.encoder import Encoder
 from pyraft_lite.objects.messages import ExactResponse, Raised
 
 MAX_ATTRIBUTE_BYTES = 256 * 1024

@@ -7,8 +7,8 @@ from typing import Any
 
 import click
 
+from pyraft_lite.node.command_line import node_flags, options_flags
 from pyraft_lite.node.options import STATE_CHECKS, NodeOptions
-from pyraft_lite.node.program import node_flags, options_flags
 from pyraft_lite.objects.base import Base
 from pyraft_lite.program.flags import Address, Duration, NodeId, Program, UserPath, add_flags
 

@@ -10,7 +10,7 @@ A field of the replicated class is named ``tags``, and one of a record ``Row.poi
 from collections.abc import Collection, Iterable, Mapping
 from typing import TypeAlias
 
-from pyraft_lite.objects.codec.digests import Slice
+from pyraft_lite.objects.codec.state.digests import Slice
 
 Filled: TypeAlias = dict[str, int]
 """The id of each field's copy. Those that are not listed have the id of ``OTHERS``, or else 0."""

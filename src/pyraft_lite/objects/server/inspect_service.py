@@ -15,8 +15,8 @@ from pyraft_lite.core.entry import NANOSECONDS
 from pyraft_lite.node.node import Node
 from pyraft_lite.node.services.backup import catch_up
 from pyraft_lite.objects.base import Base
-from pyraft_lite.objects.codec.display import JsonWriter
 from pyraft_lite.objects.codec.records import attributes_of, fields_of
+from pyraft_lite.objects.codec.state.display import JsonWriter
 from pyraft_lite.objects.messages import Command
 from pyraft_lite.objects.server.history import History
 from pyraft_lite.objects.server.machine import ObjectMachine

@@ -5,9 +5,9 @@ import json
 import re
 from typing import Any
 
+from pyraft_lite.objects.codec.calls.json_values import JsonType, parse
 from pyraft_lite.objects.codec.exceptions import unpack_exception
 from pyraft_lite.objects.codec.hints import hints_of
-from pyraft_lite.objects.codec.json_values import JsonType, parse
 from pyraft_lite.objects.messages import RESPONSE_DROPPED, ExactResponse
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.pb.raft_calls_pb2 import MethodDescription, Outcome, Raised

@@ -15,8 +15,8 @@ from pyraft_lite.core.errors import NotLeaderError
 from pyraft_lite.node.node import Node
 from pyraft_lite.objects import messages
 from pyraft_lite.objects.base import Base
-from pyraft_lite.objects.codec.forms import MAX_DEPTH
-from pyraft_lite.objects.codec.json_values import canonical, parse
+from pyraft_lite.objects.codec.calls.forms import MAX_DEPTH
+from pyraft_lite.objects.codec.calls.json_values import canonical, parse
 from pyraft_lite.objects.messages import KEY_REUSED, KEYS_FULL, KeyedCommand, decode_response
 from pyraft_lite.objects.server.json_methods import JsonMethod
 from pyraft_lite.objects.server.service import ObjectService

@@ -31,10 +31,10 @@ from grpc_lite.messages import MAX_MESSAGE_BYTES
 from pyraft_lite.core.entry import NANOSECONDS, Entry
 from pyraft_lite.core.errors import IncompatibleError, RaftError, StorageError
 from pyraft_lite.objects.base import ALL_CALLS, NO_CALLS, QUERIES, Base, Log
-from pyraft_lite.objects.codec.arguments import NO_ARGUMENTS, check_nesting, is_legacy
+from pyraft_lite.objects.codec.calls.arguments import NO_ARGUMENTS, check_nesting, is_legacy
 from pyraft_lite.objects.codec.classes import check_declaration
 from pyraft_lite.objects.codec.hints import hints_of
-from pyraft_lite.objects.codec.state import StateCodec
+from pyraft_lite.objects.codec.state.codec import StateCodec
 from pyraft_lite.objects.errors import UpgradeNeededError
 from pyraft_lite.objects.messages import (
     RESPONSE_DROPPED,

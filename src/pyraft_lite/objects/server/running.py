@@ -18,7 +18,7 @@ from pyraft_lite.objects.errors import CommandError
 from pyraft_lite.objects.messages import ExactResponse, Response
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.server.impurity import is_application
-from pyraft_lite.objects.server.inspection import Inspector
+from pyraft_lite.objects.server.linter import Linter
 from pyraft_lite.objects.server.watchdog import CallInterrupted, Watchdog
 from pyraft_lite.program.logs import escape_control
 from pyraft_lite.runtime.api import MethodCalls
@@ -54,7 +54,7 @@ class Runner:
     ) -> None:
         self.calls = {name: MethodCalls("command" if each.is_command else "query") for name, each in methods.items()}
         self._commands, self._queries = Watchdog(may_interrupt), Watchdog()  # They may run on different threads.
-        self.inspector = Inspector()
+        self.linter = Linter()
         self.is_proposer: Callable[[int], bool] = lambda term: False
         self._on_interrupt = on_interrupt
         self._bugs = LimitedLog(logger)
@@ -76,7 +76,7 @@ class Runner:
     def run(self, method: Method, state: Base, arguments: dict[str, Any], term: int = 0, *, is_legacy: bool) -> bytes:
         """Runs a query, or a command of an entry of ``term``, and returns the encoded response."""
         watchdog = self._commands if method.is_command else self._queries
-        began, finish = system.monotonic(), self.inspector.begin(method, state)
+        began, finish = system.monotonic(), self.linter.begin(method, state)
         try:
             result = watchdog.run(method.name, method.function, state, arguments)
         except BaseException as error:

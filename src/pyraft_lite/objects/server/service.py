@@ -15,9 +15,9 @@ from grpc_lite.messages import MAX_MESSAGE_BYTES
 from grpc_lite.server.interface import CallContext, HandlerRegistry
 from grpc_lite.status import CallError, Status
 from pyraft_lite.core.errors import RaftError
-from pyraft_lite.objects.codec.arguments import NO_ARGUMENTS
-from pyraft_lite.objects.codec.forms import MismatchError
-from pyraft_lite.objects.codec.large import LARGE, without_collections
+from pyraft_lite.objects.codec.calls.arguments import NO_ARGUMENTS
+from pyraft_lite.objects.codec.calls.forms import MismatchError
+from pyraft_lite.objects.codec.calls.large import LARGE, without_collections
 from pyraft_lite.objects.errors import UpgradeNeededError
 from pyraft_lite.objects.inheritance import hidden_methods, service_names
 from pyraft_lite.objects.messages import (

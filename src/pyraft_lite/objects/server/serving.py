@@ -21,9 +21,9 @@ from pyraft_lite.objects.routes import Routes, unary
 from pyraft_lite.objects.server.checks.comparison import Comparison
 from pyraft_lite.objects.server.checks.guard import StateGuard
 from pyraft_lite.objects.server.inspect_service import add_inspect_service
-from pyraft_lite.objects.server.inspection import Inspector
 from pyraft_lite.objects.server.json_service import add_json_service
 from pyraft_lite.objects.server.legacy import to_announcement
+from pyraft_lite.objects.server.linter import Linter
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.objects.server.service import ObjectService, add_to_server
 from pyraft_lite.objects.server.stuck import relieve_when_stuck
@@ -43,19 +43,19 @@ _PAUSE = 0.5
 """Seconds between two attempts to join a cluster."""
 
 
-async def run(kind: type[Base], options: NodeOptions, inspector: Inspector | None = None) -> None:
+async def run(kind: type[Base], options: NodeOptions, linter: Linter | None = None) -> None:
     """Runs a node of the object until it stops."""
-    async with serving(kind, options, inspector) as (node, _):
+    async with serving(kind, options, linter) as (node, _):
         await node.run()
 
 
 @asynccontextmanager
 async def serving(
-    kind: type[Base], options: NodeOptions, inspector: Inspector | None = None
+    kind: type[Base], options: NodeOptions, linter: Linter | None = None
 ) -> AsyncIterator[tuple[Node, ObjectService]]:
     """Starts a node of the object, whose :meth:`Node.run` then serves it."""
     machine = ObjectMachine(kind, ClusterVersion.FIRST)
-    machine.runner.inspector = inspector or machine.runner.inspector
+    machine.runner.linter = linter or machine.runner.linter
     node = Node(options, machine)
     # Before the log is replayed.
     comparison = Comparison(machine, options.state_checks, lambda: max(node.raft.last_index, node.raft.leader_commit))

@@ -11,8 +11,8 @@ import msgspec
 
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.codec.classes import Names, lineage_of
-from pyraft_lite.objects.codec.decoder import Decoder
-from pyraft_lite.objects.codec.state import StateCodec
+from pyraft_lite.objects.codec.state.codec import StateCodec
+from pyraft_lite.objects.codec.state.decoder import Decoder
 from pyraft_lite.objects.inheritance import service_names
 from pyraft_lite.objects.messages import ClusterVersion, Member
 from pyraft_lite.objects.methods import methods_of

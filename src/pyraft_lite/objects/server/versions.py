@@ -3,8 +3,8 @@
 import msgspec
 
 from grpc_lite import system
-from pyraft_lite.objects.codec.arguments import is_exact, split
-from pyraft_lite.objects.codec.forms import MismatchError, decode_shape
+from pyraft_lite.objects.codec.calls.arguments import is_exact, split
+from pyraft_lite.objects.codec.calls.forms import MismatchError, decode_shape
 from pyraft_lite.objects.errors import UpgradeNeededError
 from pyraft_lite.objects.messages import SWITCHES, WAITS, ClusterVersion, Command, Member
 from pyraft_lite.objects.methods import Method

@@ -9,7 +9,7 @@ import msgspec
 
 from grpc_lite import system
 from pyraft_lite.core.entry import Entry
-from pyraft_lite.objects.codec.digests import SECONDS_PER_COST, Round, Slice, compare
+from pyraft_lite.objects.codec.state.digests import SECONDS_PER_COST, Round, Slice, compare
 from pyraft_lite.objects.messages import Check, CheckEntry, ClusterVersion, Digests, Overrule
 from pyraft_lite.objects.server.checks.peers import Report
 from pyraft_lite.objects.server.checks.release import release_of

@@ -9,7 +9,7 @@ import msgspec
 from grpc_lite.client.channel import Channel
 from grpc_lite.status import CallError
 from pyraft_lite.core.configuration import Server
-from pyraft_lite.objects.codec.digests import Slice
+from pyraft_lite.objects.codec.state.digests import Slice
 from pyraft_lite.objects.routes import Routes, unary
 from pyraft_lite.objects.server.filled import Filled
 from pyraft_lite.runtime import Raft

@@ -9,7 +9,7 @@ import msgspec
 
 from grpc_lite import system
 from pyraft_lite.core.errors import RaftError
-from pyraft_lite.objects.codec.digests import Round, choose_share
+from pyraft_lite.objects.codec.state.digests import Round, choose_share
 from pyraft_lite.objects.messages import Check, Digests
 from pyraft_lite.objects.server.checks.comparison import Comparison
 from pyraft_lite.objects.server.checks.peers import Peers, Question

@@ -1,4 +1,4 @@
-"""Decodes what ``packing`` has encoded, perhaps in a different version of the program.
+"""Decodes what ``encoder`` has encoded, perhaps in a different version of the program.
 
 It constructs only classes that the annotations name, and runs none of their validators.
 """
@@ -14,13 +14,13 @@ from typing import Any
 import msgspec
 from msgspec.msgpack import Ext
 
-from pyraft_lite.objects.codec.conversions import convert
-from pyraft_lite.objects.codec.forms import MAX_DEPTH, OPEN, OWN, Form, Layout, MismatchError, Option, Shape
+from pyraft_lite.objects.codec.calls.conversions import convert
+from pyraft_lite.objects.codec.calls.forms import MAX_DEPTH, OPEN, OWN, Form, Layout, MismatchError, Option, Shape
 from pyraft_lite.objects.codec.records import MODEL_SLOTS, fill, is_model, post_init_of
 from pyraft_lite.objects.codec.standard import CLASSES, FACTORIES, LEAVES, MAPPINGS, NAMES, SEQUENCES
 
 
-class Unpacker:
+class CallDecoder:
     """Checks values against a shape, and constructs them.
 
     Args:
@@ -76,7 +76,7 @@ class Unpacker:
             raise MismatchError(f"expected {form}, got {name.removeprefix(OWN):.100}")
         if self._is_result and len(options) > 1:  # Prefers an option that has all of the keys.
             with suppress(MismatchError):
-                return Unpacker(self._shape, self._classes)._unpack(form, packed, depth)
+                return CallDecoder(self._shape, self._classes)._unpack(form, packed, depth)
         parts = packed[1:] if is_tagged else packed
         for option in options[:-1]:
             with suppress(MismatchError):
@@ -172,7 +172,7 @@ class Unpacker:
         return attributes
 
 
-class LegacyUnpacker(Unpacker):
+class PlainDecoder(CallDecoder):
     """Decodes values without classes, if msgspec cannot: an annotation has become a union, or a field was renamed.
 
     The first option of a union that fits is taken. As with msgspec, ``__post_init__`` runs.

@@ -9,9 +9,9 @@ from typing import Any
 
 from msgspec.msgpack import encode
 
-from pyraft_lite.objects.codec.annotations import Schema
-from pyraft_lite.objects.codec.forms import OPEN, Layout, Option
-from pyraft_lite.objects.codec.packing import Packer
+from pyraft_lite.objects.codec.calls.annotations import Schema
+from pyraft_lite.objects.codec.calls.encoder import CallEncoder
+from pyraft_lite.objects.codec.calls.forms import OPEN, Layout, Option
 from pyraft_lite.objects.codec.records import MODEL_SLOTS, attributes_of, fields_of
 
 
@@ -21,7 +21,7 @@ def encode_canonical(schema: Schema, values: list[Any], defaults: list[Any], *, 
     Args:
         attributes: Include the attributes of records that are not fields, such as the value of a secret.
     """
-    packed = _CanonicalPacker(schema, details=False, attributes=attributes).encode(values)
+    packed = _CanonicalEncoder(schema, details=False, attributes=attributes).encode(values)
     return encode({at: each for at, each in enumerate(packed) if not _is_default(values[at], defaults[at])})
 
 
@@ -29,7 +29,7 @@ def _is_default(value: Any, default: Any) -> bool:
     return type(value) is type(default) and bool(value == default)
 
 
-class _CanonicalPacker(Packer):
+class _CanonicalEncoder(CallEncoder):
     def _option(self, option: Option, value: Any, depth: int) -> Any:
         if isinstance(value, datetime) and value.utcoffset() is not None:
             return ["datetime", str(value - datetime(1970, 1, 1, tzinfo=UTC))]  # ``astimezone`` can overflow.

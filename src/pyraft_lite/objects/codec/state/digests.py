@@ -17,11 +17,11 @@ from fastcrc import crc64
 from msgspec import UNSET
 
 from pyraft_lite.objects.codec.classes import Names, lineage_of
-from pyraft_lite.objects.codec.encoder import _pack_any
 from pyraft_lite.objects.codec.records import attributes_of, fields_of, is_cache
-from pyraft_lite.objects.codec.rules import Met, Rule, canonical, compared_fields, rule_for, version_of
 from pyraft_lite.objects.codec.standard import MAPPINGS, SCALARS, SEQUENCES
-from pyraft_lite.objects.codec.state import StateCodec
+from pyraft_lite.objects.codec.state.codec import StateCodec
+from pyraft_lite.objects.codec.state.digest_parts import Met, Rule, canonical, compared_fields, rule_for, version_of
+from pyraft_lite.objects.codec.state.encoder import _pack_any
 
 _ROOT = "(root)"
 

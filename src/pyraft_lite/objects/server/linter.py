@@ -11,8 +11,8 @@ from typing import Any
 
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.codec.classes import Names
-from pyraft_lite.objects.codec.encoder import Encoder
 from pyraft_lite.objects.codec.records import attributes_of, fields_of
+from pyraft_lite.objects.codec.state.encoder import Encoder
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.server.impurity import ImpurityProfiler, is_application
 
@@ -25,7 +25,7 @@ FREE_BYTES, BYTES_PER_CALL = 50_000, 10
 logger = logging.getLogger("node")
 
 
-class Inspector:
+class Linter:
     """Inspects the first calls of each command, and logs its findings.
 
     Args:
@@ -44,7 +44,7 @@ class Inspector:
         if not self._is_test and (not method.is_command or self._calls[method.name] >= FIRST_CALLS):
             return _do_nothing
         if method.is_command:
-            if state.log.index <= self._index:  # Simulated nodes share an inspector, and one run per entry suffices.
+            if state.log.index <= self._index:  # Simulated nodes share a linter, and one run per entry suffices.
                 return _do_nothing
             self._index = state.log.index
         self._calls[method.name] += 1

@@ -1,4 +1,4 @@
-"""Decodes a state that :mod:`encoder <pyraft_lite.objects.codec.encoder>` has encoded, perhaps in an older version.
+"""Decodes a state that ``encoder`` has encoded, perhaps in an older version.
 
 Nothing that the data names is called, but ``__new__`` and ``__setstate__`` of classes, and data types of the standard
 library.
@@ -16,7 +16,6 @@ from zoneinfo import ZoneInfo
 import msgspec
 
 from pyraft_lite.core.errors import StorageError
-from pyraft_lite.objects.codec import encoder as tags
 from pyraft_lite.objects.codec.classes import Lost, Names, home_of
 from pyraft_lite.objects.codec.records import (
     changes_of,
@@ -28,12 +27,13 @@ from pyraft_lite.objects.codec.records import (
     post_init_of,
 )
 from pyraft_lite.objects.codec.standard import TEXTS, compile_pattern
+from pyraft_lite.objects.codec.state import encoder as tags
 
 _CONTAINERS = frozenset((list, dict))
 _SET_THEMSELVES = ("attr._make", "pydantic.main", "pydantic.root_model")
 
 
-class Shape(NamedTuple):
+class StoredFields(NamedTuple):
     """The attributes of some objects of a class.
 
     Attributes:
@@ -127,7 +127,7 @@ class Decoder:
         if tag < tags.FIRST_DEFINITION:
             return self._decoders[tag](value)
         definition = self._definitions[tag - tags.FIRST_DEFINITION]
-        return self._object(definition, value, 1) if type(definition) is Shape else definition
+        return self._object(definition, value, 1) if type(definition) is StoredFields else definition
 
     def _leave(self, value: list[Any]) -> Any:
         found = self._begin(self._decode(value[1]))
@@ -216,20 +216,20 @@ class Decoder:
         return self._names.factory_at(kind, name, depth)
 
     def _shaped(self, value: list[Any]) -> Any:
-        return self._object(self._define(self._new_shape, value[:4]), value, 4)
+        return self._object(self._define(self._new_fields, value[:4]), value, 4)
 
-    def _new_shape(self, kind: type | None, known: Sequence[str], names: Sequence[str]) -> Shape:
+    def _new_fields(self, kind: type | None, known: Sequence[str], names: Sequence[str]) -> StoredFields:
         if kind is None:
             self._home = home_of(self._root, self._writers, known)
-        shape = _shape(self._marks, kind or self._root, known, names)
-        self._note_filled(kind, shape.defaults)
-        return shape
+        stored = _match_fields(self._marks, kind or self._root, known, names)
+        self._note_filled(kind, stored.defaults)
+        return stored
 
     def _note_filled(self, kind: type | None, names: Sequence[str]) -> None:
         self._filled.update(f"{kind.__qualname__}.{name}" if kind else name for name in names)
 
-    def _object(self, shape: Shape, value: list[Any], start: int) -> Any:
-        kind, names, defaults, is_simple = shape
+    def _object(self, stored: StoredFields, value: list[Any], start: int) -> Any:
+        kind, names, defaults, is_simple = stored
         if is_simple and self._target is None and _CONTAINERS.isdisjoint(map(type, value)):
             new: Any = object.__new__(kind)
             self._objects.append(new)
@@ -281,7 +281,9 @@ class Decoder:
         return found
 
 
-def _shape(marks: Mapping[type, Set[str]], kind: type, known: Sequence[str], names: Sequence[str]) -> Shape:
+def _match_fields(
+    marks: Mapping[type, Set[str]], kind: type, known: Sequence[str], names: Sequence[str]
+) -> StoredFields:
     """Compares the fields that a class had with those of today."""
     declared = fields_of(kind)
     renamed, removed = changes_of(kind)
@@ -302,7 +304,7 @@ def _shape(marks: Mapping[type, Set[str]], kind: type, known: Sequence[str], nam
             raise StorageError(f"the field {kind.__qualname__}.{name} is new: it needs a default")
     has_slots = bool(copyreg._slotnames(kind))  # type: ignore[attr-defined]
     is_simple = None not in today and not has_slots and not defaults and not issubclass(kind, msgspec.Struct)
-    return Shape(kind, today, defaults, is_simple)
+    return StoredFields(kind, today, defaults, is_simple)
 
 
 def _set_state(target: Any, state: Any, marks: Mapping[type, Set[str]]) -> Sequence[str]:
@@ -333,7 +335,7 @@ def _update_fields(target: Any, state: dict[str, Any], marks: Mapping[type, Set[
     elif state.keys() == fields_of(kind).keys() or not is_record(kind):
         return ()
     known = [name for name in state if not isinstance(getattr(kind, name, None), cached_property)]
-    shape = _shape(marks, kind, [name for name in known if not (others and name.startswith("_"))], [*state])
-    values = zip(shape.names, state.values(), strict=True)
+    stored = _match_fields(marks, kind, [name for name in known if not (others and name.startswith("_"))], [*state])
+    values = zip(stored.names, state.values(), strict=True)
     fill(target, {name: each for name, each in values if name is not None} | others)
-    return shape.defaults
+    return stored.defaults

@@ -18,9 +18,9 @@ from uuid import UUID
 
 import msgspec
 
-from pyraft_lite.objects.codec.encoder import in_order
 from pyraft_lite.objects.codec.records import MODEL_SLOTS, attributes_of
 from pyraft_lite.objects.codec.standard import SEQUENCES, TEXTS, unfrozen
+from pyraft_lite.objects.codec.state.encoder import in_order
 
 FLAT_DEPTH, MAX_DEPTH = 80, 100
 """A value at the first depth becomes a list of pieces, which end at the second. jq 1.6 parses 128 levels."""

@@ -16,7 +16,7 @@ from zoneinfo import ZoneInfo
 import msgspec
 from msgspec.msgpack import Decoder
 
-from pyraft_lite.objects.codec.forms import MismatchError
+from pyraft_lite.objects.codec.calls.forms import MismatchError
 from pyraft_lite.objects.codec.records import fields_of
 from pyraft_lite.objects.codec.standard import unfrozen
 

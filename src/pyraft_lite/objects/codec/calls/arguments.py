@@ -3,7 +3,7 @@
 - *Legacy*: an array that msgspec decodes by the annotations. Clients up to 0.11 send it.
 - *Compatible*: the same, with a 32-bit length, by which the caller asks for an exact response. Nodes up to 0.11 do not
   notice the difference. Clients send it if the values have only classes of MessagePack.
-- *Exact*: a map whose only value is an array as ``packing`` writes it. The log has it from cluster version 4 on.
+- *Exact*: a map whose only value is an array as ``encoder`` writes it. The log has it from cluster version 4 on.
 """
 
 import re
@@ -17,13 +17,13 @@ from typing import Any
 import msgpack
 import msgspec
 
-from pyraft_lite.objects.codec import conversions
-from pyraft_lite.objects.codec.annotations import Schema
-from pyraft_lite.objects.codec.canonical import encode_canonical
-from pyraft_lite.objects.codec.forms import MAX_DEPTH, MismatchError, Shape
-from pyraft_lite.objects.codec.large import decode_briefly
-from pyraft_lite.objects.codec.packing import Packer, PostInitNeededError, encode_scalars
-from pyraft_lite.objects.codec.unpacking import LegacyUnpacker, Unpacker
+from pyraft_lite.objects.codec.calls import conversions
+from pyraft_lite.objects.codec.calls.annotations import Schema
+from pyraft_lite.objects.codec.calls.canonical import encode_canonical
+from pyraft_lite.objects.codec.calls.decoder import CallDecoder, PlainDecoder
+from pyraft_lite.objects.codec.calls.encoder import CallEncoder, PostInitNeededError, encode_scalars
+from pyraft_lite.objects.codec.calls.forms import MAX_DEPTH, MismatchError, Shape
+from pyraft_lite.objects.codec.calls.large import decode_briefly
 
 UNDECODABLE = "cannot decode the arguments"
 """Starts the error for malformed exact arguments. Any other rejection of their format comes from a node up to 0.11."""
@@ -93,13 +93,13 @@ class Arguments:
             return self._head, ""
         if (scalars := encode_scalars(self.schema, values)) is not None:
             return self._head + scalars, ""
-        packer = Packer(self.schema)
+        encoder = CallEncoder(self.schema)
         try:
-            items = packer.encode(values)
+            items = encoder.encode(values)
         except PostInitNeededError as error:
-            packer.check_remade(error, values, lambda: self.decode(_to_compatible(values)).values())
+            encoder.check_remade(error, values, lambda: self.decode(_to_compatible(values)).values())
             return _to_compatible(values), error.warning(self.names)
-        return _join(items, exact=self.is_new or self._has_renames or not packer.is_plain), packer.warning
+        return _join(items, exact=self.is_new or self._has_renames or not encoder.is_plain), encoder.warning
 
     def decode(self, data: bytes) -> dict[str, Any]:
         """Returns the arguments by name.
@@ -111,8 +111,8 @@ class Arguments:
         if not self.names and data == self._head:
             return {}
         if is_exact(data) or self._legacy is None or self._has_renames:
-            unpacker = (Unpacker if is_exact(data) else LegacyUnpacker)(self.schema.shape, self.schema.classes)
-            found = dict(zip(self.names, _unpack(unpacker, data), strict=False))
+            decoder = (CallDecoder if is_exact(data) else PlainDecoder)(self.schema.shape, self.schema.classes)
+            found = dict(zip(self.names, _unpack(decoder, data), strict=False))
             return found | {name: deepcopy(self._defaults[name]) for name in self.names[len(found) :]}
         try:
             return msgspec.structs.asdict(decode_briefly(self._legacy.decode, data))
@@ -126,11 +126,11 @@ class Arguments:
         """Returns exact arguments with the defaults that would differ between nodes, such as those of ``uuid4``."""
         if not self.schema.classes:
             return data
-        unpacker = Unpacker(self.schema.shape, self.schema.classes)
-        values = _unpack(unpacker, data)
-        if not unpacker.has_defaults:
+        decoder = CallDecoder(self.schema.shape, self.schema.classes)
+        values = _unpack(decoder, data)
+        if not decoder.has_defaults:
             return data
-        first, second = (Packer(self.schema).encode(each) for each in (values, _unpack(unpacker, data)))
+        first, second = (CallEncoder(self.schema).encode(each) for each in (values, _unpack(decoder, data)))
         return data if first == second else _join(first, exact=True)
 
     def check_against(self, shape: Shape, data: bytes) -> None:
@@ -141,18 +141,18 @@ class Arguments:
         """
         if not is_exact(data):
             values = [*self.decode(data).values()][: len(split(data))]
-            data = _join(Packer(self.schema, attributes=False).encode(values), exact=True)
-        _unpack(Unpacker(shape), data)
+            data = _join(CallEncoder(self.schema, attributes=False).encode(values), exact=True)
+        _unpack(CallDecoder(shape), data)
 
     def to_compatible(self, data: bytes) -> bytes | None:
         """Returns exact arguments in the compatible format; None if they would not arrive equal."""
         if self._legacy is None:
             return None
         with suppress(Exception):  # Decoding runs the program's ``__post_init__``.
-            values = _unpack(Unpacker(self.schema.shape, self.schema.classes), data)
+            values = _unpack(CallDecoder(self.schema.shape, self.schema.classes), data)
             compatible = _to_compatible(values)
-            packer = Packer(self.schema, details=False)
-            if packer.encode([*self.decode(compatible).values()][: len(values)]) == packer.encode(values):
+            encoder = CallEncoder(self.schema, details=False)
+            if encoder.encode([*self.decode(compatible).values()][: len(values)]) == encoder.encode(values):
                 return compatible
         return None
 
@@ -162,9 +162,9 @@ class Arguments:
         if count <= self.schema.shape.required:
             return None
         values = [*self.decode(data).values()][:count]
-        packer = Packer(self.schema, attributes=False)
+        encoder = CallEncoder(self.schema, attributes=False)
         with suppress(MismatchError):
-            if packer.encode(values) == packer.encode([*values[:-1], self._defaults[self.names[count - 1]]]):
+            if encoder.encode(values) == encoder.encode([*values[:-1], self._defaults[self.names[count - 1]]]):
                 return _join([*map(bytes, items[:-1])], exact=is_exact(data))
         return None
 
@@ -175,9 +175,9 @@ class Arguments:
         return encode_canonical(self.schema, values, defaults, attributes=is_exact(data))
 
 
-def _unpack(unpacker: Unpacker, data: bytes) -> list[Any]:
+def _unpack(decoder: CallDecoder, data: bytes) -> list[Any]:
     try:
-        return decode_briefly(unpacker.decode, data.removeprefix(_EXACT))
+        return decode_briefly(decoder.decode, data.removeprefix(_EXACT))
     except MismatchError:
         raise
     except Exception as error:

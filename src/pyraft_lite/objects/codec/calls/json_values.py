@@ -13,9 +13,9 @@ from typing import Annotated, Any, NotRequired, Required, Union, get_args, get_o
 
 import msgspec
 
-from pyraft_lite.objects.codec import conversions
-from pyraft_lite.objects.codec.annotations import Schema
-from pyraft_lite.objects.codec.forms import OWN, Form, MismatchError
+from pyraft_lite.objects.codec.calls import conversions
+from pyraft_lite.objects.codec.calls.annotations import Schema
+from pyraft_lite.objects.codec.calls.forms import OWN, Form, MismatchError
 from pyraft_lite.objects.codec.standard import CLASSES, MAPPINGS, SEQUENCES, TEXTS
 
 _write = msgspec.json.Encoder(decimal_format="number").encode

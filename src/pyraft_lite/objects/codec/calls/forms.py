@@ -9,8 +9,8 @@ from typing import Any, cast
 
 import msgspec
 
-from pyraft_lite.objects.codec.encoder import can_pack
 from pyraft_lite.objects.codec.standard import CLASSES, LEAVES, MAPPINGS, NAMES, SCALARS, SEQUENCES
+from pyraft_lite.objects.codec.state.encoder import can_pack
 
 MAX_DEPTH = 100
 """Levels of containers and records in a value."""

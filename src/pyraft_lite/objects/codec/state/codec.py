@@ -11,9 +11,9 @@ import msgspec
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.codec.classes import Lost, Names, home_of
-from pyraft_lite.objects.codec.decoder import Decoder
-from pyraft_lite.objects.codec.encoder import Encoder, find_path
 from pyraft_lite.objects.codec.records import attributes_of, fields_of, post_init_name, post_init_of
+from pyraft_lite.objects.codec.state.decoder import Decoder
+from pyraft_lite.objects.codec.state.encoder import Encoder, find_path
 
 logger = logging.getLogger("node")
 

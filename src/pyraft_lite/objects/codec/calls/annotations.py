@@ -14,7 +14,7 @@ from pathlib import Path, PosixPath, PurePath, PurePosixPath
 from types import UnionType
 from typing import Any, get_args, get_origin
 
-from pyraft_lite.objects.codec.forms import ANY, DATA, OWN, Form, Layout, Option, Shape
+from pyraft_lite.objects.codec.calls.forms import ANY, DATA, OWN, Form, Layout, Option, Shape
 from pyraft_lite.objects.codec.hints import hints_of
 from pyraft_lite.objects.codec.records import changes_of, fields_of, is_model, is_record
 from pyraft_lite.objects.codec.standard import MAPPINGS, NAMES, SCALARS, SEQUENCES, TEXTS, unfrozen

@@ -18,11 +18,10 @@ from typing import Any, cast
 import msgspec
 from msgspec.msgpack import Ext
 
-from pyraft_lite.objects.codec.annotations import Schema
-from pyraft_lite.objects.codec.conversions import convert, reject_key, to_base, to_portable
-from pyraft_lite.objects.codec.encoder import are_scalars, can_pack, in_order
-from pyraft_lite.objects.codec.forms import ANY, MAX_DEPTH, OPEN, Form, Layout, MismatchError, Option
-from pyraft_lite.objects.codec.large import MANY, without_collections
+from pyraft_lite.objects.codec.calls.annotations import Schema
+from pyraft_lite.objects.codec.calls.conversions import convert, reject_key, to_base, to_portable
+from pyraft_lite.objects.codec.calls.forms import ANY, MAX_DEPTH, OPEN, Form, Layout, MismatchError, Option
+from pyraft_lite.objects.codec.calls.large import MANY, without_collections
 from pyraft_lite.objects.codec.records import (
     MODEL_SLOTS,
     attributes_of,
@@ -34,6 +33,7 @@ from pyraft_lite.objects.codec.records import (
     post_init_of,
 )
 from pyraft_lite.objects.codec.standard import CLASSES, FACTORIES, LEAVES, MAPPINGS, NAMES, SCALARS, SEQUENCES
+from pyraft_lite.objects.codec.state.encoder import are_scalars, can_pack, in_order
 
 _encode = msgspec.msgpack.Encoder().encode
 _CONTAINERS = list, tuple, dict, set, frozenset, deque
@@ -50,7 +50,7 @@ class PostInitNeededError(MismatchError):
         return f"only the fields are sent, and {self._method} runs again, because of {self.describe(names)}"
 
 
-class Packer:
+class CallEncoder:
     """Encodes the values of one call or one result.
 
     Args:
@@ -99,9 +99,9 @@ class Packer:
 
     def check_remade(self, error: PostInitNeededError, values: Sequence[Any], remake: Callable[[], Any]) -> None:
         """Raises ``error`` unless all fields survive ``remake``: the legacy encoding, which runs ``__post_init__``."""
-        packer = Packer(self._schema, details=False, attributes=False, narrow=self._may_narrow)
+        encoder = CallEncoder(self._schema, details=False, attributes=False, narrow=self._may_narrow)
         with suppress(Exception):  # Also those of the program.
-            if packer.encode(remake()) == packer.encode(values):
+            if encoder.encode(remake()) == encoder.encode(values):
                 return
         raise error
 
@@ -312,7 +312,7 @@ class Packer:
     def _any(self, value: Any, depth: int, *, is_key: bool = False) -> Any:
         """Encodes a value without an annotation. Only the classes of MessagePack arrive."""
         with suppress(MismatchError):
-            trial = Packer(self._schema)
+            trial = CallEncoder(self._schema)
             packed = trial._pack(OPEN, value, depth)
             if trial.is_plain:
                 return self._pack(OPEN, value, depth) if self._is_careful else packed
@@ -331,7 +331,7 @@ class Packer:
 
 
 def encode_scalars(schema: Schema, values: Sequence[Any]) -> bytes | None:
-    """Encodes the most common values faster than a :class:`Packer`; None unless all are scalars that fit."""
+    """Encodes the most common values faster than a :class:`CallEncoder`; None unless all are scalars that fit."""
     if not all(map(contains, schema.scalars, map(type, values))):
         return None
     try:

@@ -1,0 +1,1 @@
+"""Encodes arguments and results, and checks them against the annotations of their method."""
