@@ -222,8 +222,8 @@ class Encoder:
         ``map`` counts in C, where an unshared value has two references: the container's, and its own. A debugger can
         only add more, and then the value is remembered.
         """
-        for references, value in zip(map(getrefcount, values), values, strict=True):
-            self._unshared = value if references == 2 else None
+        for references, value in _with_counts(values):
+            self._unshared = value if references == 2 and _CAN_TRUST_COUNTS else None
             yield self._encode(value)
 
     def _dict(self, value: dict[Any, Any]) -> Any:
@@ -481,6 +481,14 @@ def _text_of(value: Any, levels: int = 3) -> str:
     texts = [_text_of(each, levels - 1) for each in parts] if levels else []
     return f"{kind.__name__}{sorted(texts) if isinstance(value, frozenset) else texts}"
 
+
+def _with_counts(values: Iterable[Any]) -> Iterator[tuple[int, Any]]:
+    return zip(map(getrefcount, values), values, strict=True)
+
+
+_PROBES: list[Iterable[object]] = [[[], *[[]] * 2], dict(enumerate([[], *[[]] * 2])).values()]  # Unshared, then shared.
+_CAN_TRUST_COUNTS = all([count == 2 for count, _ in _with_counts(each)] == [True, False, False] for each in _PROBES)
+"""Whether this interpreter counts references as ``_encode_items`` expects. Otherwise every object is remembered."""
 
 _LONGEST_PATH = 200
 
