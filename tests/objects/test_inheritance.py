@@ -252,7 +252,7 @@ async def test_only_nodes_may_call_the_internal_methods_under_any_name(tmp_path)
 
 
 def test_all_names_share_the_limit_of_watches(monkeypatch):
-    monkeypatch.setattr(serving, "MAX_WATCHERS", 1)
+    monkeypatch.setattr(serving, "MAX_WATCHES", 1)
 
     async def story(world):
         await world.form()

@@ -1,10 +1,12 @@
 """Decides which connections of a server stay open."""
 
-import asyncio
 from resource import RLIM_INFINITY, RLIMIT_NOFILE, getrlimit
-from typing import Any, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING
 
 from grpc_lite.server.admission import CallLimit
+
+if TYPE_CHECKING:
+    from grpc_lite.server.server import AcceptedConnection
 
 MAX_FILES = 16 * 1024
 """Open files of a process with as many connections as a server accepts."""
@@ -26,25 +28,7 @@ def client_limit(connections: int) -> int:
     return connections * 3 // 4
 
 
-class Occupant(Protocol):
-    """A connection.
-
-    Attributes:
-        closed: Done when the connection has ended.
-        places: Where the connection has a place; None if it is a newcomer.
-    """
-
-    closed: "asyncio.Future[None]"
-    places: "Places[Any] | None"
-
-    def abort(self) -> None: ...
-    def go_away(self) -> None: ...
-
-
-C = TypeVar("C", bound=Occupant)
-
-
-class Places(CallLimit, Generic[C]):
+class Places(CallLimit):
     """Counts the connections of one kind, which stay open. If there are too many, one without calls has to leave.
 
     Attributes:
@@ -53,10 +37,10 @@ class Places(CallLimit, Generic[C]):
 
     def __init__(self, kind: str, most: int) -> None:
         super().__init__(f"{kind} with calls", most)
-        self.idle: dict[C, None] = {}
+        self.idle: dict[AcceptedConnection, None] = {}
 
 
-class Connections(Generic[C]):
+class Connections:
     """The open connections of a server.
 
     A connection is a newcomer until a call gives it a place: that of a client, or a reserved one, which no client can
@@ -73,13 +57,13 @@ class Connections(Generic[C]):
     """
 
     def __init__(self, most: int) -> None:
-        self.all: dict[C, None] = {}
-        self.clients = Places[C]("connections of clients", client_limit(most))
-        self.reserved = Places[C]("connections of nodes and administrators", max(most // 8, 1))
+        self.all: dict[AcceptedConnection, None] = {}
+        self.clients = Places("connections of clients", client_limit(most))
+        self.reserved = Places("connections of nodes and administrators", max(most // 8, 1))
         self._most = most
-        self._newcomers: dict[C, None] = {}
+        self._newcomers: dict[AcceptedConnection, None] = {}
 
-    def add(self, connection: C) -> bool:
+    def add(self, connection: "AcceptedConnection") -> bool:
         """Adds a newcomer. Returns False if the oldest one had to end."""
         self.all[connection] = None
         self._newcomers[connection] = None
@@ -91,7 +75,7 @@ class Connections(Generic[C]):
         oldest.abort()
         return False
 
-    def give_place(self, connection: C, places: Places[C]) -> bool:
+    def give_place(self, connection: "AcceptedConnection", places: Places) -> bool:
         """Gives a connection that begins a call one of the places. Returns False if all others have calls, too."""
         if places.is_reached:
             if not places.idle:
@@ -106,13 +90,13 @@ class Connections(Generic[C]):
         places.in_flight += 1
         return True
 
-    def _take_place(self, connection: C) -> None:
+    def _take_place(self, connection: "AcceptedConnection") -> None:
         if connection.places is not None:
             connection.places.in_flight -= 1
             connection.places.idle.pop(connection, None)
             connection.places = None
 
-    def _remove(self, connection: C) -> None:
+    def _remove(self, connection: "AcceptedConnection") -> None:
         self.all.pop(connection, None)
         self._newcomers.pop(connection, None)
         self._take_place(connection)

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Iterable, Sequence
 from math import inf
-from typing import Any, NoReturn, Protocol
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import grpc
 
@@ -16,6 +16,9 @@ from grpc_lite.server.methods import RequestHeaders, ServerMethod
 from grpc_lite.server.requests import Requests, wake
 from grpc_lite.status import encode_status
 
+if TYPE_CHECKING:
+    from grpc_lite.server.server import AcceptedConnection
+
 MAX_UNSENT = 64 * 1024
 """Bytes of a stream that may be queued for a slow client. Above this limit, the servicer waits."""
 
@@ -24,18 +27,6 @@ MAX_METADATA = 8 * 1024
 
 _OK_TRAILERS = encode_literally(encode_status(grpc.StatusCode.OK, ""))
 _HEADERS = encode_literally(((b":status", b"200"), *RESPONSE_HEADERS))
-
-
-class ClientConnection(Protocol):
-    """The connection of a call, as the call sees it."""
-
-    names: frozenset[str]
-    calls: int
-    tasks: int
-
-    def flush(self) -> None: ...
-    def flush_soon(self) -> None: ...
-    def call_ended(self, call: Any, /) -> None: ...
 
 
 class ServicerContext:
@@ -59,7 +50,7 @@ class ServicerContext:
     _drained: asyncio.Future[None] | None = None
 
     def __init__(
-        self, method: ServerMethod, headers: RequestHeaders, stream: Stream, connection: ClientConnection
+        self, method: ServerMethod, headers: RequestHeaders, stream: Stream, connection: "AcceptedConnection"
     ) -> None:
         self.deadline = inf if headers.timeout is None else system.monotonic() + headers.timeout
         self.method = method

@@ -137,7 +137,7 @@ class StateThread:
         self._began, self._is_awaited = system.monotonic(), self._waited < PATIENCE
         if (outcome := self._hand_over((function, arguments))) is not None:
             self._waited += system.monotonic() - self._began
-            _resolve(future, *outcome)
+            resolve(future, *outcome)
             return future
         self._running, self._is_awaited = future, False
         self._loop.call_soon(self._collect)  # The thread may have finished while it still seemed to be awaited.
@@ -155,7 +155,7 @@ class StateThread:
     def _collect(self) -> None:
         self._waited = 0.0
         if self._running is not None and not self._outcomes.empty():
-            _resolve(self._running, *self._outcomes.get())
+            resolve(self._running, *self._outcomes.get())
             switch_interval.restore(self)
             self.is_rejecting, self._began = False, system.monotonic()
             self._loop.call_soon(self._end_turn)  # After the caller has resumed.
@@ -197,7 +197,8 @@ def outcome_of(job: Job) -> Outcome:
         return None, error
 
 
-def _resolve(future: asyncio.Future[Any], result: object, failure: BaseException | None) -> None:
+def resolve(future: asyncio.Future[Any], result: object, failure: BaseException | None) -> None:
+    """Gives a future the outcome of a job, unless its caller was cancelled."""
     if future.cancelled():
         return
     if failure is None:

@@ -20,11 +20,10 @@ from pyraft_lite.objects.codec.calls.json_values import canonical, parse
 from pyraft_lite.objects.messages import KEY_REUSED, KEYS_FULL, KeyedCommand, decode_response
 from pyraft_lite.objects.server.json_methods import JsonMethod
 from pyraft_lite.objects.server.service import ObjectService
+from pyraft_lite.objects.server.watching import MAX_WATCHES
 from pyraft_lite.pb import raft_calls_pb2 as pb
 from pyraft_lite.pb.raft_calls_pb2_grpc import CallsStub, add_CallsServicer_to_server
 from pyraft_lite.runtime import Raft, State
-
-MAX_WATCHES = 10_000
 
 MAX_THREADS = 2
 """Validators that run at a time. Snapshots and name lookups need the other threads of the executor."""

@@ -28,6 +28,7 @@ from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.objects.server.service import ObjectService, add_to_server
 from pyraft_lite.objects.server.stuck import relieve_when_stuck
 from pyraft_lite.objects.server.timers import run_timers
+from pyraft_lite.objects.server.watching import MAX_WATCHES
 from pyraft_lite.runtime import State
 from pyraft_lite.runtime.api import Application
 
@@ -35,9 +36,6 @@ logger = logging.getLogger("node")
 
 _TIMEOUT = 5.0
 """Seconds until an attempt to reach the leader fails, and the log says why."""
-
-MAX_WATCHERS = 10_000
-"""Most queries that clients of a node watch at a time."""
 
 _PAUSE = 0.5
 """Seconds between two attempts to join a cluster."""
@@ -72,7 +70,7 @@ async def serving(
         service = ObjectService(node.raft, machine, guard)
         name, *aliases = service_names(kind)
         add, internal = partial(add_to_server, kind), ["Announce", "Compare", "State"]
-        node.add_service(name, service, add, streams=MAX_WATCHERS, peers_only=internal, aliases=aliases)
+        node.add_service(name, service, add, streams=MAX_WATCHES, peers_only=internal, aliases=aliases)
         add_json_service(node, kind, service)
         add_inspect_service(node, kind, machine)
         node.raft.application = Application(

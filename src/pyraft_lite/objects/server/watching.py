@@ -19,6 +19,9 @@ from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.runtime import Raft
 from pyraft_lite.runtime.fsm_runner import TURN_TIME
 
+MAX_WATCHES = 10_000
+"""Most queries that the clients of one service of a node watch at a time."""
+
 PAUSES = 9
 """How much longer than the queries took the node waits before it runs them again, while commands keep coming."""
 

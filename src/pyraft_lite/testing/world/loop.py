@@ -8,6 +8,8 @@ from heapq import heappush
 from random import Random
 from typing import Any
 
+from pyraft_lite.runtime.state_thread import outcome_of, resolve
+
 START = 1_700_000_000.0
 """The Unix time at which a simulation begins."""
 
@@ -160,16 +162,8 @@ class SimulatedLoop(asyncio.BaseEventLoop):
         future = self.create_future()
 
         def run() -> None:
-            result, failure = None, None
-            try:
-                result = func(*args)
-            except BaseException as error:
-                failure = error
-            self.call_later(self.delay(THREAD_DELAY), finish, result, failure)
-
-        def finish(result: object, failure: BaseException | None) -> None:
-            if not future.done():
-                future.set_result(result) if failure is None else future.set_exception(failure)
+            outcome = outcome_of((func, args))
+            self.call_later(self.delay(THREAD_DELAY), resolve, future, *outcome)
 
         self.call_later(self.delay(THREAD_DELAY), run)
         return future
