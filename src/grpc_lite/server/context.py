@@ -146,12 +146,12 @@ class ServicerContext:
         else:
             trailers = encode_literally(encode_status(code, self.details))
         trailers += self._trailing_metadata
+        if body:
+            if not self._has_started:
+                self._start()
+            self._stream.send_data(body)
         if self._has_started:
-            if body:
-                self._stream.send_data(body)
             self._stream.send_trailers(trailers)
-        elif body:
-            self._stream.send_response(_HEADERS + self._initial_metadata, body, trailers)
         else:
             self._stream.send_headers(_HEADERS + self._initial_metadata + trailers, ended=True)
         if self._connection.calls == 1:

@@ -90,26 +90,14 @@ def test_an_answer_arrives_in_order_and_ends_the_stream() -> None:
     assert not client.heard(h2.events.StreamReset)
 
 
-@pytest.mark.parametrize("size", [5, 20_000, WINDOW + 1])
-def test_a_whole_answer_is_sent_as_its_parts_would_be(size: int) -> None:
-    whole, parts = Server(), Server()
-    for server in (whole, parts):
-        server.hears(request(1))
-    whole.streams[1].send_response(OK, bytes(size), TRAILERS)
-    parts.streams[1].send_headers(OK)
-    parts.streams[1].send_data(bytes(size))
-    parts.streams[1].send_trailers(TRAILERS)
-    assert whole.hears() == parts.hears()
-    wider = [frame(WINDOW_UPDATE, 0, stream, number(WINDOW)) for stream in (0, 1)]
-    assert whole.hears(*wider) == parts.hears(*wider)
-    assert not whole.streams[1].unsent
-
-
 @pytest.mark.parametrize("size", [0, 4095])
 def test_a_client_with_a_small_header_table_understands_all_answers(size: int) -> None:
     client = Client({SettingCodes.HEADER_TABLE_SIZE: size})
     for _ in range(2):
-        client.open(ended=True).send_response(OK, b"hello", TRAILERS)
+        stream = client.open(ended=True)
+        stream.send_headers(OK)
+        stream.send_data(b"hello")
+        stream.send_trailers(TRAILERS)
         client.exchange()
     client.http.update_settings({SettingCodes.HEADER_TABLE_SIZE: 4096})
     client.exchange()
