@@ -16,6 +16,7 @@ from pyraft_lite.objects.client.threads import BlockingCalls
 from pyraft_lite.objects.client.waiting import wait_until
 from pyraft_lite.objects.errors import OutcomeUnknownError, UpgradeNeededError
 from pyraft_lite.objects.inheritance import hidden_methods
+from pyraft_lite.objects.keywords import Duration, to_seconds
 from pyraft_lite.objects.replicated import Replicated, command, idempotency_key, query
 from pyraft_lite.objects.start import serve
 
@@ -72,10 +73,11 @@ class Hold:
         LockLostError: The lock was lost while the block ran.
     """
 
-    def __init__(self, locks: Any, name: str, seconds: float = 30, timeout: float | None = None) -> None:
-        if not seconds > 0:
+    def __init__(self, locks: Any, name: str, seconds: Duration = 30, timeout: Duration | None = None) -> None:
+        if not (seconds := to_seconds(seconds)) > 0:
             raise ValueError(f"a lock cannot be held for {seconds} seconds: want a number above 0")
-        self._locks, self._name, self._seconds, self._timeout = locks, name, seconds, timeout
+        self._locks, self._name, self._seconds = locks, name, seconds
+        self._timeout = None if timeout is None else to_seconds(timeout)
         self._is_entered = self._is_lost = self._is_taken = False
         self._until = 0.0  # The lock is ours until this time of the event loop.
         self._cause: Exception | None = None  # Why the last renewal failed.
@@ -235,7 +237,7 @@ def _hidden_commands(kind: type) -> list[str]:
 
 
 class _NewHold(Protocol):
-    def __call__(self, name: str, seconds: float = 30, timeout: float | None = None) -> Hold: ...
+    def __call__(self, name: str, seconds: Duration = 30, timeout: Duration | None = None) -> Hold: ...
 
 
 class _HoldMethod:

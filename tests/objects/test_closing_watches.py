@@ -113,3 +113,38 @@ async def test_an_awaited_watch_raises_when_its_connection_is_closed(connection:
         await asyncio.sleep(0)
     with pytest.raises(RuntimeError, match="the connection to Counter is closed"):
         await asyncio.wait_for(waiting, WAIT_TIMEOUT)
+
+
+async def test_a_watch_survives_a_timeout(connection):
+    async with connection as counter:
+        results = counter.watch(Counter.read)
+        first = await anext(results)
+        for _ in range(2):
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(anext(results), 0.05)
+        await counter.add(1)
+        assert await asyncio.wait_for(anext(results), WAIT_TIMEOUT) == first + 1
+        await results.aclose()
+        assert await anext(results, "closed") == "closed"
+
+
+@pytest.mark.parametrize("how", ["close", "drop", "cancel"])
+async def test_a_watch_that_waits_releases_its_stream(how, address):
+    async with Counter.connect(address) as counter:
+        watches = [counter.watch(Counter.read)]
+        await anext(watches[0])
+        (stream,) = counter.__replicated_client__._watched.values()
+
+        async def consume():
+            async for _ in watches.pop():
+                pass
+
+        if how == "cancel":
+            task = asyncio.create_task(consume())  # It stays referenced, with its traceback.
+            await asyncio.sleep(0)
+            task.cancel()
+        else:
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(anext(watches[0]), 0.05)
+            await watches[0].aclose() if how == "close" else watches.clear()
+        assert (await asyncio.wait([stream._reading], timeout=WAIT_TIMEOUT))[0]

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 from pyraft_lite.objects.client.interface import Client
 from pyraft_lite.objects.client.proxy import make_proxy
 from pyraft_lite.objects.client.threads import AwaitedCalls, BlockingCalls, LoopThread
+from pyraft_lite.objects.keywords import Duration, to_seconds
 
 S = TypeVar("S")
 
@@ -104,29 +105,29 @@ class Connection(Generic[S]):
         client = self._client = self._new_client()
         return cast(type[S], make_proxy(self._kind, BlockingCalls(client, _shared)))
 
-    async def ready(self, timeout: float) -> None:
+    async def ready(self, timeout: Duration) -> None:
         """Waits until the cluster has a leader. Call it inside the ``async with`` block.
 
         Args:
-            timeout: How long to wait, in seconds.
+            timeout: How long to wait, in seconds or as a ``timedelta``.
 
         Raises:
             TimeoutError: No leader was found in time.
             RuntimeError: The connection is closed, or its embedded node has stopped.
         """
-        await self._wait(self._opened().ready(timeout))
+        await self._wait(self._opened().ready(to_seconds(timeout)))
 
-    def wait_ready(self, timeout: float) -> None:
+    def wait_ready(self, timeout: Duration) -> None:
         """Blocks until the cluster has a leader. Call it inside the ``with`` block, or after :meth:`open`.
 
         Args:
-            timeout: How long to wait, in seconds.
+            timeout: How long to wait, in seconds or as a ``timedelta``.
 
         Raises:
             TimeoutError: No leader was found in time.
             RuntimeError: The connection is closed, or its embedded node has stopped.
         """
-        (self._thread or _shared).run(self._opened().ready(timeout))
+        (self._thread or _shared).run(self._opened().ready(to_seconds(timeout)))
 
     def _opened(self) -> Client:
         if self._client is None:

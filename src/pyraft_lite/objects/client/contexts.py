@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 from uuid import UUID
 
+from pyraft_lite.objects.keywords import Duration, to_seconds
 from pyraft_lite.objects.messages import digest_of_key
 from pyraft_lite.objects.methods import Method
 
@@ -80,7 +81,7 @@ def key_for(method: Method, arguments: bytes) -> Key | None:
 
 
 @contextmanager
-def call_timeout(seconds: float) -> Iterator[None]:
+def call_timeout(seconds: Duration) -> Iterator[None]:
     """Overrides the connection's timeout for calls that start inside the ``with`` block.
 
     Example::
@@ -91,7 +92,7 @@ def call_timeout(seconds: float) -> Iterator[None]:
     Args:
         seconds: The timeout for each call, including its retries. 0 selects the connection's timeout.
     """
-    previous = CALL_TIMEOUT.set(seconds)
+    previous = CALL_TIMEOUT.set(to_seconds(seconds))
     try:
         yield
     finally:
@@ -129,4 +130,8 @@ def idempotency_key(key: str | int | UUID | None) -> Iterator[None]:
     finally:
         if block is not None:
             block.is_open = False
-        IDEMPOTENCY_KEY.reset(previous)
+        try:
+            IDEMPOTENCY_KEY.reset(previous)
+        except ValueError:
+            cause = "its block ran in different contexts, as in a FastAPI dependency that is not `async def`"
+            raise ValueError(f"the idempotency key had no effect, since {cause}: put it around the call") from None

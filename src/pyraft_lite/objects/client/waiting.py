@@ -1,4 +1,4 @@
-"""Waits until the result of a query satisfies a condition."""
+"""Waits for the next result of a query, or until the result satisfies a condition."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable
@@ -6,6 +6,38 @@ from contextlib import aclosing
 from typing import Any
 
 from pyraft_lite.objects.methods import Method
+
+
+class AsyncWatch(AsyncGenerator[Any, None]):
+    """Reads results in a task. A generator would finish for good when its caller gives up waiting."""
+
+    def __init__(self, results: AsyncGenerator[Any, None]) -> None:
+        self._results = results
+        self._next: asyncio.Future[Any] | None = None
+
+    async def asend(self, value: None = None) -> Any:
+        if (step := self._next) is None:
+            step = self._next = asyncio.ensure_future(anext(self._results))
+            step.add_done_callback(lambda done: done.cancelled() or done.exception())  # It may have no reader.
+        try:
+            await asyncio.wait([step])
+            self._next = None
+        finally:
+            del self  # The traceback of a cancelled task must not keep the watch running.
+        return step.result()
+
+    __anext__ = asend
+
+    async def athrow(self, *error: Any) -> Any:
+        if (step := self._next) is not None and step.cancel():
+            await asyncio.wait([step])
+        self._next = None
+        await self._results.aclose()
+        return await super().athrow(*error)
+
+    def __del__(self) -> None:
+        if self._next is not None and not self._next.get_loop().is_closed():
+            self._next.get_loop().call_soon_threadsafe(self._next.cancel)
 
 
 async def wait_until(results: AsyncGenerator[Any, None], condition: Callable[[Any], object]) -> Any:
