@@ -16,8 +16,8 @@ from pyraft_lite.testing import LocalCluster
 from tests.archives import unpack
 from tests.compat.till import Payment, Price, Till
 from tests.docs.walk_through import ROOT
-from tests.objects import diverging_shop
-from tests.objects.test_checks import verified_states
+from tests.objects.server.checks import diverging_shop
+from tests.objects.server.checks.test_checks import verified_states
 
 PATIENT = tuple(f"--{name}_timeout=2s" for name in ("heartbeat", "election", "leader_lease"))
 

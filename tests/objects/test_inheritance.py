@@ -35,7 +35,7 @@ from tests.objects.combined.app import App
 from tests.objects.combined.flags import Flags
 from tests.objects.combined.jobs import Jobs
 from tests.objects.harness import simulate_briefly
-from tests.objects.test_machine import snapshot_of
+from tests.objects.server.test_machine import snapshot_of
 from tests.objects.test_rolling_upgrade import upgrade
 from tests.sim.stories.harness import operate
 from tests.sizes import size

@@ -15,9 +15,9 @@ from pyraft_lite.objects.messages import ClusterVersion
 from pyraft_lite.objects.server import serving
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
-from tests.objects.test_idempotency import keyed
-from tests.objects.test_proxy import Audited
-from tests.objects.test_values import Payment, Price, Tip, echo_class
+from tests.objects.client.test_proxy import Audited
+from tests.objects.codec.calls.test_encoder import Payment, Price, Tip, echo_class
+from tests.objects.server.test_idempotency import keyed
 from tests.sim.stories.harness import elected, operate, remove
 from tests.sizes import size
 

@@ -18,7 +18,7 @@ from pyraft_lite.objects.messages import RESPONSE_DROPPED, SESSION_ENDED, Cluste
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.objects.server.sessions import MAX_RESPONSE_BYTES
 from pyraft_lite.testing import LocalCluster
-from tests.objects.test_machine import Account, Log
+from tests.objects.server.test_machine import Account, Log
 
 
 @dataclass

@@ -22,8 +22,8 @@ from pyraft_lite.objects.methods import Method, methods_of
 from pyraft_lite.objects.server import idempotency
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.testing import LocalCluster
-from tests.objects.test_machine import Log, snapshot_of
-from tests.objects.test_values import echo_class
+from tests.objects.codec.calls.test_encoder import echo_class
+from tests.objects.server.test_machine import Log, snapshot_of
 from tests.sizes import size
 
 
@@ -171,7 +171,7 @@ def test_a_lock_ignores_the_key_of_its_block(connection):
 def test_a_key_outlives_its_process_and_the_order_of_sets(cluster):
     program = f"""
 import os
-from tests.objects.test_idempotency import *
+from tests.objects.server.test_idempotency import *
 till, tags = Till.connect({cluster.addresses!r}).open(), set("abcdefgh")
 print(keyed("basket", till.buy, Basket(tags=tags, amounts=dict.fromkeys(tags, 1))), flush=True)
 os._exit(0)"""

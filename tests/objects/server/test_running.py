@@ -25,7 +25,7 @@ from pyraft_lite.objects.server import watchdog
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.objects.server.watchdog import Watchdog
 from pyraft_lite.testing.processes import free_ports
-from tests.objects.test_machine import Log
+from tests.objects.server.test_machine import Log
 
 
 def spin(_=None):

@@ -26,9 +26,9 @@ from typing_extensions import TypedDict  # pydantic rejects that of Python 3.11.
 from pyraft_lite.objects.codec.calls.forms import Shape
 from pyraft_lite.objects.methods import methods_of
 from pyraft_lite.objects.server.machine import ObjectMachine
-from tests.objects.test_machine import Log
-from tests.objects.test_state import restored
-from tests.objects.test_values import echo_class
+from tests.objects.codec.calls.test_encoder import echo_class
+from tests.objects.codec.state.test_codec import restored
+from tests.objects.server.test_machine import Log
 from tests.sizes import size
 
 

@@ -31,8 +31,20 @@ from pyraft_lite.objects.codec.state import digests
 from pyraft_lite.objects.codec.state.codec import StateCodec
 from pyraft_lite.objects.codec.state.digests import BUDGET, Round, Slice, choose_share, compare
 from tests.isolation import in_quiet_process
-from tests.objects.test_any_value import LEAVES, Generator
-from tests.objects.test_state import Animal, Bag, Cents, Dog, Frozen, Person, Place, Slotted, Stack, Struct, Visits
+from tests.objects.codec.state.test_codec import (
+    Animal,
+    Bag,
+    Cents,
+    Dog,
+    Frozen,
+    Person,
+    Place,
+    Slotted,
+    Stack,
+    Struct,
+    Visits,
+)
+from tests.objects.codec.test_any_value import LEAVES, Generator
 from tests.sizes import size
 
 T = TypeVar("T")
@@ -336,8 +348,8 @@ def all_slices():
 
 
 def test_a_process_with_a_different_hash_seed_agrees():
-    program = "from tests.objects.test_digests import *; sys.stdout.buffer.write(all_slices())"
-    root, environment = Path(__file__).parents[2], os.environ | {"PYTHONHASHSEED": "48"}
+    program = "from tests.objects.codec.state.test_digests import *; sys.stdout.buffer.write(all_slices())"
+    root, environment = Path(__file__).parents[4], os.environ | {"PYTHONHASHSEED": "48"}
     assert subprocess.check_output([sys.executable, "-c", program], cwd=root, env=environment) == all_slices()
 
 

@@ -11,7 +11,7 @@ import pytest
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.messages import ClusterVersion
 from pyraft_lite.objects.server.machine import ObjectMachine
-from tests.objects.test_new_versions import TASK, declare
+from tests.objects.codec.state.test_decoder import TASK, declare
 from tests.sizes import size
 
 IMPORTS = """
@@ -250,6 +250,6 @@ def marked_snapshot():
 
 
 def test_the_marks_do_not_depend_on_the_hash_seed():
-    code = "from tests.objects.test_rollback import *; sys.stdout.buffer.write(marked_snapshot())"
+    code = "from tests.objects.codec.state.test_rollback import *; sys.stdout.buffer.write(marked_snapshot())"
     environment = os.environ | {"PYTHONHASHSEED": "48"}
     assert subprocess.check_output([sys.executable, "-c", code], env=environment) == marked_snapshot()

@@ -3,8 +3,8 @@
 import pytest
 
 from pyraft_lite.objects.server.filled import UNSEEN, without_others
-from tests.objects.test_new_versions import TASK
-from tests.objects.test_rollback import HEADS, _module, run, save, start, with_jobs  # noqa: F401
+from tests.objects.codec.state.test_decoder import TASK
+from tests.objects.codec.state.test_rollback import HEADS, _module, run, save, start, with_jobs  # noqa: F401
 
 PLAIN = (
     "class Task(Replicated):\n    def __init__(self):\n        self.kept = None\n        self.log_file = sys.stderr\n"

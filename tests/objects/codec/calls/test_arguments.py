@@ -14,7 +14,7 @@ import pytest
 
 from pyraft_lite import Replicated, command
 from pyraft_lite.objects.server.machine import ObjectMachine
-from tests.objects.test_machine import Log
+from tests.objects.server.test_machine import Log
 
 
 class Kind(Enum):

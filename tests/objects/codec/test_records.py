@@ -16,10 +16,10 @@ from pydantic import AwareDatetime, BaseModel, Field, HttpUrl, JsonValue, Privat
 from pyraft_lite import UpgradeNeededError
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.server.machine import ObjectMachine
-from tests.objects.test_machine import Log
-from tests.objects.test_new_versions import TASK, upgrade  # noqa: F401
-from tests.objects.test_state import restored
-from tests.objects.test_values import echo_class, rejection
+from tests.objects.codec.calls.test_encoder import echo_class, rejection
+from tests.objects.codec.state.test_codec import restored
+from tests.objects.codec.state.test_decoder import TASK, upgrade  # noqa: F401
+from tests.objects.server.test_machine import Log
 
 T = TypeVar("T")
 

@@ -10,7 +10,7 @@ from pyraft_lite import idempotency_key
 from pyraft_lite.testing.processes import free_ports
 from tests.docs.walk_through import ROOT
 from tests.e2e.test_http import get, get_metrics
-from tests.objects.test_waiting import Tank
+from tests.objects.client.test_waiting import Tank
 from tests.programs import run_program
 
 

@@ -21,7 +21,7 @@ from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from tests.admin.test_entrance import from_outside
 from tests.certificates import Authority
 from tests.e2e.harness import Cluster
-from tests.objects.json_theatre import Theatre
+from tests.objects.server.json_theatre import Theatre
 
 
 @pytest.fixture(scope="module")

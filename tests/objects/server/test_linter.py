@@ -30,7 +30,7 @@ from pyraft_lite import Replicated, command, query
 from pyraft_lite.objects.server.linter import FIRST_CALLS, Linter
 from pyraft_lite.objects.server.machine import ObjectMachine
 from tests.objects.harness import simulate_briefly
-from tests.objects.test_machine import Log
+from tests.objects.server.test_machine import Log
 from tests.sizes import size
 
 

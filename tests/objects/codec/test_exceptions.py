@@ -19,9 +19,9 @@ from pyraft_lite.objects.codec.exceptions import unpack_exception
 from pyraft_lite.objects.messages import decode_response
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.objects.server.running import encode_error
-from tests.objects import http_errors
-from tests.objects.test_machine import Log
-from tests.objects.test_values import Payment
+from tests.objects.codec import http_errors
+from tests.objects.codec.calls.test_encoder import Payment
+from tests.objects.server.test_machine import Log
 
 
 class SoldOutError(LookupError):

@@ -13,7 +13,7 @@ import pytest
 from pyraft_lite import Replicated
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.server.machine import ObjectMachine
-from tests.objects.test_state import machine_with, restored
+from tests.objects.codec.state.test_codec import machine_with, restored
 
 
 def versions(body: str) -> type:

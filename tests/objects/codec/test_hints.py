@@ -11,7 +11,7 @@ import pytest
 
 from pyraft_lite import Replicated, command
 from pyraft_lite.objects.server.machine import ObjectMachine
-from tests.objects.test_machine import Log, snapshot_of
+from tests.objects.server.test_machine import Log, snapshot_of
 
 K = TypeVar("K")
 V = TypeVar("V")
