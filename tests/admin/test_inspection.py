@@ -30,7 +30,7 @@ from tests.admin.test_backup import run
 from tests.admin.test_entrance import from_outside
 from tests.certificates import Authority
 from tests.e2e.harness import STEADY, Cluster
-from tests.sim.stories.harness import changed
+from tests.support.sim.harness import changed
 
 
 @dataclass

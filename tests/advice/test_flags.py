@@ -13,9 +13,9 @@ from pyraft_lite.admin.status_table import ask_all
 from pyraft_lite.objects.server.command_line import read_arguments
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
 from pyraft_lite.testing.simulation import play
-from tests.sim.stories import depot_harness
-from tests.sim.stories.harness import changed
-from tests.sim.stories.test_backups import NODE, add, back_up, wipe
+from tests.stories.test_backups import NODE, add, back_up, wipe
+from tests.support.sim import depot_harness
+from tests.support.sim.harness import changed
 
 
 def start(machine, **flags):

@@ -7,7 +7,7 @@ from pathlib import Path
 from pyraft_lite.admin.raftadmin import SERVICE, command_name
 from tests.admin import test_backup, test_no_effect, test_raftadmin
 from tests.advice import test_commands
-from tests.sim.stories import test_moves
+from tests.stories import test_moves
 
 SOURCES = Path(__file__).parents[2] / "src"
 

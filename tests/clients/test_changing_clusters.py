@@ -4,7 +4,7 @@ from pyraft_lite.clients.leader_channel import LeaderChannel
 from pyraft_lite.testing.world.cluster import World
 from raftexample.pb.example_pb2 import AddWordRequest
 from raftexample.pb.example_pb2_grpc import ExampleStub
-from tests.sim.stories.harness import add_voter, elected, get_words, operate, play_tracker, remove, tracker
+from tests.support.sim.harness import add_voter, elected, get_words, operate, play_tracker, remove, tracker
 
 
 async def add(client: LeaderChannel, word: str) -> None:

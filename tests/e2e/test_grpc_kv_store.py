@@ -14,7 +14,7 @@ from pyraft_lite.testing.processes import LocalNode
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
 from scripts.example_cluster import ExampleCluster
-from tests.sim.stories.harness import elected, operate, program
+from tests.support.sim.harness import elected, operate, program
 
 
 class KeyValueCluster(ExampleCluster):

@@ -7,7 +7,7 @@ import pytest
 from grpc_lite.client.channel import Channel
 from pyraft_lite.pb import raft_admin_pb2 as pb
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
-from tests.sim.stories.harness import elected, members, play_tracker, tracker
+from tests.support.sim.harness import elected, members, play_tracker, tracker
 
 BOOTSTRAP = tracker(bootstrap=True, peers=())
 EMPTY = tracker(peers=())

@@ -37,8 +37,8 @@ from tests.objects.combined.jobs import Jobs
 from tests.objects.harness import simulate_briefly
 from tests.objects.server.test_machine import snapshot_of
 from tests.objects.test_rolling_upgrade import upgrade
-from tests.sim.stories.harness import operate
 from tests.sizes import size
+from tests.support.sim.harness import operate
 
 pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
 

@@ -24,7 +24,7 @@ from pyraft_lite.testing.processes import WAIT_TIMEOUT, begin_cluster, free_port
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.loop import PROCESS
 from tests.programs import run_program
-from tests.sim.stories.harness import elected, operate, remove
+from tests.support.sim.harness import elected, operate, remove
 
 # -- simulated nodes ---------------------------------------------------------------------------------------------------
 

@@ -12,7 +12,7 @@ from pyraft_lite.objects.server import serving
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
 from tests.objects.newer_jobs import JobQueue
-from tests.sim.stories.harness import changed, elected
+from tests.support.sim.harness import changed, elected
 
 OLD, NEW = (partial(serving.run, kind) for kind in (jobs.JobQueue, JobQueue))
 

@@ -21,7 +21,7 @@ from pyraft_lite.testing.world.cluster import RECOVERY_TIMEOUT, World
 from pyraft_lite.testing.world.machines import Machine
 from tests.sim.ledger import no_traceback
 from tests.sim.releases import CHANGES, NEW_PRICES, releases, sources_of
-from tests.sim.stories.harness import changed, until
+from tests.support.sim.harness import changed, until
 
 MAX_HOLD = 2.5
 """Seconds for which checks may hold commands."""

@@ -29,7 +29,7 @@ from raftexample import raft_example
 from tests.docs.walk_through import ROOT
 from tests.node.scripted_raft import ScriptedRaft
 from tests.objects.harness import run_forked
-from tests.sim.stories.harness import changed, operate
+from tests.support.sim.harness import changed, operate
 
 OWN_FLAGS = {"--raft_id", "--address", "--raft_data_dir", "--raft_bootstrap", "--forward_to_leader", "--max_calls"}
 """The flags that only raft-example has."""

@@ -11,7 +11,7 @@ from pyraft_lite import Replicated, command, query
 from pyraft_lite.objects.server import serving
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
-from tests.sim.stories.harness import operate
+from tests.support.sim.harness import operate
 
 
 @dataclass

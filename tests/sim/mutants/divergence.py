@@ -18,9 +18,9 @@ from pyraft_lite.runtime.fsm_runner import FsmRunner
 from tests.sim.divergence import run_depot
 from tests.sim.mutants.mutant import Mutant, NodeMutant, mutant
 from tests.sim.rollouts import run_rollout
-from tests.sim.stories import depot_harness
-from tests.sim.stories import test_divergence as stories
-from tests.sim.stories import test_succession as succession
+from tests.stories import test_divergence as stories
+from tests.stories import test_succession as succession
+from tests.support.sim import depot_harness
 
 Comparison, Leadership, StateGuard = comparison.Comparison, leadership.Leadership, guard.StateGuard
 

@@ -14,7 +14,7 @@ from pyraft_lite.testing.world.cluster import World
 from pyraft_lite.testing.world.machines import Machine
 from raftexample.pb.example_pb2 import AddWordRequest, AddWordsRequest
 from raftexample.pb.example_pb2_grpc import ExampleStub
-from tests.sim.stories.harness import (
+from tests.support.sim.harness import (
     add_voter,
     add_word,
     check_words,

@@ -16,7 +16,8 @@ from pyraft_lite.runtime.snapshots import Snapshots
 from pyraft_lite.testing.simulation import play
 from tests.sim.depot import Corrected, Depot, Extended
 from tests.sim.divergence import converge
-from tests.sim.stories.depot_harness import (
+from tests.sizes import size
+from tests.support.sim.depot_harness import (
     elect,
     findings,
     known_damage,
@@ -29,8 +30,7 @@ from tests.sim.stories.depot_harness import (
     story,
     unable_to_load,
 )
-from tests.sim.stories.harness import elected, operate, remove, until
-from tests.sizes import size
+from tests.support.sim.harness import elected, operate, remove, until
 
 pytestmark = pytest.mark.usefixtures("quick_formation")
 

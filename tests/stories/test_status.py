@@ -6,8 +6,8 @@ import itertools
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
 from pyraft_lite.testing.simulation import play
 from tests.advice.test_flags import start, status, wait_until_healthy
-from tests.sim.stories.harness import changed, remove, until
-from tests.sim.stories.test_backups import LONG_WAIT, NODE, add, back_up, wipe
+from tests.stories.test_backups import LONG_WAIT, NODE, add, back_up, wipe
+from tests.support.sim.harness import changed, remove, until
 
 
 def isolate(world, machine):

@@ -6,7 +6,7 @@ import pytest
 
 from pyraft_lite.core import State
 from pyraft_lite.testing.world.cluster import World
-from tests.sim.stories.harness import (
+from tests.support.sim.harness import (
     add_voter,
     add_word,
     elected,

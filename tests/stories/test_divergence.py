@@ -23,7 +23,8 @@ from pyraft_lite.storage import JournaledStore
 from pyraft_lite.testing.simulation import play
 from tests.sim.depot import Depot, Extended
 from tests.sim.divergence import contents, converge, outcome
-from tests.sim.stories.depot_harness import (
+from tests.sizes import size
+from tests.support.sim.depot_harness import (
     elect,
     findings,
     known_damage,
@@ -36,8 +37,7 @@ from tests.sim.stories.depot_harness import (
     story,
     unable_to_load,
 )
-from tests.sim.stories.harness import elected, operate
-from tests.sizes import size
+from tests.support.sim.harness import elected, operate
 
 pytestmark = pytest.mark.usefixtures("quick_formation")
 

@@ -15,9 +15,9 @@ from pyraft_lite.runtime.state_thread import STUCK
 from pyraft_lite.testing.simulation import play
 from tests.sim.busy import FOREVER, RUNS, Part, Workshop, check_answers, run_workshop
 from tests.sim.mutants import MUTANTS
-from tests.sim.stories.depot_harness import lagging, status, stop, unable_to_load
-from tests.sim.stories.harness import changed, operate
-from tests.sim.stories.test_readiness import PORT, probe
+from tests.stories.test_readiness import PORT, probe
+from tests.support.sim.depot_harness import lagging, status, stop, unable_to_load
+from tests.support.sim.harness import changed, operate
 
 
 def story(size=3):

@@ -18,7 +18,7 @@ from pyraft_lite.pb.raft_status_pb2 import ClusterRequest, ClusterResponse
 from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
-from tests.sim.stories.harness import operate, until
+from tests.support.sim.harness import operate, until
 
 pytestmark = pytest.mark.usefixtures("quick_formation")
 

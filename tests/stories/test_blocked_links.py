@@ -11,7 +11,7 @@ from pyraft_lite.admin.phrases import CHECK_FIREWALL
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
 from pyraft_lite.transport.grpc_transport import GrpcTransport
 from tests.advice.test_flags import status
-from tests.sim.stories.harness import add_word, elected, play_tracker
+from tests.support.sim.harness import add_word, elected, play_tracker
 
 MTU = 1400
 

@@ -13,7 +13,7 @@ from pyraft_lite.pb.raft_admin_pb2 import Future, ShutdownRequest, StateRequest
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
 from pyraft_lite.testing.world.cluster import World
 from pyraft_lite.testing.world.machines import Machine
-from tests.sim.stories.harness import add_word, elected, get_words, play_tracker
+from tests.support.sim.harness import add_word, elected, get_words, play_tracker
 
 
 def test_the_last_node_recovers_with_peers_json() -> None:

@@ -2,7 +2,7 @@
 
 from pyraft_lite import idempotency_key
 from tests.sim.divergence import converge
-from tests.sim.stories.depot_harness import elect, story
+from tests.support.sim.depot_harness import elect, story
 
 
 @story()

@@ -10,7 +10,7 @@ from pyraft_lite.clients.leader_stream import LeaderStream
 from pyraft_lite.testing.world.cluster import World
 from raftexample.pb.example_pb2 import AddWordsRequest, AddWordsResponse
 from raftexample.pb.example_pb2_grpc import ExampleStub
-from tests.sim.stories.harness import check_words, play_tracker
+from tests.support.sim.harness import check_words, play_tracker
 
 pytestmark = pytest.mark.usefixtures("quick_formation")
 

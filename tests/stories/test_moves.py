@@ -11,7 +11,7 @@ import pytest
 from pyraft_lite import Replicated, command
 from pyraft_lite.objects.server import serving
 from pyraft_lite.testing.simulation import play
-from tests.sim.stories.harness import add_word, elected, get_words, members, operate, play_tracker, tracker
+from tests.support.sim.harness import add_word, elected, get_words, members, operate, play_tracker, tracker
 
 NEW_HOSTS = ["10.0.3.1", "10.0.3.2", "10.0.3.3"]
 

@@ -19,7 +19,7 @@ from pyraft_lite.testing.world.machines import Machine
 from raftexample.pb.example_pb2 import AddWordsRequest, AddWordsResponse
 from raftexample.pb.example_pb2_grpc import ExampleStub
 from tests import sizes
-from tests.sim.stories.harness import (
+from tests.support.sim.harness import (
     check_words,
     elected,
     members,

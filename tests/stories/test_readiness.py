@@ -12,7 +12,7 @@ from pyraft_lite.objects.server import serving
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import RECOVERY_TIMEOUT, World
 from pyraft_lite.testing.world.machines import Machine
-from tests.sim.stories.harness import add_word, changed, elected, operate, play_tracker, tracker
+from tests.support.sim.harness import add_word, changed, elected, operate, play_tracker, tracker
 
 PORT = 8080
 

@@ -18,7 +18,7 @@ from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
 from pyraft_lite.testing.simulation import play
 from tests.sim.divergence import converge
 from tests.sim.releases import CHANGES, releases, sources_of
-from tests.sim.stories.depot_harness import (
+from tests.support.sim.depot_harness import (
     elect,
     findings,
     lagging,
@@ -29,7 +29,7 @@ from tests.sim.stories.depot_harness import (
     story,
     unable_to_load,
 )
-from tests.sim.stories.harness import elected, operate
+from tests.support.sim.harness import elected, operate
 
 pytestmark = pytest.mark.usefixtures("quick_formation")
 

@@ -9,7 +9,7 @@ from pyraft_lite.pb.raft_admin_pb2 import SnapshotRequest
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
 from pyraft_lite.testing.world.cluster import World
 from pyraft_lite.testing.world.machines import Machine
-from tests.sim.stories.harness import add_word, get_words, play_tracker
+from tests.support.sim.harness import add_word, get_words, play_tracker
 
 
 def cut_off_last_byte(directory: Path, name: str) -> list[bytes]:

@@ -13,7 +13,7 @@ from pyraft_lite.locks import Locks
 from pyraft_lite.objects.server import serving
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
-from tests.sim.stories.harness import changed, remove
+from tests.support.sim.harness import changed, remove
 
 pytestmark = pytest.mark.usefixtures("quick_formation")
 

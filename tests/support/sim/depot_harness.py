@@ -17,7 +17,7 @@ from pyraft_lite.storage.backups import open_backup
 from pyraft_lite.testing.simulation import play
 from tests.sim.depot import Depot
 from tests.sim.divergence import converge, outcome
-from tests.sim.stories.harness import changed, operate
+from tests.support.sim.harness import changed, operate
 
 
 def program(kind=Depot, **changes):
