@@ -12,7 +12,7 @@ from pyraft_lite.core import State
 from pyraft_lite.pb.raft_admin_pb2 import AppliedIndexRequest
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, LocalNode, free_ports
-from scripts.example_cluster import ExampleCluster
+from tests.support.example_cluster import ExampleCluster
 
 ROOT = Path(__file__).resolve().parent.parent
 GO_PROGRAMS = ROOT / "build" / "interop" / "bin"

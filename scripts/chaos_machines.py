@@ -15,8 +15,8 @@ from random import Random
 
 from pyraft_lite.sim import Violation
 from pyraft_lite.sim.faults import Fault, Kind
-from tests.archives import unpack
-from tests.interop.mixed_cluster import GO_PEER, LOG_NODE
+from tests.support.archives import unpack
+from tests.support.peer_programs import GO_PEER, LOG_NODE
 
 NODES = 5
 PORT = 7000

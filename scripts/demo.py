@@ -13,7 +13,7 @@ from pathlib import Path
 import click
 
 from pyraft_lite.testing.processes import LocalClusterError
-from scripts.example_cluster import ExampleCluster
+from tests.support.example_cluster import ExampleCluster
 
 TRANSFER_AT = 200
 """How many words are in when leadership is handed over."""

@@ -11,9 +11,9 @@ from hypothesis import HealthCheck, settings
 
 from grpc_lite.server.engines import ENGINES
 from pyraft_lite.testing.processes import ProcessCluster
-from tests import engines, forks
-from tests.sizes import size
-from tests.timing import VirtualTimeLoop
+from tests.support import engines, forks
+from tests.support.sizes import size
+from tests.support.timing import VirtualTimeLoop
 
 ProcessCluster._run = staticmethod(forks.start)
 

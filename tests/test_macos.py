@@ -19,7 +19,7 @@ import pytest
 import uvloop
 from click.testing import CliRunner
 
-from tests.programs import TIMEOUT
+from tests.support.programs import TIMEOUT
 
 LACKING = {
     socket: "TCP_KEEPIDLE TCP_USER_TIMEOUT TCP_INFO TCP_QUICKACK TCP_CORK SO_DOMAIN SO_PROTOCOL SOCK_CLOEXEC",

@@ -39,8 +39,8 @@ from pyraft_lite.storage import FileSnapshotStore
 from pyraft_lite.storage.backups import open_backup
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
-from tests.archives import unpack
-from tests.timing import growing_timeouts
+from tests.support.archives import unpack
+from tests.support.timing import growing_timeouts
 
 
 def node(address, *, kind=Counter, **options):

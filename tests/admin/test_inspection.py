@@ -25,11 +25,11 @@ from pyraft_lite.pb.raft_inspect_pb2_grpc import RaftInspectStub
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import WAIT_TIMEOUT
 from pyraft_lite.testing.simulation import play
-from scripts.example_cluster import program
 from tests.admin.test_backup import run
 from tests.admin.test_entrance import from_outside
-from tests.certificates import Authority
 from tests.e2e.harness import STEADY, Cluster
+from tests.support.certificates import Authority
+from tests.support.example_cluster import program
 from tests.support.sim.harness import changed
 
 

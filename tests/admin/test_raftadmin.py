@@ -15,8 +15,8 @@ from pyraft_lite.pb import raft_admin_pb2 as pb
 from pyraft_lite.runtime.api import State
 from tests.admin.transcripts import Run, normal, runs
 from tests.node.scripted_raft import ScriptedRaft, run, serving
-from tests.programs import run_here
-from tests.timing import growing_timeouts
+from tests.support.programs import run_here
+from tests.support.timing import growing_timeouts
 
 SERVICE = pb.DESCRIPTOR.services_by_name["RaftAdmin"]
 

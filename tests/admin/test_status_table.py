@@ -12,8 +12,8 @@ from pyraft_lite.node.services.cluster_status import StatusService
 from pyraft_lite.node.services.health import LeaderHealth
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse, Member
 from pyraft_lite.pb.raft_status_pb2_grpc import add_RaftStatusServicer_to_server
-from tests.engines import chosen_engine
 from tests.node.scripted_raft import ScriptedRaft, run, serving
+from tests.support.engines import chosen_engine
 from tests.transport.peers import listening
 
 """``raftadmin status`` as a table."""

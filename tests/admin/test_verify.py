@@ -9,9 +9,9 @@ import pytest
 
 from pyraft_lite.runtime.guard import Outcome
 from pyraft_lite.testing.processes import free_ports
-from tests.certificates import Authority
 from tests.node.guarded_nodes import TEXT, difference, guarded_nodes
 from tests.node.scripted_raft import ScriptedRaft, run, serving
+from tests.support.certificates import Authority
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ import pytest
 from pyraft_lite import OutcomeUnknownError, Replicated, command
 from pyraft_lite.testing import LocalCluster
 from tests.e2e.harness import ALONE, STEADY, Cluster, add_word, after, members
-from tests.programs import run_program
+from tests.support.programs import run_program
 
 AWKWARD = "it's node $B"
 

@@ -11,8 +11,8 @@ from pyraft_lite.testing.world.loop import PROCESS
 from pyraft_lite.testing.world.machines import Machine
 from raftexample.pb.example_pb2 import AddWordRequest
 from raftexample.pb.example_pb2_grpc import ExampleStub
-from tests.sizes import size
 from tests.support.sim.harness import elected, operate, play_tracker, remove
+from tests.support.sizes import size
 
 COUNT = size(16, 40)
 """Clients, so many that each member is the second one of some."""

@@ -22,9 +22,9 @@ from pyraft_lite.testing.processes import free_ports
 from raftexample.pb.example_pb2 import AddWordRequest, AddWordResponse
 from raftexample.pb.example_pb2_grpc import ExampleStub, add_ExampleServicer_to_server
 from tests.clients.words import Words
-from tests.engines import chosen_engine
 from tests.grpc_lite.h2_peer import OK, Http, Peer, Script, answer, respond, running
 from tests.node.scripted_raft import ScriptedRaft, serving
+from tests.support.engines import chosen_engine
 from tests.transport.peers import listening
 
 WAIT_TIMEOUT = 20.0

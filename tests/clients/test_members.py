@@ -22,9 +22,9 @@ from pyraft_lite.runtime.api import State
 from pyraft_lite.testing.processes import free_ports
 from raftexample.pb.example_pb2 import AddWordRequest
 from raftexample.pb.example_pb2_grpc import ExampleStub
-from tests.certificates import Authority
 from tests.clients.words import Words
 from tests.node.scripted_raft import ScriptedRaft, serving
+from tests.support.certificates import Authority
 
 pytestmark = pytest.mark.usefixtures("short_pauses")
 

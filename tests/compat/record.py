@@ -19,12 +19,12 @@ from pyraft_lite import Replicated, idempotency_key
 from pyraft_lite.locks import Locks
 from pyraft_lite.testing import LocalCluster
 from raftexample.pb.example_pb2 import AddWordRequest, AddWordResponse
-from scripts.example_cluster import ExampleCluster, program
 from tests.compat import orders, reminders
 from tests.compat.orders import DuplicateError, Order, Shop
 from tests.compat.reminders import Reminders
 from tests.compat.surface import surface
 from tests.e2e.harness import ALONE
+from tests.support.example_cluster import ExampleCluster, program
 
 SURFACE = Path(__file__).with_name("surface.txt")
 RELEASES = Path(__file__).with_name("releases")

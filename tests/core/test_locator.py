@@ -7,7 +7,7 @@ import pytest
 
 from pyraft_lite.core import State
 from tests.sim.mutants import moves
-from tests.sim.steering import Cluster
+from tests.support.sim.steering import Cluster
 
 TRACES = []
 

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from scripts.example_cluster import ExampleCluster
 from tests.e2e.harness import STEADY, Cluster
+from tests.support.example_cluster import ExampleCluster
 
 
 @pytest.fixture(scope="module")

@@ -21,9 +21,9 @@ from pyraft_lite.pb import raft_transport_pb2 as pb
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, LocalNode, begin_cluster
 from raftexample.pb import example_pb2, example_pb2_grpc
-from scripts.example_cluster import ExampleCluster, program
-from tests import engines, forks
-from tests.programs import run_program
+from tests.support import engines, forks
+from tests.support.example_cluster import ExampleCluster, program
+from tests.support.programs import run_program
 
 FLAGS = (
     *("--heartbeat_timeout", "1s"),

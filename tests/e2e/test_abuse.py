@@ -24,9 +24,9 @@ from pyraft_lite.pb import raft_admin_pb2
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, LocalNode
 from raftexample.pb.example_pb2 import AddWordRequest
 from raftexample.pb.example_pb2_grpc import ExampleStub
-from scripts.example_cluster import ExampleCluster
 from tests.e2e.harness import STEADY, Cluster, after
 from tests.grpc_lite.http2.peers import frame, number, settings
+from tests.support.example_cluster import ExampleCluster
 
 ATTACK = 1.0
 """Seconds that an attack lasts."""

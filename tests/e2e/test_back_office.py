@@ -10,8 +10,8 @@ import pytest
 from examples.back_office import App, lead
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import WAIT_TIMEOUT
-from tests import forks
 from tests.docs.walk_through import ROOT
+from tests.support import forks
 
 
 def test_faults_lose_no_job_and_schedule_none_twice(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,8 +12,8 @@ import aiohttp
 import pytest
 
 from pyraft_lite.testing.processes import free_ports
-from tests import forks
 from tests.docs.walk_through import ROOT
+from tests.support import forks
 
 pytestmark = pytest.mark.timeout(180)
 

@@ -10,10 +10,10 @@ from pathlib import Path
 import grpc
 import pytest
 
-from scripts.example_cluster import ExampleCluster
 from tests.e2e.harness import FLAGS, add_word
-from tests.interop.log_node import show
 from tests.interop.mixed_cluster import MixedCluster
+from tests.support.example_cluster import ExampleCluster
+from tests.support.log_node import show
 
 pytestmark = [
     pytest.mark.timeout(180),

@@ -15,10 +15,10 @@ import pytest
 from pyraft_lite.core import State
 from pyraft_lite.pb import raft_admin_pb2
 from pyraft_lite.testing.processes import LocalNode
-from scripts.example_cluster import ExampleCluster
 from tests.admin.transcripts import DATA, normal
 from tests.e2e.harness import FLAGS, STEADY, Cluster, add_word, after, members, wait_until_leaderless
-from tests.timing import growing_timeouts
+from tests.support.example_cluster import ExampleCluster
+from tests.support.timing import growing_timeouts
 
 pytestmark = pytest.mark.timeout(300)
 

@@ -13,7 +13,7 @@ from grpc_lite.client.channel import Channel
 from pyraft_lite.testing.processes import LocalNode
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
-from scripts.example_cluster import ExampleCluster
+from tests.support.example_cluster import ExampleCluster
 from tests.support.sim.harness import elected, operate, program
 
 

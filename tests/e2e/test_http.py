@@ -8,9 +8,9 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from pyraft_lite.testing.processes import free_ports
-from tests.certificates import Authority
 from tests.docs.walk_through import ROOT
 from tests.e2e.harness import STEADY, Cluster, get_words
+from tests.support.certificates import Authority
 
 EXPIRY = datetime(2100, 1, 1, tzinfo=UTC)
 

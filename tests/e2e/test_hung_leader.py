@@ -13,8 +13,8 @@ from pyraft_lite.clients.leader_stream import LeaderStream
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, LocalClusterError
 from raftexample.pb.example_pb2 import AddWordRequest, AddWordsRequest, AddWordsResponse
 from raftexample.pb.example_pb2_grpc import ExampleStub
-from scripts.example_cluster import ExampleCluster
 from tests.docs.walk_through import blocks
+from tests.support.example_cluster import ExampleCluster
 
 FOREVER = 3600
 """The timeout of the calls in seconds: a call that waits for the hung leader outlasts the test."""

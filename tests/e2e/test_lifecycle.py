@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from pyraft_lite.testing.processes import LocalNode, free_ports
-from scripts.example_cluster import program
 from tests.e2e.harness import ALONE, Cluster, add_word, get_words, run_node, taken_port
+from tests.support.example_cluster import program
 
 pytestmark = pytest.mark.timeout(120)
 

@@ -15,8 +15,8 @@ from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.testing.processes import LocalNode
 from raftexample.pb.example_pb2 import AddWordRequest
 from raftexample.pb.example_pb2_grpc import ExampleStub
-from tests import engines
 from tests.e2e.harness import STEADY, Cluster, term
+from tests.support import engines
 
 ROOM = 48
 """Clients of a node that may open 128 files."""

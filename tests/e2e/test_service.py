@@ -7,8 +7,8 @@ import pytest
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 
-from scripts.example_cluster import ExampleCluster
 from tests.e2e.harness import FLAGS, Cluster, add_word, get_words
+from tests.support.example_cluster import ExampleCluster
 
 
 def follower(cluster: ExampleCluster) -> str:

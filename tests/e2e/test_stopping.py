@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
-from tests.timing import growing_timeouts
+from tests.support.timing import growing_timeouts
 
 pytestmark = pytest.mark.timeout(180)
 

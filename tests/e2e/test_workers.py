@@ -16,8 +16,8 @@ import pytest
 from examples.jobs import JobQueue
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import free_ports
-from tests import forks
 from tests.docs.walk_through import ROOT
+from tests.support import forks
 
 WAIT_TIMEOUT = 30.0
 """Seconds in which a job must be submitted."""

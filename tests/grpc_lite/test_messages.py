@@ -19,8 +19,8 @@ from grpc_lite.messages import (
 )
 from grpc_lite.status import CallError
 from tests.grpc_lite.h2_client import compressed_frame
-from tests.isolation import in_quiet_process
-from tests.sizes import size
+from tests.support.isolation import in_quiet_process
+from tests.support.sizes import size
 
 MESSAGES = st.lists(st.tuples(st.binary(max_size=60), st.booleans()), max_size=8)
 

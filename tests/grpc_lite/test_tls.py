@@ -37,9 +37,9 @@ from grpc_lite.server.server import AsyncioServer
 from grpc_lite.status import CallError
 from grpc_lite.tls import RETRY_INTERVAL, Tls, names_of
 from pyraft_lite import LeaderChannel
-from tests.certificates import Authority
-from tests.sizes import size
-from tests.timing import growing_timeouts
+from tests.support.certificates import Authority
+from tests.support.sizes import size
+from tests.support.timing import growing_timeouts
 
 ECHO = "/Echo/Echo"
 

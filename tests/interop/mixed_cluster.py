@@ -14,13 +14,12 @@ from pyraft_lite.core import State
 from pyraft_lite.pb import raft_admin_pb2, raft_transport_pb2
 from pyraft_lite.testing.processes import LocalClusterError, LocalNode, free_ports
 from raftexample.pb import example_pb2
-from scripts.example_cluster import ExampleCluster
-from tests import engines
+from tests.support import engines
+from tests.support.example_cluster import ExampleCluster
+from tests.support.peer_programs import GO_PEER, LOG_NODE
 
 ROOT = Path(__file__).resolve().parent.parent.parent
-GO_PEER = ROOT / "build" / "interop" / "bin" / "peer"
 GO_ADMIN = ROOT / "build" / "interop" / "bin" / "admin"
-LOG_NODE = Path(__file__).parent / "log_node.py"
 
 PATIENT = (
     *("--heartbeat_timeout", "1s"),

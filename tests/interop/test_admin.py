@@ -10,8 +10,8 @@ from typing import Protocol
 import pytest
 
 from pyraft_lite.pb import raft_admin_pb2
-from scripts.example_cluster import program
 from tests.interop.mixed_cluster import GO_ADMIN, PATIENT, MixedCluster
+from tests.support.example_cluster import program
 
 METHODS = raft_admin_pb2.DESCRIPTOR.services_by_name["RaftAdmin"].methods_by_name
 

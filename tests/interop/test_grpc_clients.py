@@ -14,8 +14,8 @@ import pytest
 
 from grpc_lite.server import server
 from grpc_lite.server.interface import CallContext
-from tests.certificates import Authority
 from tests.interop.mixed_cluster import ROOT
+from tests.support.certificates import Authority
 from tests.transport.peers import listening
 
 BUILD = ROOT / "build" / "interop"

@@ -7,8 +7,9 @@ import pytest
 
 from pyraft_lite.testing.processes import LocalNode
 from tests.docs.walk_through import commands, kept_ports, kill_session
-from tests.interop.mixed_cluster import GO_PEER, ROOT, MixedCluster
+from tests.interop.mixed_cluster import ROOT, MixedCluster
 from tests.interop.writer import Writer
+from tests.support.peer_programs import GO_PEER
 
 OLD = {"nodeA": 50061, "nodeB": 50062, "nodeC": 50063}
 NEW = {"nodeD": 50064, "nodeE": 50065, "nodeF": 50066}

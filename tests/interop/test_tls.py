@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.certificates import Authority
 from tests.interop.mixed_cluster import MixedCluster
 from tests.interop.writer import Writer
+from tests.support.certificates import Authority
 
 
 @pytest.mark.parametrize("names", [("go1", "py1", "go2"), ("py1", "go1", "py2")], ids="-".join)

@@ -10,7 +10,7 @@ import grpc
 from pyraft_lite.clients.leader_channel import LeaderChannel
 from pyraft_lite.program.security import tls_from_environment
 from raftexample.pb import example_pb2, example_pb2_grpc
-from scripts.example_cluster import ExampleCluster
+from tests.support.example_cluster import ExampleCluster
 
 WORKERS = 4
 PACE = 0.01

@@ -14,10 +14,10 @@ import grpc
 import pytest
 
 from pyraft_lite.testing.processes import free_ports
-from tests.certificates import Authority
 from tests.docs.walk_through import ROOT
 from tests.e2e.harness import FLAGS, Cluster, Writers, add_word
 from tests.e2e.test_http import get
+from tests.support.certificates import Authority
 
 MONITORING = ROOT / "docs/monitoring"
 

@@ -28,8 +28,8 @@ from pyraft_lite.runtime.api import Applied, State
 from pyraft_lite.runtime.guard import Guard
 from pyraft_lite.runtime.streams import apply_stream
 from raftexample.pb.example_pb2_grpc import ExampleServicer, ExampleStub, add_ExampleServicer_to_server
-from tests.engines import chosen_engine
-from tests.programs import run_program
+from tests.support.engines import chosen_engine
+from tests.support.programs import run_program
 
 if TYPE_CHECKING:
     RaftInterface = Raft

@@ -14,8 +14,8 @@ from pyraft_lite.node import http
 from pyraft_lite.node.services.cluster_status import StatusService
 from pyraft_lite.runtime import State
 from pyraft_lite.testing.processes import free_ports
-from tests.engines import chosen_engine
 from tests.node.scripted_raft import ScriptedRaft
+from tests.support.engines import chosen_engine
 
 LEADER = Peer("b", "localhost:2")
 NO_MEMBER = "the leader has not made this node a member yet"

@@ -11,8 +11,8 @@ from pyraft_lite.node.services.cluster_status import StatusService
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
 from pyraft_lite.runtime import State
 from pyraft_lite.testing.processes import free_ports
-from tests.engines import chosen_engine
 from tests.node.scripted_raft import ScriptedRaft
+from tests.support.engines import chosen_engine
 
 PAGES = 20
 

@@ -19,8 +19,8 @@ from pyraft_lite.core.settings import Default
 from pyraft_lite.objects.server.command_line import read_arguments
 from pyraft_lite.storage import JournaledStore
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
-from tests.certificates import Authority
 from tests.compat.surface import PROGRAMS
+from tests.support.certificates import Authority
 
 FOREIGN = "192.0.2.7:5000"  # Reserved for documentation. The tests only try to bind it.
 QUICK = {"heartbeat_timeout": 0.05, "election_timeout": 0.05, "leader_lease_timeout": 0.05}

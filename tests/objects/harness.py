@@ -8,8 +8,8 @@ from unittest.mock import patch
 
 from pyraft_lite.testing import simulation
 from pyraft_lite.testing.processes import WAIT_TIMEOUT
-from tests import forks
-from tests.sizes import size
+from tests.support import forks
+from tests.support.sizes import size
 
 
 def simulate_briefly(kind, client, seed, seconds, earlier=None):

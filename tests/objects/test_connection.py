@@ -23,7 +23,7 @@ from pyraft_lite.objects.client.threads import LoopThread
 from pyraft_lite.objects.connection import Connection
 from pyraft_lite.objects.memory import MemoryClient
 from pyraft_lite.testing import LocalCluster
-from tests.timing import growing_timeouts
+from tests.support.timing import growing_timeouts
 
 
 @dataclass

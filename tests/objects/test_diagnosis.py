@@ -11,7 +11,7 @@ from examples.counter import Counter
 from pyraft_lite import OutcomeUnknownError, call_timeout
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import free_ports
-from tests.timing import growing_timeouts
+from tests.support.timing import growing_timeouts
 
 
 @pytest.fixture

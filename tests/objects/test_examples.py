@@ -13,8 +13,8 @@ from pyraft_lite.locks import Locks
 from pyraft_lite.objects.server import serving
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
-from tests.sizes import size
 from tests.support.sim.harness import kill_unheard
+from tests.support.sizes import size
 
 CALLS = size(100, 500)
 MakeCalls = Callable[[Callable[[int], Awaitable[Any]]], Awaitable[list[Any]]]

@@ -10,7 +10,7 @@ from examples.counter import Counter
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import free_ports
 from tests.objects.harness import run_forked
-from tests.sizes import size
+from tests.support.sizes import size
 
 PRELUDE = """
 import asyncio, atexit, os, subprocess, sys, threading, warnings

@@ -29,7 +29,6 @@ from pyraft_lite.objects.server.json_methods import JsonMethod
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.testing.processes import free_ports
 from pyraft_lite.testing.simulation import play
-from tests.certificates import Authority
 from tests.objects.combined import flags, jobs
 from tests.objects.combined.app import App
 from tests.objects.combined.flags import Flags
@@ -37,8 +36,9 @@ from tests.objects.combined.jobs import Jobs
 from tests.objects.harness import simulate_briefly
 from tests.objects.server.test_machine import snapshot_of
 from tests.objects.test_rolling_upgrade import upgrade
-from tests.sizes import size
+from tests.support.certificates import Authority
 from tests.support.sim.harness import operate
+from tests.support.sizes import size
 
 pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
 

@@ -11,8 +11,8 @@ from pyraft_lite.objects.client.session import ClientSession
 from pyraft_lite.objects.server import serving
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
-from tests.sizes import size
 from tests.support.sim.harness import kill_unheard
+from tests.support.sizes import size
 
 NODE = partial(serving.run, JobQueue)
 

@@ -23,7 +23,7 @@ from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, begin_cluster, free_ports
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.loop import PROCESS
-from tests.programs import run_program
+from tests.support.programs import run_program
 from tests.support.sim.harness import elected, operate, remove
 
 # -- simulated nodes ---------------------------------------------------------------------------------------------------

@@ -22,7 +22,7 @@ from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
 from tests.objects.harness import simulate_briefly
-from tests.sizes import size
+from tests.support.sizes import size
 
 NODE = partial(serving.run, Locks)
 

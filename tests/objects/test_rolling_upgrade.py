@@ -18,8 +18,8 @@ from pyraft_lite.testing.world.cluster import World
 from tests.objects.client.test_proxy import Audited
 from tests.objects.codec.calls.test_encoder import Payment, Price, Tip, echo_class
 from tests.objects.server.test_idempotency import keyed
-from tests.sizes import size
 from tests.support.sim.harness import elected, operate, remove
+from tests.support.sizes import size
 
 
 def version(number):

@@ -11,8 +11,8 @@ import pytest
 
 from pyraft_lite.program.flags import Address, Duration, Program, Seconds, UserPath, check_new_id
 from pyraft_lite.program.security import tls_from_environment
-from scripts.example_cluster import ExampleCluster
 from tests.compat.surface import PROGRAMS
+from tests.support.example_cluster import ExampleCluster
 
 
 def convert(kind: click.ParamType[Any], value: str) -> Any:

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, LocalNode
-from scripts.example_cluster import ExampleCluster
 from tests.e2e.harness import FLAGS
+from tests.support.example_cluster import ExampleCluster
 
 CLASS = """
 from dataclasses import dataclass

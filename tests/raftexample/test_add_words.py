@@ -21,7 +21,7 @@ from raftexample.pb.example_pb2 import AddWordsRequest, AddWordsResponse
 from raftexample.pb.example_pb2_grpc import ExampleStub
 from tests.node.scripted_raft import ScriptedRaft, serving
 from tests.raftexample.test_example_service import ERRORS, Node, pair
-from tests.timing import growing_timeouts
+from tests.support.timing import growing_timeouts
 
 NOT_LEADER = (grpc.StatusCode.UNAVAILABLE, "node is not the leader")
 

@@ -21,12 +21,12 @@ from pyraft_lite.runtime.api import State
 from raftexample.application import ExampleService, WordTracker
 from raftexample.dutch import number_word
 from raftexample.report import Run
-from scripts.example_cluster import program
-from tests import forks
-from tests.certificates import Authority
 from tests.node.scripted_raft import ScriptedRaft, run, serving
-from tests.programs import run_here
-from tests.timing import growing_timeouts
+from tests.support import forks
+from tests.support.certificates import Authority
+from tests.support.example_cluster import program
+from tests.support.programs import run_here
+from tests.support.timing import growing_timeouts
 
 LINE = (
     'read_at_index:{} best_words:"éénduizend negenhonderdnegenennegentig" '

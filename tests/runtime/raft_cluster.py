@@ -20,7 +20,7 @@ from pyraft_lite.runtime.fsm import Sink
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore
 from pyraft_lite.testing.processes import free_ports
 from pyraft_lite.transport.grpc_transport import GrpcTransport
-from tests.engines import chosen_engine
+from tests.support.engines import chosen_engine
 
 QUICK = Settings(heartbeat_timeout=0.5, election_timeout=0.5, leader_lease_timeout=0.4, commit_timeout=0.01)
 """For tests that wait until a timeout passes. A cluster of several nodes needs the marker ``virtual_time``."""

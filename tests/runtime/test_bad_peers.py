@@ -28,7 +28,7 @@ from pyraft_lite.runtime import Settings, State
 from pyraft_lite.testing.processes import free_ports
 from pyraft_lite.transport import codec
 from tests.runtime.raft_cluster import Member
-from tests.sizes import size
+from tests.support.sizes import size
 
 SILENT = Settings(heartbeat_timeout=600, election_timeout=600, leader_lease_timeout=600)
 """For a node that never starts an election by itself, so that only its peers change its state."""

@@ -16,8 +16,8 @@ from pyraft_lite.runtime import State, bootstrap_cluster, read_peers_json, recov
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore
 from pyraft_lite.testing.processes import free_ports
 from tests.runtime.raft_cluster import QUICK, Member, cluster
-from tests.sizes import size
 from tests.storage.store_model import commands
+from tests.support.sizes import size
 
 NODE_A = Configuration((Server("nodeA", "localhost:50051"),))
 TWO = Configuration((Server("nodeA", "a:1"), Server("nodeB", "b:1", Suffrage.NONVOTER)))

@@ -24,8 +24,8 @@ from pyraft_lite.pb.raft_transport_pb2_grpc import (
 from pyraft_lite.runtime import Settings, State
 from pyraft_lite.testing.processes import free_ports
 from pyraft_lite.transport import codec
-from tests.engines import chosen_engine
 from tests.runtime.raft_cluster import QUICK, Member, WatchedStore
+from tests.support.engines import chosen_engine
 
 RECORDED = (Path(__file__).parent.parent / "data" / "wire-vectors.txt").read_text()
 

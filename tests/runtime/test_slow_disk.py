@@ -9,8 +9,8 @@ import pytest
 from pyraft_lite.core.errors import LeadershipLostError, RaftError
 from pyraft_lite.node import metrics
 from pyraft_lite.runtime import State
-from tests.engines import chosen_engine
 from tests.runtime.raft_cluster import QUICK, SHORT, Member, WatchedStore, cluster
+from tests.support.engines import chosen_engine
 
 
 def disk(member: Member) -> WatchedStore:

@@ -10,10 +10,10 @@ import pytest
 
 from pyraft_lite.core import State
 from pyraft_lite.core.configuration import ChangeCommand
-from tests.sim import steering
 from tests.sim.mutants import Mutant, clusters
-from tests.sim.steering import Cluster
-from tests.sizes import size
+from tests.support.sim import steering
+from tests.support.sim.steering import Cluster
+from tests.support.sizes import size
 
 Trace = Callable[[int], None]
 TRACES: list[tuple[Trace, Mutant]] = []

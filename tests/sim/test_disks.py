@@ -13,7 +13,7 @@ from pyraft_lite.sim import Profile, Simulation
 from pyraft_lite.sim.clock import VirtualClock
 from pyraft_lite.sim.disk import Disk
 from pyraft_lite.sim.invariants import Step
-from tests.sizes import size
+from tests.support.sizes import size
 
 QUIET = Profile(voters=3, spares=0, settings=Settings(), duration=20, settle=10, transfers=0, changes=0, snapshots=0)
 

@@ -10,7 +10,7 @@ import pytest
 
 from pyraft_lite.core import RawNode
 from tests.sim.mutants import ALL_MUTANTS, MUTANTS, Mutant, election
-from tests.sizes import size
+from tests.support.sizes import size
 
 QUICK = [
     "vote_leaves_before_it_is_durable",

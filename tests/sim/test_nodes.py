@@ -12,11 +12,11 @@ from pyraft_lite.clients.leader_channel import LeaderChannel
 from pyraft_lite.objects.server import serving
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
-from tests.sim.divergence import MISTAKES, run_depot
-from tests.sim.guarantees import run_shop
-from tests.sim.ledger import Ledger, run_ledger
 from tests.sim.mutants import MUTANTS
-from tests.sizes import size
+from tests.support.sim.divergence import MISTAKES, run_depot
+from tests.support.sim.guarantees import run_shop
+from tests.support.sim.ledger import Ledger, run_ledger
+from tests.support.sizes import size
 
 pytestmark = pytest.mark.usefixtures("short_runs")
 

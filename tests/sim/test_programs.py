@@ -15,8 +15,8 @@ from pyraft_lite.testing import simulate
 from pyraft_lite.testing.simulation import Run
 from raftexample.pb.example_pb2 import AddWordRequest, AddWordsRequest, AddWordsResponse
 from raftexample.pb.example_pb2_grpc import ExampleStub
-from tests.sizes import size
 from tests.support.sim.harness import tracker
+from tests.support.sizes import size
 
 pytestmark = pytest.mark.usefixtures("short_runs")
 

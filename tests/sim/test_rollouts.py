@@ -7,9 +7,9 @@ import pytest
 from pyraft_lite.sim import Violation
 from tests.docs.walk_through import ROOT
 from tests.sim.mutants import MUTANTS
-from tests.sim.releases import CHANGES
-from tests.sim.rollouts import Plan, Step, compare_modes, draw_plan, run_rollout
-from tests.sizes import size
+from tests.support.sim.releases import CHANGES
+from tests.support.sim.rollouts import Plan, Step, compare_modes, draw_plan, run_rollout
+from tests.support.sizes import size
 
 pytestmark = pytest.mark.usefixtures("quick_formation")
 

@@ -12,8 +12,8 @@ from resource import getpagesize
 from pyraft_lite.core.effects import StoreWrite
 from pyraft_lite.core.errors import DamagedError, StorageError
 from pyraft_lite.storage import JournaledStore
-from tests.sizes import size
 from tests.storage.store_model import Model, State, commands, random_write, state
+from tests.support.sizes import size
 
 PAGE = getpagesize()
 META_BYTES = 152

@@ -8,8 +8,8 @@ import traceback
 from pathlib import Path
 
 from pyraft_lite.storage import JournaledStore
-from tests.sizes import size
 from tests.storage.store_model import Model, random_write, state
+from tests.support.sizes import size
 
 ROUNDS = size(5, 100)
 

@@ -26,8 +26,8 @@ from pyraft_lite.storage.backups import open_backup
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
 from pyraft_lite.testing.world.machines import Machine
-from tests.sizes import size
 from tests.support.sim.harness import changed, until
+from tests.support.sizes import size
 
 NODE = partial(serving.run, Counter)
 

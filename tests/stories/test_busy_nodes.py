@@ -13,9 +13,9 @@ from pyraft_lite.objects.server import serving
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
 from pyraft_lite.runtime.state_thread import STUCK
 from pyraft_lite.testing.simulation import play
-from tests.sim.busy import FOREVER, RUNS, Part, Workshop, check_answers, run_workshop
 from tests.sim.mutants import MUTANTS
 from tests.stories.test_readiness import PORT, probe
+from tests.support.sim.busy import FOREVER, RUNS, Part, Workshop, check_answers, run_workshop
 from tests.support.sim.depot_harness import lagging, status, stop, unable_to_load
 from tests.support.sim.harness import changed, operate
 

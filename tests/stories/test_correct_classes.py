@@ -1,4 +1,4 @@
-"""State checks do not harm a correct class (G19). The oracle in ``tests/sim/rollouts.py`` plays random rollouts."""
+"""State checks do not harm a correct class (G19). ``tests/support/sim/rollouts.py`` plays random rollouts."""
 
 import asyncio
 import shutil
@@ -16,8 +16,6 @@ from pyraft_lite.objects.server.checks import comparison
 from pyraft_lite.objects.server.checks.peers import Fetch, Question
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
 from pyraft_lite.testing.simulation import play
-from tests.sim.divergence import converge
-from tests.sim.releases import CHANGES, releases, sources_of
 from tests.support.sim.depot_harness import (
     elect,
     findings,
@@ -29,7 +27,9 @@ from tests.support.sim.depot_harness import (
     story,
     unable_to_load,
 )
+from tests.support.sim.divergence import converge
 from tests.support.sim.harness import elected, operate
+from tests.support.sim.releases import CHANGES, releases, sources_of
 
 pytestmark = pytest.mark.usefixtures("quick_formation")
 

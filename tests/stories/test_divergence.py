@@ -21,9 +21,7 @@ from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
 from pyraft_lite.runtime.guard import Outcome
 from pyraft_lite.storage import JournaledStore
 from pyraft_lite.testing.simulation import play
-from tests.sim.depot import Depot, Extended
-from tests.sim.divergence import contents, converge, outcome
-from tests.sizes import size
+from tests.support.sim.depot import Depot, Extended
 from tests.support.sim.depot_harness import (
     elect,
     findings,
@@ -37,7 +35,9 @@ from tests.support.sim.depot_harness import (
     story,
     unable_to_load,
 )
+from tests.support.sim.divergence import contents, converge, outcome
 from tests.support.sim.harness import elected, operate
+from tests.support.sizes import size
 
 pytestmark = pytest.mark.usefixtures("quick_formation")
 

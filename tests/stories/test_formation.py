@@ -18,7 +18,7 @@ from pyraft_lite.testing.world.cluster import World
 from pyraft_lite.testing.world.machines import Machine
 from raftexample.pb.example_pb2 import AddWordsRequest, AddWordsResponse
 from raftexample.pb.example_pb2_grpc import ExampleStub
-from tests import sizes
+from tests.support import sizes
 from tests.support.sim.harness import (
     check_words,
     elected,

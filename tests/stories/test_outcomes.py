@@ -21,8 +21,8 @@ from pyraft_lite.objects.server.service import ObjectService
 from pyraft_lite.objects.server.versions import Versions
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
-from tests.sizes import size
 from tests.support.sim.harness import operate
+from tests.support.sizes import size
 
 pytestmark = pytest.mark.usefixtures("quick_formation")
 

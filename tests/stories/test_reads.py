@@ -22,8 +22,8 @@ from pyraft_lite.sim.linearizability import NotLinearizable, Operation, check
 from pyraft_lite.sim.models import CompareAndSet, Get, KeyValue, Put
 from pyraft_lite.testing.simulation import Run, play
 from pyraft_lite.testing.world.cluster import World
-from tests.sizes import size
 from tests.support.sim.harness import elected, operate, program
+from tests.support.sizes import size
 
 Input = Get | Put | CompareAndSet
 

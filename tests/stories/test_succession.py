@@ -14,9 +14,7 @@ from pyraft_lite.objects.server import serving
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
 from pyraft_lite.runtime.snapshots import Snapshots
 from pyraft_lite.testing.simulation import play
-from tests.sim.depot import Corrected, Depot, Extended
-from tests.sim.divergence import converge
-from tests.sizes import size
+from tests.support.sim.depot import Corrected, Depot, Extended
 from tests.support.sim.depot_harness import (
     elect,
     findings,
@@ -30,7 +28,9 @@ from tests.support.sim.depot_harness import (
     story,
     unable_to_load,
 )
+from tests.support.sim.divergence import converge
 from tests.support.sim.harness import elected, operate, remove, until
+from tests.support.sizes import size
 
 pytestmark = pytest.mark.usefixtures("quick_formation")
 

@@ -19,7 +19,7 @@ from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.sim import Violation
 from pyraft_lite.sim.faults import Fault, Kind
 from pyraft_lite.testing import check_determinism, check_linearizability, checks, simulate, simulation
-from tests.sizes import size
+from tests.support.sizes import size
 from tests.testing.club import Club
 
 

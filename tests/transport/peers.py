@@ -29,7 +29,7 @@ from pyraft_lite.pb.raft_transport_pb2_grpc import add_RaftTransportServicer_to_
 from pyraft_lite.runtime.transport import Respond, TransportError
 from pyraft_lite.transport.grpc_transport import Deadlines, GrpcTransport
 from pyraft_lite.transport.pipeline import GrpcPipeline
-from tests.engines import chosen_engine
+from tests.support.engines import chosen_engine
 
 ALICE = Peer("alice", "alice.test:1")
 BOB = Peer("bob", "bob.test:1")

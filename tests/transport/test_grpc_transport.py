@@ -28,8 +28,8 @@ from pyraft_lite.pb.raft_transport_pb2_grpc import RaftTransportStub
 from pyraft_lite.runtime.transport import TransportError
 from pyraft_lite.testing.processes import free_ports
 from pyraft_lite.transport.grpc_transport import Deadlines
-from tests.engines import chosen_engine
 from tests.grpc_lite.h2_peer import ignore, respond, running
+from tests.support.engines import chosen_engine
 from tests.transport.peers import (
     ALICE,
     Handler,

@@ -14,8 +14,8 @@ from msgspec import Raw
 from examples.counter import Counter
 from pyraft_lite.objects.errors import UpgradeNeededError
 from pyraft_lite.objects.server.machine import ObjectMachine
-from tests.certificates import Authority
 from tests.docs.walk_through import ROOT
+from tests.support.certificates import Authority
 from tests.walkthroughs.machines import NAMES, Machines, can_run
 
 pytestmark = pytest.mark.skipif(not can_run(), reason="needs Linux with user namespaces")

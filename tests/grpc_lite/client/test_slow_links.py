@@ -19,9 +19,9 @@ from pyraft_lite.core.entry import Entry, EntryType
 from pyraft_lite.core.messages import AppendEntriesRequest, InstallSnapshotResponse
 from pyraft_lite.runtime.transport import TransportError
 from pyraft_lite.transport.grpc_transport import Deadlines
-from tests.certificates import Authority
 from tests.grpc_lite import test_tls
 from tests.grpc_lite.h2_peer import Peer, ignore, respond, running
+from tests.support.certificates import Authority
 from tests.transport.peers import ALICE, Handler, calling, send, serving, stream, yes
 from tests.transport.test_install_snapshot import snapshot
 

@@ -16,7 +16,7 @@ from grpc_lite.status import CallError
 from pyraft_lite.clients.leader_channel import LeaderChannel
 from tests.grpc_lite.echo_service import EchoService, add_echo_service, echoing
 from tests.grpc_lite.h2_peer import DONE, OK, Http, Peer, answer, connected, ignore, respond, running
-from tests.sizes import size
+from tests.support.sizes import size
 
 WAIT_TIMEOUT = 30.0
 

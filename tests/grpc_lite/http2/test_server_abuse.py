@@ -37,7 +37,7 @@ from tests.grpc_lite.http2.peers import (
     tell,
 )
 from tests.grpc_lite.http2.server_peers import BEGUN, CALM, OK, REQUEST, TRAILERS, Server, request
-from tests.sizes import size
+from tests.support.sizes import size
 
 # -- abuse ------------------------------------------------------------------------------------------------------------
 

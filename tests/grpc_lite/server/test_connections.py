@@ -15,8 +15,8 @@ from grpc_lite.server.connections import Connections
 from grpc_lite.server.interface import CallContext
 from grpc_lite.server.server import AsyncioServer
 from grpc_lite.status import CallError
-from tests.certificates import Authority
 from tests.grpc_lite.h2_client import Answer, H2Client, h2_client
+from tests.support.certificates import Authority
 from tests.transport.peers import listening
 
 MOST = 16

@@ -23,7 +23,7 @@ from grpc_lite.server.call import ServerCall
 from grpc_lite.server.engines import ENGINES, new_server
 from tests.grpc_lite.echo_service import echoing
 from tests.grpc_lite.h2_client import H2Client, compressed_frame, h2_client
-from tests.sizes import size
+from tests.support.sizes import size
 
 OK = b"0"
 WAIT_TIMEOUT = 10.0

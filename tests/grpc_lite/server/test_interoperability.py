@@ -15,8 +15,8 @@ from grpc_lite.client.channel import Channel
 from grpc_lite.server.engines import ENGINES, new_server
 from grpc_lite.status import CallError
 from tests.grpc_lite.echo_service import EchoService, echoing
-from tests.sizes import size
-from tests.timing import growing_timeouts
+from tests.support.sizes import size
+from tests.support.timing import growing_timeouts
 
 OK = grpc.StatusCode.OK
 COMPRESSIONS = [grpc.Compression.NoCompression, grpc.Compression.Deflate, grpc.Compression.Gzip]

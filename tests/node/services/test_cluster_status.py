@@ -28,8 +28,8 @@ from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub, add_RaftStatusSe
 from pyraft_lite.runtime.api import State
 from pyraft_lite.transport.grpc_transport import GrpcTransport
 from tests.e2e.harness import FLAGS, Cluster
-from tests.engines import chosen_engine
 from tests.node.scripted_raft import ScriptedRaft
+from tests.support.engines import chosen_engine
 from tests.transport.peers import listening
 
 

@@ -12,8 +12,8 @@ from grpc_health.v1.health_pb2_grpc import HealthStub, add_HealthServicer_to_ser
 
 from pyraft_lite.node.services.health import LeaderHealth
 from pyraft_lite.runtime import State
-from tests.engines import chosen_engine
 from tests.node.scripted_raft import ScriptedRaft
+from tests.support.engines import chosen_engine
 from tests.transport.peers import listening
 
 EOF = grpc.aio.EOF  # type: ignore[attr-defined]

@@ -17,9 +17,9 @@ from pyraft_lite.deprecated.generators import READ, ReplicatedService, replicate
 from pyraft_lite.node.services.interceptor import Interceptor
 from pyraft_lite.program.security import PLAINTEXT
 from pyraft_lite.runtime.api import State
-from tests.engines import chosen_engine
 from tests.node.scripted_raft import ScriptedRaft
 from tests.raftexample.test_example_service import status
+from tests.support.engines import chosen_engine
 
 
 class Stub:

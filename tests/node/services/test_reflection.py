@@ -7,7 +7,7 @@ from grpc_reflection.v1alpha.reflection_pb2_grpc import ServerReflectionStub
 
 from pyraft_lite.node.services.reflection import add_reflection
 from raftexample.pb import example_pb2
-from tests.engines import chosen_engine
+from tests.support.engines import chosen_engine
 from tests.transport.peers import listening
 
 

@@ -9,7 +9,7 @@ from pyraft_lite.objects.client.calls import MAX_IN_FLIGHT
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.testing import LocalCluster
 from tests.objects.test_sessions import Tally, connected
-from tests.sizes import size
+from tests.support.sizes import size
 
 COUNT = size(1500, 3000)
 WATCHES = 2

@@ -29,7 +29,7 @@ from pyraft_lite.objects.server.machine import ObjectMachine
 from tests.objects.codec.calls.test_encoder import echo_class
 from tests.objects.codec.state.test_codec import restored
 from tests.objects.server.test_machine import Log
-from tests.sizes import size
+from tests.support.sizes import size
 
 
 class Size(Enum):

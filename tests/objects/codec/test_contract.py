@@ -28,7 +28,7 @@ from tests.objects.codec.calls.test_encoder import arrives, echo_class, rejectio
 from tests.objects.codec.state.test_codec import Box, machine_with, restart, restored
 from tests.objects.codec.test_any_value import Generator, picture
 from tests.objects.server.test_machine import Log
-from tests.sizes import size
+from tests.support.sizes import size
 
 
 def on_all_paths(annotation, values):

@@ -12,7 +12,7 @@ from pyraft_lite.objects.codec.calls.arguments import NO_ARGUMENTS
 from pyraft_lite.objects.messages import SESSION_TIMEOUT, Check, Command, End, KeyedCommand, Member, SessionCommand
 from pyraft_lite.objects.server.history import History
 from pyraft_lite.objects.server.machine import ObjectMachine
-from tests.sizes import size
+from tests.support.sizes import size
 
 
 @dataclass

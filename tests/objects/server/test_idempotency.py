@@ -24,7 +24,7 @@ from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.testing import LocalCluster
 from tests.objects.codec.calls.test_encoder import echo_class
 from tests.objects.server.test_machine import Log, snapshot_of
-from tests.sizes import size
+from tests.support.sizes import size
 
 
 class Basket(pydantic.BaseModel):

@@ -19,9 +19,9 @@ from pyraft_lite.pb.raft_calls_pb2_grpc import CallsStub
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from tests.admin.test_entrance import from_outside
-from tests.certificates import Authority
 from tests.e2e.harness import Cluster
 from tests.objects.server.json_theatre import Theatre
+from tests.support.certificates import Authority
 
 
 @pytest.fixture(scope="module")

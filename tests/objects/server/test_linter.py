@@ -31,7 +31,7 @@ from pyraft_lite.objects.server.linter import FIRST_CALLS, Linter
 from pyraft_lite.objects.server.machine import ObjectMachine
 from tests.objects.harness import simulate_briefly
 from tests.objects.server.test_machine import Log
-from tests.sizes import size
+from tests.support.sizes import size
 
 
 @dataclass

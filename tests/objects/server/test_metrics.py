@@ -11,7 +11,7 @@ from pyraft_lite.testing.processes import free_ports
 from tests.docs.walk_through import ROOT
 from tests.e2e.test_http import get, get_metrics
 from tests.objects.client.test_waiting import Tank
-from tests.programs import run_program
+from tests.support.programs import run_program
 
 
 @pytest.fixture(scope="module")

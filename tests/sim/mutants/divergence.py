@@ -15,12 +15,12 @@ from pyraft_lite.objects.server.interruptions import Interruptions
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.runtime import Raft
 from pyraft_lite.runtime.fsm_runner import FsmRunner
-from tests.sim.divergence import run_depot
 from tests.sim.mutants.mutant import Mutant, NodeMutant, mutant
-from tests.sim.rollouts import run_rollout
 from tests.stories import test_divergence as stories
 from tests.stories import test_succession as succession
 from tests.support.sim import depot_harness
+from tests.support.sim.divergence import run_depot
+from tests.support.sim.rollouts import run_rollout
 
 Comparison, Leadership, StateGuard = comparison.Comparison, leadership.Leadership, guard.StateGuard
 

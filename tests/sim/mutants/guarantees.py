@@ -27,10 +27,10 @@ from pyraft_lite.sim import Violation
 from pyraft_lite.sim.faults import Kind
 from pyraft_lite.storage.commit_file import CommitFile
 from pyraft_lite.testing.world import loop
-from tests.sim import busy, guarantees
 from tests.sim.mutants import nodes
 from tests.sim.mutants.mutant import NodeMutant, mutant
 from tests.sim.mutants.nodes import choose_faults
+from tests.support.sim import busy, guarantees
 
 
 class ShopMutant(NodeMutant):

@@ -12,7 +12,7 @@ from typing import ClassVar
 import pytest
 
 from pyraft_lite.sim import PROFILES, Simulation, Violation
-from tests.sim.ledger import run_ledger
+from tests.support.sim.ledger import run_ledger
 
 BUDGET = 60
 

@@ -25,9 +25,9 @@ from pyraft_lite.sim.faults import Kind
 from pyraft_lite.storage.commit_file import CommitFile
 from pyraft_lite.storage.journal import Journal
 from pyraft_lite.testing import simulation
-from tests.sim import ledger
 from tests.sim.mutants import clusters
 from tests.sim.mutants.mutant import NodeMutant, mutant
+from tests.support.sim import ledger
 
 nodes_mutant = partial(mutant, budget=120, kind=NodeMutant)
 

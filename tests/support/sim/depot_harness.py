@@ -15,8 +15,8 @@ from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.runtime.guard import Outcome
 from pyraft_lite.storage.backups import open_backup
 from pyraft_lite.testing.simulation import play
-from tests.sim.depot import Depot
-from tests.sim.divergence import converge, outcome
+from tests.support.sim.depot import Depot
+from tests.support.sim.divergence import converge, outcome
 from tests.support.sim.harness import changed, operate
 
 

@@ -7,7 +7,7 @@ import pytest
 from pyraft_lite.core import formation
 from pyraft_lite.sim import PROFILES
 from pyraft_lite.testing import simulation
-from tests.sizes import size
+from tests.support.sizes import size
 
 
 @pytest.fixture

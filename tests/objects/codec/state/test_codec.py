@@ -27,8 +27,8 @@ from hypothesis import strategies as st
 from pyraft_lite import Replicated, command, query
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.objects.server.machine import ObjectMachine
-from tests.isolation import in_quiet_process
-from tests.sizes import size
+from tests.support.isolation import in_quiet_process
+from tests.support.sizes import size
 
 T = TypeVar("T")
 

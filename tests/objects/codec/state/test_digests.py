@@ -30,7 +30,6 @@ from pyraft_lite import Replicated
 from pyraft_lite.objects.codec.state import digests
 from pyraft_lite.objects.codec.state.codec import StateCodec
 from pyraft_lite.objects.codec.state.digests import BUDGET, Round, Slice, choose_share, compare
-from tests.isolation import in_quiet_process
 from tests.objects.codec.state.test_codec import (
     Animal,
     Bag,
@@ -45,7 +44,8 @@ from tests.objects.codec.state.test_codec import (
     Visits,
 )
 from tests.objects.codec.test_any_value import LEAVES, Generator
-from tests.sizes import size
+from tests.support.isolation import in_quiet_process
+from tests.support.sizes import size
 
 T = TypeVar("T")
 

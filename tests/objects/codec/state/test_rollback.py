@@ -12,7 +12,7 @@ from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.messages import ClusterVersion
 from pyraft_lite.objects.server.machine import ObjectMachine
 from tests.objects.codec.state.test_decoder import TASK, declare
-from tests.sizes import size
+from tests.support.sizes import size
 
 IMPORTS = """
 import attrs, datetime, functools, msgspec, pydantic, random, uuid

@@ -14,7 +14,7 @@ from pyraft_lite.objects.messages import Command, decode_response
 from pyraft_lite.objects.server.checks.release import release_of
 from pyraft_lite.testing import LocalCluster
 from tests.objects.server.checks.diverging_shop import Shop
-from tests.programs import run_program
+from tests.support.programs import run_program
 from tests.walkthroughs.test_runbooks import blocks, is_alert
 
 

@@ -16,9 +16,9 @@ from pyraft_lite.sim import Violation
 from pyraft_lite.testing.simulation import FORMATION, draw_faults, draw_profile, play
 from pyraft_lite.testing.world.cluster import RECOVERY_TIMEOUT, World
 from pyraft_lite.testing.world.machines import Machine
-from tests.sim import depot as depot_module
-from tests.sim.depot import Corrected, Depot, Extended
-from tests.sim.ledger import check_no_alarm, no_traceback
+from tests.support.sim import depot as depot_module
+from tests.support.sim.depot import Corrected, Depot, Extended
+from tests.support.sim.ledger import check_no_alarm, no_traceback
 
 MISTAKES = ("random", "set order", "release", "query", "interruption")
 

@@ -26,7 +26,7 @@ from pyraft_lite.testing import check_linearizability
 from pyraft_lite.testing.simulation import FORMATION, Run, draw_faults, run_object
 from pyraft_lite.testing.world.cluster import RECOVERY_TIMEOUT, World
 from pyraft_lite.testing.world.loop import START
-from tests.sim.payments import Ledger
+from tests.support.sim.payments import Ledger
 
 ACCOUNTS = ("Ada", "Bob", "Eve")
 

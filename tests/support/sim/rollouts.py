@@ -19,9 +19,9 @@ from pyraft_lite.sim import Violation
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import RECOVERY_TIMEOUT, World
 from pyraft_lite.testing.world.machines import Machine
-from tests.sim.ledger import no_traceback
-from tests.sim.releases import CHANGES, NEW_PRICES, releases, sources_of
 from tests.support.sim.harness import changed, until
+from tests.support.sim.ledger import no_traceback
+from tests.support.sim.releases import CHANGES, NEW_PRICES, releases, sources_of
 
 MAX_HOLD = 2.5
 """Seconds for which checks may hold commands."""

@@ -10,7 +10,7 @@ from tempfile import TemporaryDirectory
 
 from click.testing import CliRunner
 
-from scripts.example_cluster import program
+from tests.support.example_cluster import program
 
 TIMEOUT = 60
 

@@ -21,9 +21,9 @@ from pyraft_lite.sim.faults import Fault
 from pyraft_lite.testing.simulation import draw_faults, draw_profile, play
 from pyraft_lite.testing.world.cluster import RECOVERY_TIMEOUT, World
 from pyraft_lite.testing.world.loop import PROCESS
-from tests.sim.ledger import check_no_alarm, no_traceback
-from tests.sim.shop import FOREVER, LEASE, Customers, Shop
 from tests.support.sim.harness import changed, operate
+from tests.support.sim.ledger import check_no_alarm, no_traceback
+from tests.support.sim.shop import FOREVER, LEASE, Customers, Shop
 
 STANDBY = "10.0.0.99:7000"
 """A nonvoter that no machine runs."""

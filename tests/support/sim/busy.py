@@ -20,7 +20,7 @@ from pyraft_lite.sim import Violation
 from pyraft_lite.testing.simulation import draw_faults, draw_profile, play
 from pyraft_lite.testing.world.cluster import RECOVERY_TIMEOUT, World
 from pyraft_lite.testing.world.loop import PROCESS
-from tests.sim.ledger import check_no_alarm, no_traceback
+from tests.support.sim.ledger import check_no_alarm, no_traceback
 
 FOREVER = 20 * RECOVERY_TIMEOUT
 """The timeout of calls that must not fail."""
