@@ -11,7 +11,7 @@ from hypothesis import HealthCheck, settings
 
 from grpc_lite.server.engines import ENGINES
 from pyraft_lite.testing.processes import ProcessCluster
-from tests.support import engines, forks
+from tests.support import engines, forks, quick
 from tests.support.sizes import size
 from tests.support.timing import VirtualTimeLoop
 
@@ -20,6 +20,7 @@ ProcessCluster._run = staticmethod(forks.start)
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--grpc-engine", choices=ENGINES, default=ENGINES[0], help="what serves the ports (%(default)s)")
+    parser.addoption("--quick", action="store_true", help="run the fast folders, and skip tests that start a process")
 
 
 def pytest_asyncio_loop_factories(item: pytest.Item) -> dict[str, Callable[[], asyncio.AbstractEventLoop]]:
@@ -61,6 +62,8 @@ def pytest_configure(config: pytest.Config) -> None:
     if has_memory_for_files():  # On a shared disk, one test's writes delay the fsyncs of others, and leaders step down.
         os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", "/dev/shm")
     engines.chosen = config.getoption("--grpc-engine")
+    if config.getoption("--quick"):
+        quick.configure(config)
     config.addinivalue_line("markers", "virtual_time: time passes only while the event loop is idle")
 
 
