@@ -10,7 +10,7 @@ from grpc_lite.http2.frames import PREFACE
 from grpc_lite.http2.headers import Headers, encode_literally
 from grpc_lite.http2.protocol import Http2Protocol
 from grpc_lite.http2.server_rules import ServerConnection
-from grpc_lite.server.server import AsyncioServer
+from grpc_lite.server.server import AcceptedConnection, AsyncioServer
 from tests.grpc_lite.http2.peers import (
     DATA,
     END_HEADERS,
@@ -325,7 +325,7 @@ async def test_a_connection_is_closed_once(server: Server) -> None:
 
 
 async def test_a_server_that_stops_before_a_connection_is_made_says_goodbye_on_it() -> None:
-    connection, transport = AsyncioServer()._new_connection(), Transport()
+    connection, transport = AcceptedConnection(AsyncioServer()), Transport()
     connection.go_away()
     await asyncio.sleep(0)
     connection.connection_made(transport)
