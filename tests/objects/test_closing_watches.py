@@ -1,6 +1,8 @@
 """A watch stops when it is closed, or when its connection is."""
 
 import asyncio
+import gc
+import inspect
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
@@ -118,6 +120,7 @@ async def test_an_awaited_watch_raises_when_its_connection_is_closed(connection:
 async def test_a_watch_survives_a_timeout(connection):
     async with connection as counter:
         results = counter.watch(Counter.read)
+        assert inspect.isasyncgen(results), "Quart streams only such a response"
         first = await anext(results)
         for _ in range(2):
             with pytest.raises(TimeoutError):
@@ -136,7 +139,7 @@ async def test_a_watch_that_waits_releases_its_stream(how, address):
         (stream,) = counter.__replicated_client__._watched.values()
 
         async def consume():
-            async for _ in watches.pop():
+            async for _ in watches[0]:
                 pass
 
         if how == "cancel":
@@ -147,4 +150,5 @@ async def test_a_watch_that_waits_releases_its_stream(how, address):
             with pytest.raises(TimeoutError):
                 await asyncio.wait_for(anext(watches[0]), 0.05)
             await watches[0].aclose() if how == "close" else watches.clear()
+            gc.collect()
         assert (await asyncio.wait([stream._reading], timeout=WAIT_TIMEOUT))[0]

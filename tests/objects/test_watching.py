@@ -68,7 +68,6 @@ async def test_the_last_watcher_that_leaves_ends_the_stream(tmp_path: Path) -> N
             watcher.cancel()
             with suppress(asyncio.CancelledError):
                 await watcher
-        await asyncio.wait_for(asyncio.gather(*asyncio.all_tasks() - connected, return_exceptions=True), 5)
         assert asyncio.all_tasks() <= connected
     assert asyncio.all_tasks() == tasks
 

@@ -134,4 +134,4 @@ def idempotency_key(key: str | int | UUID | None) -> Iterator[None]:
             IDEMPOTENCY_KEY.reset(previous)
         except ValueError:
             cause = "its block ran in different contexts, as in a FastAPI dependency that is not `async def`"
-            raise ValueError(f"the idempotency key had no effect, since {cause}: put it around the call") from None
+            raise ValueError(f"the idempotency key may have had no effect: {cause}; put it around the call") from None

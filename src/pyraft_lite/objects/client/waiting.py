@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
+from types import AsyncGeneratorType
 from typing import Any
 
 from pyraft_lite.objects.methods import Method
@@ -11,22 +12,22 @@ from pyraft_lite.objects.methods import Method
 class AsyncWatch(AsyncGenerator[Any, None]):
     """Reads results in a task. A generator would finish for good when its caller gives up waiting."""
 
+    __class__ = AsyncGeneratorType  # type: ignore[assignment]  # Frameworks test responses with ``isasyncgen``.
+
     def __init__(self, results: AsyncGenerator[Any, None]) -> None:
         self._results = results
         self._next: asyncio.Future[Any] | None = None
 
-    async def asend(self, value: None = None) -> Any:
+    def __aiter__(self) -> AsyncGenerator[Any, None]:
+        return self._results if self._next is None else self  # Cancelling an ``async for`` stops the watch at once.
+
+    async def asend(self, value: None) -> Any:
         if (step := self._next) is None:
             step = self._next = asyncio.ensure_future(anext(self._results))
             step.add_done_callback(lambda done: done.cancelled() or done.exception())  # It may have no reader.
-        try:
-            await asyncio.wait([step])
-            self._next = None
-        finally:
-            del self  # The traceback of a cancelled task must not keep the watch running.
+        await asyncio.wait([step])
+        self._next = None
         return step.result()
-
-    __anext__ = asend
 
     async def athrow(self, *error: Any) -> Any:
         if (step := self._next) is not None and step.cancel():
