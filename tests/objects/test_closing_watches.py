@@ -131,6 +131,21 @@ async def test_a_watch_survives_a_timeout(connection):
         assert await anext(results, "closed") == "closed"
 
 
+async def test_a_loop_gets_the_result_for_which_its_body_gave_up_waiting(connection):
+    async with connection as counter:
+        results = counter.watch(Counter.read)
+        seen = []
+        async with asyncio.timeout(WAIT_TIMEOUT):
+            async for count in results:
+                seen.append(count)
+                if len(seen) == 3:
+                    break
+                with pytest.raises(TimeoutError):
+                    await asyncio.wait_for(anext(results), 0.05)
+                await counter.add(1)
+        assert seen == [seen[0], seen[0] + 1, seen[0] + 2]
+
+
 @pytest.mark.parametrize("how", ["close", "drop", "cancel"])
 async def test_a_watch_that_waits_releases_its_stream(how, address):
     async with Counter.connect(address) as counter:

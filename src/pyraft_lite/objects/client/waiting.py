@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from types import AsyncGeneratorType
 from typing import Any
 
@@ -18,8 +18,10 @@ class AsyncWatch(AsyncGenerator[Any, None]):
         self._results = results
         self._next: asyncio.Future[Any] | None = None
 
-    def __aiter__(self) -> AsyncGenerator[Any, None]:
-        return self._results if self._next is None else self  # Cancelling an ``async for`` stops the watch at once.
+    async def __aiter__(self) -> AsyncGenerator[Any, None]:
+        with suppress(StopAsyncIteration):
+            while True:  # Without a task, so that cancelling an ``async for`` stops the watch at once.
+                yield await anext(self._results if self._next is None else self)
 
     async def asend(self, value: None) -> Any:
         if (step := self._next) is None:
