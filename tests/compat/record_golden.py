@@ -17,6 +17,7 @@ from tests.compat.ledger import Ledger, Payment
 
 RELEASE = sys.argv[1]
 HAS_TAGS, HAS_VERSION_2, HAS_VERSION_4 = (RELEASES.index(RELEASE) >= each for each in (1, 2, 3))
+HAS_CODEC_PACKAGES = HAS_FILLED = RELEASES.index(RELEASE) >= 4
 
 
 def load(name):
@@ -35,7 +36,8 @@ HOUR, DAY, MIB = 3600, 24 * 3600, 2**20
 
 def new_player():
     first = [messages.ClusterVersion.FIRST] if HAS_VERSION_4 else [1] if HAS_VERSION_2 else []
-    round_class = load("codec.digests").Round if HAS_VERSION_4 else None
+    digests = "codec.state.digests" if HAS_CODEC_PACKAGES else "codec.digests"
+    round_class = load(digests).Round if HAS_VERSION_4 else None
     return Player(machines.ObjectMachine(Ledger, *first), Entry, round_class)
 
 
@@ -85,7 +87,8 @@ class Log:
     def arguments(self, form, method, values):
         if form == "exact":
             schema = self.player.machine.methods[method].arguments.schema
-            return head_of(form, len(values)) + b"".join(load("codec.packing").Packer(schema).encode(values))
+            encoder = load("codec.calls.encoder").CallEncoder if HAS_CODEC_PACKAGES else load("codec.packing").Packer
+            return head_of(form, len(values)) + b"".join(encoder(schema).encode(values))
         if HAS_VERSION_4:
             return plain(form, *values)
         return self.player.machine.methods[method].encode_arguments(values, {})
@@ -248,6 +251,8 @@ def upgrade(log):
                 "logged digests": messages.Digests(log.index + len(entries) + 3, digests, 1),
                 "overrule": messages.Overrule(1, "add"),
             }
+        if HAS_FILLED:
+            entries["digests with filled fields"] = messages.Digests(log.index, digests, 1, {"payments": 7})
         for name, entry in entries.items():
             log.apply(f"{name} in version {version}", entry)
         log.snapshot(f"in version {version}")
@@ -299,6 +304,13 @@ def record():
     return logs
 
 
+def without_recorded(logs):
+    """Returns the logs that no previous release has recorded with the same bytes."""
+    previous = RELEASES[: RELEASES.index(RELEASE)]
+    recorded = {json.dumps(steps) for release in previous for steps in read_logs(release).values()}
+    return {name: steps for name, steps in logs.items() if json.dumps(steps) not in recorded}
+
+
 def find_changes():
     """Returns the steps of previous releases for which this one has a different output, with that output."""
     changes = {}
@@ -318,5 +330,5 @@ def format_section(title, tables):
 
 
 if __name__ == "__main__":
-    sections = {"logs": record()} | ({"changes": find_changes()} if RELEASES[-1] == RELEASE else {})
+    sections = {"logs": without_recorded(record())} | ({"changes": find_changes()} if RELEASES[-1] == RELEASE else {})
     path_of(RELEASE).write_text("{" + ",\n".join(format_section(*each) for each in sections.items()) + "}\n")

@@ -22,15 +22,14 @@ def new_player():
 
 LOGS = {f"{release} {name}": steps for release in RELEASES for name, steps in read_logs(release).items()}
 
-# Where 0.12.0 differs from the release that wrote a log, its output counts:
+# Where the latest release differs from the one that wrote a log, its output counts:
 # - Snapshots have a 32-bit length, announcements, and each session's ``opened``, which version 2 needs. An announcement
 #   without a version gets "(rules)": 1, since nodes store it as a ``Member``.
 # - ``End`` returns the numbers of the commands that ran, so that the client learns their fate.
 # - Errors have clearer texts: for too many parameters, an unencodable result, and a nested call in the first release.
-# Since 0.12.0, the rejection of too few arguments names the missing parameter. No released client matches on that text,
-# and no log or snapshot stores it.
+# - The rejection of too few arguments names the missing parameter. No released client matches on that text,
+#   and no log or snapshot stores it.
 CHANGES = json.loads(path_of(RELEASES[-1]).read_text())["changes"]
-REWORDED = "Expected `array` of at least length 1, got 0", "account: this parameter is required"
 
 SNAPSHOTS = [
     pytest.param(log, at, id=f"{log}: {step.name}")
@@ -43,7 +42,7 @@ SNAPSHOTS = [
 def assert_outputs(player, log, start=0):
     changes = dict(CHANGES.get(log, []))
     for step in LOGS[log][start:]:
-        expected = changes.get(step.name, step.output).replace(*REWORDED)
+        expected = changes.get(step.name, step.output)
         assert player.play(step.action, step.inputs) == expected, step.name
 
 
