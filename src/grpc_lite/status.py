@@ -3,7 +3,7 @@
 import re
 from functools import lru_cache
 from typing import TypeAlias
-from urllib.parse import quote, unquote_to_bytes
+from urllib.parse import unquote_to_bytes
 
 import grpc
 
@@ -38,7 +38,7 @@ MAX_DETAILS = 1000
 MAX_ENCODED_DETAILS = 6000
 """Bytes of these characters, each of which may become 12. Many clients refuse more than 8 KiB of headers."""
 
-_UNESCAPED = bytes(range(0x20, 0x7F)).replace(b"%", b"")  # In ``grpc-message``, all else is percent-encoded UTF-8.
+_TO_ESCAPE = re.compile(rb"[^ -$&-~]")
 _UNPRINTABLE = re.compile(rb"[^ -~]")
 
 
@@ -73,7 +73,7 @@ def encode_status(code: grpc.StatusCode, details: str) -> Headers:
     if not details:
         return (status,)
     details = details[:MAX_DETAILS]
-    while (size := len(encoded := quote(details, _UNESCAPED, errors="replace").encode())) > MAX_ENCODED_DETAILS:
+    while (size := len(encoded := percent_encode(details))) > MAX_ENCODED_DETAILS:
         details = details[: len(details) * MAX_ENCODED_DETAILS // size]
     return status, (b"grpc-message", encoded)
 
@@ -98,6 +98,11 @@ def status_of_reset(code: int | None, reason: str) -> Status:
     if code is None:
         return grpc.StatusCode.UNAVAILABLE, reason
     return _RESET_CODES.get(code, grpc.StatusCode.INTERNAL), reason
+
+
+def percent_encode(text: str) -> bytes:
+    """Encodes the details of a status as ``grpc-message``: UTF-8, percent-encoded except for printable ASCII."""
+    return _TO_ESCAPE.sub(lambda match: b"%%%02X" % match[0][0], text.encode(errors="replace"))
 
 
 def printable(value: bytes) -> str:

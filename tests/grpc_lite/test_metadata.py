@@ -15,7 +15,7 @@ from grpc_lite.metadata import (
     encode_timeout,
     parse_timeout,
 )
-from grpc_lite.status import CallError, encode_status
+from grpc_lite.status import CallError, encode_status, percent_encode
 
 ASCII = st.text(st.characters(min_codepoint=32, max_codepoint=126), max_size=30)
 METADATA = st.lists(
@@ -38,11 +38,7 @@ def test_anything_else_is_no_timeout(value: bytes) -> None:
         parse_timeout(value)
 
 
-def percent_encode(text: str) -> bytes:
-    return dict(encode_status(grpc.StatusCode.UNKNOWN, text)).get(b"grpc-message", b"")
-
-
-@given(st.text(st.characters(exclude_categories=["Cs"]), max_size=400))
+@given(st.text(st.characters(exclude_categories=["Cs"])))
 def test_a_message_is_printable_and_can_be_read_back(text: str) -> None:
     encoded = percent_encode(text)
     assert all(32 <= byte <= 126 for byte in encoded)

@@ -1,12 +1,10 @@
 """Decides which connections of a server stay open."""
 
+import asyncio
 from resource import RLIM_INFINITY, RLIMIT_NOFILE, getrlimit
-from typing import TYPE_CHECKING
+from typing import Any, Generic, Protocol, TypeVar
 
 from grpc_lite.server.admission import CallLimit
-
-if TYPE_CHECKING:
-    from grpc_lite.server.server import AcceptedConnection
 
 MAX_FILES = 16 * 1024
 """Open files of a process with as many connections as a server accepts."""
@@ -28,7 +26,25 @@ def client_limit(connections: int) -> int:
     return connections * 3 // 4
 
 
-class Places(CallLimit):
+class Occupant(Protocol):
+    """A connection.
+
+    Attributes:
+        closed: Done when the connection has ended.
+        places: Where the connection has a place; None if it is a newcomer.
+    """
+
+    closed: "asyncio.Future[None]"
+    places: "Places[Any] | None"
+
+    def abort(self) -> None: ...
+    def go_away(self) -> None: ...
+
+
+C = TypeVar("C", bound=Occupant)
+
+
+class Places(CallLimit, Generic[C]):
     """Counts the connections of one kind, which stay open. If there are too many, one without calls has to leave.
 
     Attributes:
@@ -37,10 +53,10 @@ class Places(CallLimit):
 
     def __init__(self, kind: str, most: int) -> None:
         super().__init__(f"{kind} with calls", most)
-        self.idle: dict[AcceptedConnection, None] = {}
+        self.idle: dict[C, None] = {}
 
 
-class Connections:
+class Connections(Generic[C]):
     """The open connections of a server.
 
     A connection is a newcomer until a call gives it a place: that of a client, or a reserved one, which no client can
@@ -57,13 +73,13 @@ class Connections:
     """
 
     def __init__(self, most: int) -> None:
-        self.all: dict[AcceptedConnection, None] = {}
-        self.clients = Places("connections of clients", client_limit(most))
-        self.reserved = Places("connections of nodes and administrators", max(most // 8, 1))
+        self.all: dict[C, None] = {}
+        self.clients = Places[C]("connections of clients", client_limit(most))
+        self.reserved = Places[C]("connections of nodes and administrators", max(most // 8, 1))
         self._most = most
-        self._newcomers: dict[AcceptedConnection, None] = {}
+        self._newcomers: dict[C, None] = {}
 
-    def add(self, connection: "AcceptedConnection") -> bool:
+    def add(self, connection: C) -> bool:
         """Adds a newcomer. Returns False if the oldest one had to end."""
         self.all[connection] = None
         self._newcomers[connection] = None
@@ -75,7 +91,7 @@ class Connections:
         oldest.abort()
         return False
 
-    def give_place(self, connection: "AcceptedConnection", places: Places) -> bool:
+    def give_place(self, connection: C, places: Places[C]) -> bool:
         """Gives a connection that begins a call one of the places. Returns False if all others have calls, too."""
         if places.is_reached:
             if not places.idle:
@@ -90,13 +106,13 @@ class Connections:
         places.in_flight += 1
         return True
 
-    def _take_place(self, connection: "AcceptedConnection") -> None:
+    def _take_place(self, connection: C) -> None:
         if connection.places is not None:
             connection.places.in_flight -= 1
             connection.places.idle.pop(connection, None)
             connection.places = None
 
-    def _remove(self, connection: "AcceptedConnection") -> None:
+    def _remove(self, connection: C) -> None:
         self.all.pop(connection, None)
         self._newcomers.pop(connection, None)
         self._take_place(connection)

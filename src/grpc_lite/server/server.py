@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-from functools import partial
 from math import inf
 
 import grpc
@@ -68,7 +67,7 @@ class AsyncioServer(Methods):
         super().__init__()
         self.calls: dict[ServerCall, None] = {}
         self.expiring: dict[ServerCall, None] = {}  # Those with a deadline.
-        self.connections = Connections(connection_limit())
+        self.connections = Connections[AcceptedConnection](connection_limit())
         self.shedding = LoadShedding()
         self.tls = tls
         self.plaintext = plaintext
@@ -93,9 +92,7 @@ class AsyncioServer(Methods):
         loop = asyncio.get_running_loop()
         sockets = await listen_all(address)
         port: int = sockets[0].getsockname()[1]
-        self._listeners = [
-            Listener(each, partial(AcceptedConnection, self), self.tls, self.plaintext) for each in sockets
-        ]
+        self._listeners = [Listener(each, self._new_connection, self.tls, self.plaintext) for each in sockets]
         self._checking = loop.call_later(_CHECK_INTERVAL, self._check_timeouts)
         return port
 
@@ -123,6 +120,9 @@ class AsyncioServer(Methods):
         closed = [connection.closed for connection in self.connections.all]
         if closed:
             await asyncio.wait(closed, timeout=timeout)
+
+    def _new_connection(self) -> "AcceptedConnection":
+        return AcceptedConnection(self)
 
     def connected(self, connection: "AcceptedConnection") -> None:
         """Counts an established connection."""
@@ -175,7 +175,7 @@ class AcceptedConnection(Http2Protocol[ServerConnection]):
         expires_at: When the connection accepts no more calls, in Unix time.
     """
 
-    places: Places | None = None
+    places: "Places[AcceptedConnection] | None" = None
     names: frozenset[str] = frozenset()
     expires_at = inf
     _is_own_certificate = False
@@ -248,7 +248,7 @@ class AcceptedConnection(Http2Protocol[ServerConnection]):
             return
         self._server.shedding.refused(self)
 
-    def _missing_places(self, method: ServerMethod) -> Places | None:
+    def _missing_places(self, method: ServerMethod) -> "Places[AcceptedConnection] | None":
         """Returns the places among which the connection needs one for a call; None if it may make the call already."""
         connections = self._server.connections
         if method.service.stays:
@@ -266,7 +266,7 @@ class AcceptedConnection(Http2Protocol[ServerConnection]):
                     stream.handler.interrupt((grpc.StatusCode.RESOURCE_EXHAUSTED, connections.clients.reason))
             self._refused(connections.clients)
 
-    def _refused(self, places: Places) -> None:
+    def _refused(self, places: "Places[AcceptedConnection]") -> None:
         """Counts a refused client, and lets its connection end, since newcomers need the room."""
         self._server.refused.write(f"refused a client: {places.reason}")
         self.go_away()
