@@ -1,7 +1,7 @@
 """What new users try first either works, or fails with an error that names the fix."""
 
 from asyncio import Queue
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import timedelta
 
 import pytest
@@ -17,7 +17,12 @@ BRIEF = timedelta(milliseconds=200)
 
 @dataclass
 class Hotel(Replicated):
+    guests: Counter = field(default_factory=Counter)
     nights: int = 0
+
+    @command
+    def check_in(self) -> int:
+        return self.guests.add(1)
 
     @command(every=timedelta(days=1))
     def night(self) -> None:
@@ -26,6 +31,16 @@ class Hotel(Replicated):
     @query
     def count(self) -> int:
         return self.nights
+
+
+def test_a_command_of_a_plain_instance_points_to_in_memory():
+    with pytest.raises(TypeError, match=r"Counter\.in_memory"):
+        Counter().add(1)
+
+
+def test_a_command_of_a_nested_instance_asks_for_a_plain_class():
+    with Hotel.in_memory() as hotel, pytest.raises(TypeError, match="In a field, use a class without this base"):
+        hotel.check_in()
 
 
 def test_a_period_may_be_a_timedelta():
