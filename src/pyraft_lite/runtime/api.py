@@ -4,7 +4,9 @@ from bisect import bisect_left
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from pyraft_lite.core import State as State
+from pyraft_lite.core import State
+
+__all__ = ["BUCKETS", "Applied", "State", "Timing"]
 
 BUCKETS = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5)
 """The upper limits, in seconds, of the buckets of a :class:`Timing`."""

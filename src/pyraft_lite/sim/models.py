@@ -41,25 +41,18 @@ class Append:
     value: Hashable
 
 
-@dataclass(frozen=True, slots=True)
-class Elements:
-    """Returns the list of ``key`` as a tuple."""
-
-    key: str
-
-
 class KeyValue:
     """Values by key. If all writes append, each read shows them all, so a wrong history is rarely linearizable."""
 
-    def key(self, input: Get | Put | CompareAndSet | Append | Elements, /) -> str:
+    def key(self, input: Get | Put | CompareAndSet | Append, /) -> str:
         return input.key
 
     def initial(self) -> Hashable:
         return None
 
-    def step(self, state: Any, input: Get | Put | CompareAndSet | Append | Elements, output: object, /) -> Hashable:
+    def step(self, state: Any, input: Get | Put | CompareAndSet | Append, output: object, /) -> Hashable:
         match input:
-            case Get() | Elements():
+            case Get():
                 following, expected = state, state
             case Put():
                 following, expected = input.value, state
@@ -72,8 +65,21 @@ class KeyValue:
         return following if output is UNKNOWN or output == expected else ILLEGAL
 
 
-class AppendLists(KeyValue):
+@dataclass(frozen=True, slots=True)
+class Elements:
+    """Returns the list of ``key`` as a tuple."""
+
+    key: str
+
+
+class AppendLists:
     """Append-only lists by key. A list that does not exist is empty."""
+
+    def key(self, input: Append | Elements, /) -> str:
+        return input.key
 
     def initial(self) -> Hashable:
         return ()
+
+    def step(self, state: Any, input: Append | Elements, output: object, /) -> Hashable:
+        return KeyValue().step(state, input if isinstance(input, Append) else Get(input.key), output)

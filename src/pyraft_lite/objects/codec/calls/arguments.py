@@ -177,7 +177,7 @@ class Arguments:
 
 def _unpack(decoder: CallDecoder, data: bytes) -> list[Any]:
     try:
-        return decode_briefly(lambda array: decoder.unpack(msgspec.msgpack.decode(array)), data.removeprefix(_EXACT))
+        return decode_briefly(decoder.decode, data.removeprefix(_EXACT))
     except MismatchError:
         raise
     except Exception as error:

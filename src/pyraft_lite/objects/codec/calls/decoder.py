@@ -38,6 +38,10 @@ class CallDecoder:
         self._classes = classes
         self._is_result = is_result
 
+    def decode(self, data: bytes) -> list[Any]:
+        """The same as :meth:`unpack`, for an array in MessagePack."""
+        return self.unpack(msgspec.msgpack.decode(data))
+
     def unpack(self, packed: list[Any]) -> list[Any]:
         """Returns the values.
 

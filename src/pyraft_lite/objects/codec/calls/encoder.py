@@ -128,8 +128,14 @@ class CallEncoder:
     def _one_of(self, form: Form, options: list[Option], value: Any, depth: int) -> Any:
         """Prefers an option that needs no conversion: ``[1]`` stays as it is for ``list[float] | list[int]``."""
         allowed = self._may_convert, self._may_narrow
+        attempts = [(False, False)]
+        if self._may_convert:
+            attempts.append((True, False))
+        if self._may_narrow:
+            attempts.append(allowed)
         try:
-            for self._may_convert, self._may_narrow in sorted({(False, False), (allowed[0], False), allowed}):
+            for may_convert, may_narrow in attempts:
+                self._may_convert, self._may_narrow = may_convert, may_narrow
                 for option in options:
                     with suppress(MismatchError):
                         return self._option(option, value, depth)
