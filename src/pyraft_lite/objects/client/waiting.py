@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable
-from contextlib import aclosing, suppress
+from contextlib import aclosing
 from types import AsyncGeneratorType
 from typing import Any
 
@@ -18,10 +18,8 @@ class AsyncWatch(AsyncGenerator[Any, None]):
         self._results = results
         self._next: asyncio.Future[Any] | None = None
 
-    async def __aiter__(self) -> AsyncGenerator[Any, None]:
-        with suppress(StopAsyncIteration):
-            while True:  # Without a task, so that cancelling an ``async for`` stops the watch at once.
-                yield await anext(self._results if self._next is None else self)
+    def __aiter__(self) -> AsyncGenerator[Any, None]:
+        return _WatchIterator(self)
 
     async def asend(self, value: None) -> Any:
         if (step := self._next) is None:
@@ -41,6 +39,24 @@ class AsyncWatch(AsyncGenerator[Any, None]):
     def __del__(self) -> None:
         if self._next is not None and not self._next.get_loop().is_closed():
             self._next.get_loop().call_soon_threadsafe(self._next.cancel)
+
+
+class _WatchIterator(AsyncGenerator[Any, None]):
+    """Closes the watch when it is closed. A real generator would also do so when ``break`` drops it."""
+
+    __class__ = AsyncGeneratorType  # type: ignore[assignment]
+
+    def __init__(self, watch: AsyncWatch) -> None:
+        self._watch = watch
+
+    async def asend(self, value: None) -> Any:
+        if self._watch._next is not None:
+            return await anext(self._watch)
+        # Without a task, so that cancelling an ``async for`` stops the watch at once.
+        return await anext(self._watch._results)
+
+    async def athrow(self, *error: Any) -> Any:
+        return await self._watch.athrow(*error)
 
 
 async def wait_until(results: AsyncGenerator[Any, None], condition: Callable[[Any], object]) -> Any:
