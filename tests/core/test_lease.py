@@ -38,7 +38,12 @@ def live(node: Node, seconds: float, *alive: str) -> None:
 
 @pytest.mark.parametrize(
     ("settings", "timeout"),
-    [(Settings(), 1), (replace(Settings(), heartbeat_timeout=0.75), 0.75), (Settings(leader_lease_timeout=0.5), 0.5)],
+    [
+        (Settings(), 1),
+        (Settings(heartbeat_timeout=0.25), 0.25),
+        (replace(Settings(), heartbeat_timeout=0.75), 0.75),
+        (Settings(leader_lease_timeout=0.5), 0.5),
+    ],
 )
 def test_a_leader_that_hears_from_no_quorum_steps_down(settings, timeout) -> None:
     node = leader(settings=settings)

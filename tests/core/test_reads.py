@@ -147,7 +147,10 @@ def test_votes_give_no_lease() -> None:
     assert node.outcomes == {}
 
 
-@pytest.mark.parametrize(("settings", "lease"), [(LEASE, 0.45), (replace(LEASE, clock_drift=0.5), 0.25)])
+@pytest.mark.parametrize(
+    ("settings", "lease"),
+    [(LEASE, 0.45), (replace(LEASE, clock_drift=0.5), 0.25), (Settings(lease_reads=True, heartbeat_timeout=0.2), 0.18)],
+)
 def test_the_lease_allows_for_clock_drift(settings: Settings, lease: float) -> None:
     node = leader(settings=settings)
     node.now += lease - 0.01

@@ -114,6 +114,10 @@ async def test_an_address_that_cannot_be_bound_names_its_flag(flag):
         await start(data="other", **{flag: f"127.0.0.1:{taken.getsockname()[1]}"})
 
 
+def test_a_short_heartbeat_timeout_needs_no_other_flag():
+    assert read_arguments(Counter, "a:1", data="a", heartbeat_timeout="200ms").raft.settings.quorum_timeout == 0.2
+
+
 def test_only_the_default_of_trailing_logs_is_limited_by_bytes():
     default, given = (
         read_arguments(Counter, "a:1", data="a", trailing_logs=each).raft.settings for each in (None, 10240)
