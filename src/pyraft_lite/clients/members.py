@@ -172,6 +172,15 @@ class Cluster:
             reason = there[0].failure or "no answer yet"
         return f"cannot reach {latest.leader}, the leader according to the other nodes: {reason}"
 
+    def describe_replay(self) -> str:
+        """Returns the leader's progress while it replays its log; otherwise an empty string."""
+        leaders = self.leaders()
+        for node, members in self._answers().items():
+            if node in leaders and members.HasField("replay"):
+                progress = f"entry {members.replay.applied_index} of {members.replay.last_index}"
+                return f"the leader {node.address} is replaying its log, and has reached {progress}"
+        return ""
+
     def diagnose(self, unresolved: Iterable[str]) -> str:
         """Returns why no leader is found, such as "1 of 3 nodes answers; a:1 and b:1 refuse connections"."""
         answering = [each for each in self._nodes if each.has_answered]

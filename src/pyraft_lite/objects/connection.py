@@ -108,6 +108,8 @@ class Connection(Generic[S]):
     async def ready(self, timeout: Duration) -> None:
         """Waits until the cluster has a leader. Call it inside the ``async with`` block.
 
+        While the leader replays its log, this keeps waiting until the timeout, and then returns without an error.
+
         Args:
             timeout: How long to wait, in seconds or as a ``timedelta``.
 
@@ -119,6 +121,8 @@ class Connection(Generic[S]):
 
     def wait_ready(self, timeout: Duration) -> None:
         """Blocks until the cluster has a leader. Call it inside the ``with`` block, or after :meth:`open`.
+
+        While the leader replays its log, this keeps waiting until the timeout, and then returns without an error.
 
         Args:
             timeout: How long to wait, in seconds or as a ``timedelta``.

@@ -229,6 +229,7 @@ class Members(_message.Message):
     MEMBERS_FIELD_NUMBER: _builtins.int
     SOURCE_FIELD_NUMBER: _builtins.int
     WAITS_FOR_FIELD_NUMBER: _builtins.int
+    REPLAY_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     """As in NodeResponse."""
     configuration_index: _builtins.int
@@ -244,6 +245,10 @@ class Members(_message.Message):
     def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___Member]:
         """Only id, address and suffrage are set."""
 
+    @_builtins.property
+    def replay(self) -> Global___Replay:
+        """Set until the called node has applied the log that it had at startup. Updated at most once a second."""
+
     def __init__(
         self,
         *,
@@ -254,14 +259,38 @@ class Members(_message.Message):
         members: _abc.Iterable[Global___Member] | None = ...,
         source: _builtins.str = ...,
         waits_for: _builtins.str = ...,
+        replay: Global___Replay | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["replay", b"replay"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "configuration_index", b"configuration_index", "leader", b"leader", "members", b"members", "source", b"source", "term", b"term", "waits_for", b"waits_for"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "configuration_index", b"configuration_index", "leader", b"leader", "members", b"members", "replay", b"replay", "source", b"source", "term", b"term", "waits_for", b"waits_for"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Members: _TypeAlias = Members  # noqa: Y015
+
+@_typing.final
+class Replay(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    APPLIED_INDEX_FIELD_NUMBER: _builtins.int
+    LAST_INDEX_FIELD_NUMBER: _builtins.int
+    applied_index: _builtins.int
+    last_index: _builtins.int
+    """The index at which the replay finishes."""
+    def __init__(
+        self,
+        *,
+        applied_index: _builtins.int = ...,
+        last_index: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_index", b"applied_index", "last_index", b"last_index"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Replay: _TypeAlias = Replay  # noqa: Y015
 
 @_typing.final
 class NodeRequest(_message.Message):

@@ -23,6 +23,7 @@ from pyraft_lite.core.configuration import Configuration, Server
 from pyraft_lite.core.entry import NANOSECONDS
 from pyraft_lite.core.messages import Peer
 from pyraft_lite.core.recovery import first_id
+from pyraft_lite.node.services.replay import ReplayProgress
 from pyraft_lite.node.services.verdict import LONGEST_SILENCE, is_blocked, judge, judge_outsider, judge_without_answer
 from pyraft_lite.node.services.watches import Watches
 from pyraft_lite.pb.raft_admin_pb2 import StatsRequest
@@ -93,6 +94,7 @@ class StatusService(RaftStatusServicer):
             self._version = "unknown"
         self._query: asyncio.Task[ClusterResponse] | None = None
         self._watches = Watches(raft.observe, raft.observe_members)
+        self._replay = ReplayProgress(raft, self._watches.wake)
 
     def close(self) -> None:
         """Ends all streams, which would never end by themselves. Idempotent."""
@@ -155,6 +157,7 @@ class StatusService(RaftStatusServicer):
             members=map(_describe, raft.configuration),
             source=raft.id,
             waits_for=raft.waits_for,
+            replay=self._replay.current(),
         )
 
     async def Cluster(self, request: ClusterRequest, context: CallContext) -> ClusterResponse:
