@@ -42,8 +42,8 @@ class Shop(Till, Locks):
 
 
 class MixedCluster(LocalCluster):
-    def __init__(self, directory: Path, old_sources: Path, kind: type = Till):
-        super().__init__(kind, directory, size=2)
+    def __init__(self, directory: Path, old_sources: Path, kind: type = Till, size: int = 2):
+        super().__init__(kind, directory, size)
         self.old = {*self.nodes}
         self.sources = old_sources
 

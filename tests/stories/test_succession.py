@@ -1,7 +1,7 @@
 """The right state wins when the leader changes or a node stops (G14 to G16)."""
 
 import asyncio
-from contextlib import suppress
+from contextlib import aclosing, suppress
 from unittest.mock import patch
 
 import pytest
@@ -165,6 +165,21 @@ async def test_all_nodes_take_the_state_of_a_leader_that_interrupted_a_command(w
         await converge(world)
     assert [each.steps for each in states(world)] == [{3: world.leader.host, 1: "done"}] * 3
     assert all("this node has interrupted" in each.differences[0].text for each in world.machines)
+
+
+@story()
+async def test_results_behind_an_interrupted_command_agree_with_the_state_that_wins(world, depot):
+    for number, count in enumerate((1, 3)):
+        slow = [each.host for each in (world.leader, *world.followers)][:count]
+        async with aclosing(depot.watch(Depot.step, number)) as steps:
+            assert await anext(steps) == ""
+            watched = asyncio.ensure_future(anext(steps))
+            migration, behind = map(asyncio.ensure_future, (depot.migrate(number, slow), depot.confirm(number)))
+            with pytest.raises(CommandError, match="interrupted"):
+                await migration
+            results = [await depot.step(number), await behind, await watched]
+        await converge(world)
+        assert results == [each.steps[number] for each in states(world)] == ["done" if count == 1 else slow[0]] * 3
 
 
 @story()

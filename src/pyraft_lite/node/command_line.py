@@ -137,7 +137,12 @@ def _pop_fields(flags: dict[str, Any], kind: type[Settings | NodeOptions]) -> di
     return {each.name: flags.pop(each.name) for each in fields(kind) if each.name in flags}
 
 
-def node_flags(run: Callable[..., Coroutine[Any, Any, None]], *, apply_on_loop: bool) -> Callable[..., None]:
+def node_flags(
+    run: Callable[..., Coroutine[Any, Any, None]],
+    *,
+    apply_on_loop: bool,
+    runner: Callable[[Coroutine[Any, Any, None]], None] = run_process,
+) -> Callable[..., None]:
     """Like :func:`options_flags`, but for a coroutine function that owns the process. Adds the flags of the log."""
 
     @wraps(run)
@@ -147,7 +152,7 @@ def node_flags(run: Callable[..., Coroutine[Any, Any, None]], *, apply_on_loop: 
         for variable, similar in misspelled_variables(click.get_current_context()).items():
             logger.warning("ignoring the variable %s: did you mean %s?", variable, similar)
         try:
-            run_process(run(options, **others))
+            runner(run(options, **others))
         except (RaftError, ListenError) as error:
             name = click.get_current_context().command.name
             if log_format == "text":

@@ -44,7 +44,7 @@ from pyraft_lite.pb.raft_transport_pb2_grpc import add_RaftTransportServicer_to_
 from pyraft_lite.program.addresses import naming_flag, warn_of_exposure
 from pyraft_lite.program.flags import warn_of_stray_text
 from pyraft_lite.program.process import allow_open_files
-from pyraft_lite.program.signals import stop_signals
+from pyraft_lite.program.signals import on_stop_signals
 from pyraft_lite.program.systemd import notify
 from pyraft_lite.runtime import FSM, Raft, State
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore, set_aside
@@ -144,8 +144,13 @@ class Node:
         warn_of_stray_text("--restore", self._options.restore)
         self._security.warn_of_names()
 
-        def stop(number: int, _: object) -> None:
-            signal.signal(number, signal.SIG_IGN)  # A second signal must not restart the timeout.
+        is_signalled = False
+
+        def stop() -> None:
+            nonlocal is_signalled
+            if is_signalled:  # A second signal must not restart the timeout.
+                return
+            is_signalled = True
             loop.call_soon_threadsafe(self._stop.set)
             with contextlib.suppress(RuntimeError):  # No thread can start.
                 faulthandler.dump_traceback_later(timeout, exit=True, file=2)
@@ -154,8 +159,7 @@ class Node:
         async with self._exit:
             if self._options.owns_process:
                 # Not add_signal_handler, which has no effect while a state machine blocks the event loop.
-                for number in stop_signals():
-                    self._exit.callback(signal.signal, number, signal.signal(number, stop))
+                self._exit.enter_context(on_stop_signals(stop))
                 self._exit.callback(faulthandler.cancel_dump_traceback_later)
                 self._exit.callback(signal.alarm, 0)
             try:

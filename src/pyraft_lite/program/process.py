@@ -39,10 +39,20 @@ def run_process(main: Coroutine[Any, Any, T]) -> T:
     Returns:
         The result of ``main``.
     """
+    tune_process()
+    return run_on_uvloop(main)
+
+
+def tune_process() -> None:
+    """Tunes the interpreter as :func:`run_process` describes."""
     _open_standard_streams()
     sys.setswitchinterval(SWITCH_INTERVAL)
     gc.freeze()
     gc.set_threshold(YOUNG_OBJECTS, 10, 100)  # A full collection would delay heartbeats.
+
+
+def run_on_uvloop(main: Coroutine[Any, Any, T]) -> T:
+    """Runs ``main`` like :func:`asyncio.run`, on any thread."""
     runner = asyncio.Runner(loop_factory=uvloop.new_event_loop)
     try:
         return runner.run(main)

@@ -2,6 +2,12 @@
 
 import os
 import signal
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+
+_handlers: list[Callable[[], object]] = [lambda: os._exit(0)]
+"""The last one is in effect."""
 
 
 def stop_signals() -> list[signal.Signals]:
@@ -16,4 +22,23 @@ def exit_on_signals() -> None:
     By default, SIGINT prints a stack, and Linux ignores the others if the process is the first in a container.
     """
     for number in stop_signals():
-        signal.signal(number, lambda *_: os._exit(0))
+        signal.signal(number, _handle)
+
+
+@contextmanager
+def on_stop_signals(handler: Callable[[], object]) -> Iterator[None]:
+    """Calls a function on the main thread for each of these signals, within the context.
+
+    Only the main thread can install a signal handler. So other threads rely on its call of :func:`exit_on_signals`.
+    """
+    with ExitStack() as undo:
+        _handlers.append(handler)
+        undo.callback(_handlers.remove, handler)
+        if threading.current_thread() is threading.main_thread():
+            for number in stop_signals():
+                undo.callback(signal.signal, number, signal.signal(number, _handle))
+        yield
+
+
+def _handle(*_: object) -> None:
+    _handlers[-1]()

@@ -175,6 +175,12 @@ def an_interrupted_node_wins(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Interruptions, "_decide", lambda *_: None)
 
 
+@told("G19", succession.test_results_behind_an_interrupted_command_agree_with_the_state_that_wins)
+def a_provisional_state_is_served(patch: pytest.MonkeyPatch) -> None:
+    """A caller gets a result of a state that the cluster then discards."""
+    patch.setattr(ObjectMachine, "is_provisional", False)
+
+
 @told("G14", succession.test_an_interruption_that_no_digest_shows_reaches_a_node_that_was_down)
 def an_interruption_is_left_to_the_digests(patch: pytest.MonkeyPatch) -> None:
     """A node that has finished the command keeps a different response for a retry."""

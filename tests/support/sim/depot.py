@@ -116,6 +116,14 @@ class Depot(Replicated):
         self.steps[number] = "done"
 
     @command
+    def confirm(self, number: int) -> str:
+        return self.steps.get(number, "")
+
+    @query(local=True)
+    def step(self, number: int) -> str:
+        return self.steps.get(number, "")
+
+    @command
     def wait(self, slow_hosts: list[str]) -> None:
         """Is interrupted without a trace in the state."""
         if PROCESS.get().host in slow_hosts:

@@ -10,16 +10,18 @@ import click
 from pyraft_lite.node.command_line import node_flags, options_flags
 from pyraft_lite.node.options import STATE_CHECKS, NodeOptions
 from pyraft_lite.objects.base import Base
+from pyraft_lite.objects.server.main_thread import MainThread
 from pyraft_lite.program.flags import Address, Duration, NodeId, Program, UserPath, add_flags
 
 
-def run_program(kind: type[Base], run: Callable[[type[Base], NodeOptions], Awaitable[None]], version: str) -> None:
+def run_program(kind: type[Base], run: Callable[..., Awaitable[None]], version: str) -> None:
     """See :func:`~pyraft_lite.objects.start.serve`."""
+    main_thread = MainThread()
 
     async def main(options: NodeOptions) -> None:
-        await run(kind, replace(options, version=version))
+        await run(kind, replace(options, version=version), state_loop=main_thread.loop)
 
-    _command(kind, node_flags(main, apply_on_loop=False))()
+    _command(kind, node_flags(main, apply_on_loop=False, runner=main_thread.run))()
 
 
 def read_arguments(kind: type[Base], address: str, /, version: str | None = None, **keywords: object) -> NodeOptions:

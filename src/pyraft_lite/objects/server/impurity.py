@@ -80,10 +80,16 @@ class ImpurityProfiler:
 
 def is_application(frame: FrameType, module: str) -> bool:
     """Returns whether a frame runs code of the application that has ``module``, not of a library or generated code."""
-    package, file = _package_of(frame), frame.f_code.co_filename
-    is_library = package in sys.stdlib_module_names or package == "pyraft_lite" or "-packages/" in file
+    file = frame.f_code.co_filename
     is_generated = file.startswith("<") and frame.f_code.co_name == "__init__"
-    return not is_generated and (package == module.partition(".")[0] or not is_library)
+    return not is_generated and is_application_file(file, frame.f_globals, module)
+
+
+def is_application_file(file: str, variables: dict[str, Any], module: str) -> bool:
+    """Returns whether a file with these global variables belongs to the application that has ``module``."""
+    package = str(variables.get("__name__")).partition(".")[0]
+    is_library = package in sys.stdlib_module_names or package == "pyraft_lite" or "-packages/" in file
+    return package == module.partition(".")[0] or not is_library
 
 
 def _package_of(frame: FrameType) -> str:

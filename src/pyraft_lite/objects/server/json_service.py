@@ -104,7 +104,7 @@ class JsonService:
             await self._machine.state_thread.wait_turn()
             stored = self._machine.keys.response_to(command, self._machine.time)
             # Different JSON may still mean the same arguments, which only the validated call shows.
-            if stored and decode_response(stored).error not in _KEY_ERRORS:
+            if stored and not self._machine.is_provisional and decode_response(stored).error not in _KEY_ERRORS:
                 return stored
         arguments = await self._validate(method, text)
         fingerprint = await self._on_thread(method.method.fingerprint, bytes(arguments)) if command.key else 0

@@ -35,7 +35,7 @@ class LocalQueries:
         self._count += 1
         if not self._count % QUERIES_PER_TURN or self._machine.is_busy or not self.is_open:
             return None
-        if os.getpid() != self._process or self._lock._is_owned() or self._machine.interruptions.refusal:
+        if os.getpid() != self._process or self._lock._is_owned() or self._machine.is_provisional:
             return None
         suspensions = self._suspensions
         try:  # Not ``with``, in which Ctrl-C can leak a lock on Python 3.14.
@@ -55,6 +55,11 @@ class LocalQueries:
     def is_inside(self) -> bool:
         """A signal handler has interrupted a query on this thread."""
         return bool(self._lock._is_owned()) and os.getpid() == self._process
+
+    @property
+    def is_state_thread(self) -> bool:
+        """The caller is a command or query of this node, or a task that one of them has started."""
+        return self._machine.state_thread.is_current and os.getpid() == self._process
 
     @contextmanager
     def suspended(self) -> Iterator[None]:

@@ -3,7 +3,7 @@
 import logging
 from asyncio import CancelledError
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, nullcontext, suppress
 from dis import opname
 from traceback import format_exception_only
 from typing import Any
@@ -19,6 +19,7 @@ from pyraft_lite.objects.messages import ExactResponse, Response
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.server.impurity import is_application
 from pyraft_lite.objects.server.linter import Linter
+from pyraft_lite.objects.server.own_loops import runs_own_loop, without_state_loop
 from pyraft_lite.objects.server.watchdog import CallInterrupted, Watchdog
 from pyraft_lite.program.logs import escape_control
 from pyraft_lite.runtime.api import MethodCalls
@@ -40,6 +41,7 @@ class Runner:
     """Runs the application's code.
 
     Args:
+        kind: The replicated class.
         methods: The commands and queries, by name.
         on_interrupt: Receives the name of a command that was interrupted.
         may_interrupt: Says whether the current command may be interrupted. A different thread calls it.
@@ -50,7 +52,11 @@ class Runner:
     """
 
     def __init__(
-        self, methods: dict[str, Method], on_interrupt: Callable[[str], None], may_interrupt: Callable[[], bool]
+        self,
+        kind: type[Base],
+        methods: dict[str, Method],
+        on_interrupt: Callable[[str], None],
+        may_interrupt: Callable[[], bool],
     ) -> None:
         self.calls = {name: MethodCalls("command" if each.is_command else "query") for name, each in methods.items()}
         self._commands, self._queries = Watchdog(may_interrupt), Watchdog()  # They may run on different threads.
@@ -60,6 +66,10 @@ class Runner:
         self._bugs = LimitedLog(logger)
         self._suspended_until: dict[str, float] = {}
         self._limit = 0.0
+        self._with_own_loop = {name for name, each in methods.items() if runs_own_loop(kind, each.function)}
+        self._conditions_with_own_loop = {
+            name for name, x in methods.items() if x.every and runs_own_loop(kind, x.when)
+        }
 
     @property
     def running(self) -> str:
@@ -78,7 +88,11 @@ class Runner:
         watchdog = self._commands if method.is_command else self._queries
         began, finish = system.monotonic(), self.linter.begin(method, state)
         try:
-            result = watchdog.run(method.name, method.function, state, arguments)
+            if method.name in self._with_own_loop:
+                with without_state_loop():
+                    result = watchdog.run(method.name, method.function, state, arguments)
+            else:
+                result = watchdog.run(method.name, method.function, state, arguments)
         except BaseException as error:
             finish(error)
             self._count(method, began, errors=1)
@@ -114,7 +128,8 @@ class Runner:
         if system.monotonic() < self._suspended_until.get(method.name, 0):
             return False
         try:
-            return bool(self._queries.run(f"the condition of {method.name}", method.when, state, {}))
+            with without_state_loop() if method.name in self._conditions_with_own_loop else nullcontext():
+                return bool(self._queries.run(f"the condition of {method.name}", method.when, state, {}))
         except _RAISED as error:
             logger.error("the condition of the timed command %s raised %s", method.name, escape_control(repr(error)))
             if isinstance(error, CallInterrupted):

@@ -3,7 +3,7 @@
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, closing
 from functools import partial
 
 import msgspec
@@ -31,6 +31,8 @@ from pyraft_lite.objects.server.timers import run_timers
 from pyraft_lite.objects.server.watching import MAX_WATCHES
 from pyraft_lite.runtime import State
 from pyraft_lite.runtime.api import Application
+from pyraft_lite.runtime.state_loop import StateLoop
+from pyraft_lite.runtime.state_thread import StateThread
 
 logger = logging.getLogger("node")
 
@@ -41,23 +43,31 @@ _PAUSE = 0.5
 """Seconds between two attempts to join a cluster."""
 
 
-async def run(kind: type[Base], options: NodeOptions, linter: Linter | None = None) -> None:
+async def run(
+    kind: type[Base], options: NodeOptions, linter: Linter | None = None, state_loop: StateLoop | None = None
+) -> None:
     """Runs a node of the object until it stops."""
-    async with serving(kind, options, linter) as (node, _):
+    async with serving(kind, options, linter, state_loop) as (node, _):
         await node.run()
 
 
 @asynccontextmanager
 async def serving(
-    kind: type[Base], options: NodeOptions, linter: Linter | None = None
+    kind: type[Base], options: NodeOptions, linter: Linter | None = None, state_loop: StateLoop | None = None
 ) -> AsyncIterator[tuple[Node, ObjectService]]:
-    """Starts a node of the object, whose :meth:`Node.run` then serves it."""
-    machine = ObjectMachine(kind, ClusterVersion.FIRST)
-    machine.runner.linter = linter or machine.runner.linter
-    node = Node(options, machine)
-    # Before the log is replayed.
-    comparison = Comparison(machine, options.state_checks, lambda: max(node.raft.last_index, node.raft.leader_commit))
-    async with _with_way_out(options), machine.runner.watching(options.max_command_time), node:
+    """Starts a node of the object, whose :meth:`Node.run` then serves it. For ``state_loop``, see StateThread."""
+    async with _with_way_out(options), AsyncExitStack() as started:
+        thread = started.enter_context(closing(StateThread(state_loop)))
+        thread.start()
+        # The constructors of the machine and the comparison run the class's, which may bind objects to its thread.
+        machine = await thread.run(ObjectMachine, kind, ClusterVersion.FIRST, thread)
+        machine.runner.linter = linter or machine.runner.linter
+        node = Node(options, machine)
+        comparison = await thread.run(  # Before the log is replayed.
+            Comparison, machine, options.state_checks, lambda: max(node.raft.last_index, node.raft.leader_commit)
+        )
+        await started.enter_async_context(machine.runner.watching(options.max_command_time))
+        await started.enter_async_context(node)
         machine.replays_to = node.raft.last_index
         machine.runner.is_proposer = lambda term: node.raft.state is State.LEADER and node.raft.term == term
         me = options.raft

@@ -82,7 +82,7 @@ def simulated(seed: int) -> Iterator[NetworkedLoop]:
         },
         "pyraft_lite.runtime.writer": {"Worker": Writing},
         "pyraft_lite.node.node": {"JournaledStore": _Store, "Raft": _Raft},
-        "pyraft_lite.objects.server.machine": {"StateThread": SimulatedStateThread},
+        "pyraft_lite.objects.server.serving": {"StateThread": SimulatedStateThread},
         Node: {"__init__": _new_node},
         Watchdog: {"watching": lambda *_: nullcontext()},
         "pyraft_lite.storage.journaled_store": {
