@@ -1,0 +1,26 @@
+"""LMDB's lock file is in memory if there is room, and otherwise on the disk."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+MOUNT = 'mount -t tmpfs -o size=64k none /dev/shm && head -c "$1" /dev/zero >/dev/shm/other && shift && exec "$@"'
+
+OPEN_STORE = """
+import os, sys
+from pathlib import Path
+from pyraft_lite.storage import JournaledStore
+vars(os).pop("memfd_create", None)
+JournaledStore(Path(sys.argv[1]), "A").close()
+"""
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small /dev/shm")
+@pytest.mark.parametrize(("used", "is_on_disk"), [(0, False), (65536, True)])
+def test_a_store_opens_without_memfd_create(tmp_path: Path, used: int, is_on_disk: bool) -> None:
+    program = [sys.executable, "-c", OPEN_STORE, tmp_path]
+    subprocess.run(["unshare", "--mount", "sh", "-c", MOUNT, "-", str(used), *program], check=True)
+    assert (tmp_path / "data.mdb-lock").exists() is is_on_disk
