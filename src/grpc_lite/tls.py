@@ -124,6 +124,8 @@ class Tls:
         server.num_tickets = 0  # Tickets take a third of a handshake's time, and gRPC clients resume no sessions.
         files = ""
         try:
+            for path in self.files:
+                _reject_pipe(path)
             for context in (server, client):
                 context.minimum_version = ssl.TLSVersion.TLSv1_2
                 context.verify_mode = ssl.CERT_REQUIRED
@@ -147,6 +149,14 @@ class Tls:
             raise ValueError(f"cannot use {files} for TLS: {reason}") from error
         client.hostname_checks_common_name = False
         return _Contexts(server, client, *verified)
+
+
+def _reject_pipe(path: Path) -> None:
+    """Raises ValueError for a pipe or a terminal, where a second read would block or find nothing."""
+    with suppress(OSError):  # Loading the file reports the error.
+        if path.is_fifo() or path.is_char_device():
+            reason = "it is a pipe or a device, and TLS files are read more than once"
+            raise ValueError(f"cannot use {path} for TLS: {reason}; give a regular file")
 
 
 def _verify(server: ssl.SSLContext, certificate: Path, key: Path) -> tuple[int, int, frozenset[str], bytes]:

@@ -172,7 +172,7 @@ def main(
     size = size or WORD_BYTES
     load = partial(add_words, target, tls, mode, size, timeout=timeout, callers=concurrency)
     try:
-        if report is not None:
+        if report is not None and not report.is_fifo():  # Closing a named pipe would make its reader exit.
             report.open("a").close()  # If it cannot be written, fail before the load.
         if duration is None:
             run = run_process(load(lambda number: number_word(number + 1), count=LAST_NUMBER))

@@ -159,6 +159,14 @@ def test_a_backup_may_be_piped_and_compressed(cluster, saved, addresses, tmp_pat
     assert "is not a backup, or is corrupt" in run(file, "check")
 
 
+def test_a_backup_is_not_read_from_a_pipe(addresses, tmp_path):
+    os.mkfifo(pipe := tmp_path / "pipe")
+    expected = f"cannot read {pipe}: it is a pipe or a device"
+    assert expected in run(pipe, "check")
+    with pytest.raises(RaftError, match=expected), node(addresses[0], data=tmp_path / "a", restore=pipe):
+        pass
+
+
 def test_a_signal_ends_a_backup_whose_reader_hangs(addresses, tmp_path):
     reader, writer = os.pipe()
     fcntl.fcntl(writer, fcntl.F_SETPIPE_SZ, 4096)

@@ -451,6 +451,17 @@ def test_the_reason_for_a_refused_file_is_named(
         Tls(certificate, key, authority.file)
 
 
+@pytest.mark.parametrize("position", range(3), ids=["certificate", "key", "authority"])
+def test_a_pipe_is_rejected(authority: Authority, position: int) -> None:
+    files = [*authority.issue("client"), authority.file]
+    reader, writer = os.pipe()
+    os.write(writer, files[position].read_bytes())
+    os.close(writer)
+    files[position] = Path(f"/dev/fd/{reader}")
+    with open(reader), pytest.raises(ValueError, match=f"{files[position]} for TLS: it is a pipe .* a regular file"):
+        Tls(*files)
+
+
 def test_a_weak_certificate_is_not_called_damaged(authority: Authority, tmp_path: Path) -> None:
     key = rsa.generate_private_key(65537, 1024)
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "weak")])

@@ -257,6 +257,20 @@ async def test_failed_words_are_counted_and_explained(tmp_path):
         assert ">0 words in" in (tmp_path / "run.html").read_text()
 
 
+async def test_a_report_may_go_to_a_named_pipe(tmp_path):
+    cluster, pipe = Cluster(), tmp_path / "run.html"
+    os.mkfifo(pipe)
+    reader = await asyncio.create_subprocess_exec("cat", pipe, stdout=asyncio.subprocess.PIPE)
+    async with serving(cluster.nodes[0], cluster.service(0)) as address:
+        process = await hammer_process("--target", address, "--duration", "0.2", "--report", str(pipe))
+        report, _ = await reader.communicate()
+        if not report:
+            process.kill()  # It would wait forever for a second reader.
+        await process.communicate()
+    assert b" words in" in report
+    assert process.returncode == 0
+
+
 async def test_an_unwritable_report_is_an_early_error():
     expected = "hammer: [Errno 2] No such file or directory: 'nowhere/run.html'\n"
     assert await hammer("--report", "nowhere/run.html") == (1, "", expected)

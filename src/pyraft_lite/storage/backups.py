@@ -73,6 +73,9 @@ def open_backup(path: Path, warn: Callable[[str], object] = logger.warning) -> I
     """
     with contextlib.ExitStack() as opened:
         try:
+            if path.is_fifo() or path.is_char_device():
+                reason = "it is a pipe or a device, and a backup is read more than once"
+                raise StorageError(f"cannot read {path}: {reason}; save the backup to a regular file")
             if path.is_dir():
                 description = (path / "meta.json").read_bytes()
                 state: BinaryIO = opened.enter_context((path / "state.bin").open("rb"))
