@@ -16,10 +16,11 @@ import pytest
 
 from pyraft_lite.core.effects import StoreWrite
 from pyraft_lite.core.entry import Entry, EntryType
-from pyraft_lite.core.errors import DiskFullError, NoRoomError
+from pyraft_lite.core.errors import DiskFullError, NoRoomError, RaftError
 from pyraft_lite.core.events import DiskSpace, Event, Written
 from pyraft_lite.runtime import Settings, snapshots, writer
 from pyraft_lite.runtime.fsm import Sink
+from pyraft_lite.runtime.guard import DivergedError
 from pyraft_lite.storage import JournaledStore
 from tests.runtime.raft_cluster import STEADY, JournalSnapshot, Member, cluster
 
@@ -81,6 +82,36 @@ async def until(condition: Callable[[], object]) -> None:
     async with asyncio.timeout(60):
         while not condition():  # noqa: ASYNC110 - no event reports it
             await asyncio.sleep(0.02)
+
+
+@asynccontextmanager
+async def snapshot_in_progress(node: Member) -> AsyncIterator[None]:
+    """Starts a snapshot that writes nothing until the block exits."""
+    started, may_finish = threading.Event(), threading.Event()
+
+    class SlowSnapshot(JournalSnapshot):
+        def persist(self, sink: Sink) -> None:
+            started.set()
+            may_finish.wait(60)
+
+    node.journal.snapshot = lambda: SlowSnapshot(b"")
+    taking = asyncio.create_task(node.raft.snapshot())
+    try:
+        await until(started.is_set)
+        yield
+    finally:
+        may_finish.set()
+        await taking
+
+
+async def take_snapshots(node: Member, count: int) -> None:
+    await write(node, 1)
+    for _ in range(count):
+        await node.raft.snapshot()
+
+
+def log_may_grow(node: Member) -> bool:
+    return node.raft._snapshots.log_may_grow()
 
 
 def entries(first: int, last: int, term: int = 1) -> tuple[Entry, ...]:
@@ -222,6 +253,100 @@ async def test_a_full_disk_that_cannot_be_inspected_stops_no_node(disk: Path, mo
             await asyncio.sleep(20 * snapshots.CHECK_INTERVAL)
         (disk / "ballast").unlink()
         await write(node, 1)
+
+
+async def test_a_small_state_does_not_fill_a_small_volume(disk: Path, caplog: pytest.LogCaptureFixture) -> None:
+    leave_free(disk, 64 * MIB)
+    async with cluster(disk, 1) as members:
+        node = await members.leader()
+        node.journal.snapshot = lambda: JournalSnapshot(bytes(MIB))
+        for _ in range(25):
+            await write(node, 1)
+            await until(lambda: node.raft._snapshots._sizes()[1] <= 10 * MIB)  # A snapshot is due by then.
+    assert "disk is full" not in caplog.text
+
+
+@pytest.mark.parametrize("name", ["node1", "node2"], ids=["leader", "follower"])
+async def test_a_full_disk_is_freed_without_waiting_for_a_timer(
+    disk: Path, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    monkeypatch.setattr(snapshots, "CHECK_INTERVAL", 1000)
+    monkeypatch.setattr(writer, "CHECK_INTERVAL", 1000)
+    directory = tmp_path_factory.mktemp("roomy")
+    (directory / name).symlink_to(disk)
+    async with cluster(directory, 1 if name == "node1" else 2) as members:
+        node = members[name]
+        node.journal.snapshot = lambda: JournalSnapshot(bytes(MIB))
+        node.journal.snapshot_time = 10**6
+        await write(await members.leader(), 45)
+        assert node.snapshots.list()
+
+
+async def test_the_log_leaves_no_room_for_snapshots_on_their_own_volume(
+    disk: Path, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    directory = tmp_path_factory.mktemp("roomy")
+    (directory / "node1").mkdir()
+    (directory / "node1" / "snapshots").symlink_to(disk)
+    async with node_on(directory, 25 * MIB) as node:
+        await take_snapshots(node, 4)  # The volume holds three.
+        assert log_may_grow(node)
+
+
+@pytest.mark.parametrize(("is_full", "free", "kept"), [(False, 2, 2), (True, 40, 3)])
+async def test_outdated_snapshots_are_deleted_only_if_a_new_one_may_not_fit(
+    disk: Path, is_full: bool, free: int, kept: int
+) -> None:
+    async with node_on(disk, 4 * MIB) as node:
+        await take_snapshots(node, 3)
+        node.store.has_room = lambda _: True
+        node.raft._post(DiskSpace(is_full))
+        leave_free(disk, free * MIB)
+        await node.raft.snapshot()
+        assert len(node.snapshots.list()) == kept
+
+
+async def test_outdated_snapshots_are_no_free_space_for_a_snapshot_in_progress(disk: Path) -> None:
+    async with node_on(disk, 6 * MIB) as node:
+        await take_snapshots(node, 3)
+        async with snapshot_in_progress(node):
+            leave_free(disk, 20 * MIB)
+            assert len(node.snapshots.list()) == 3
+            assert not log_may_grow(node)
+
+
+@pytest.mark.parametrize("stays_full", [True, False])
+async def test_a_snapshot_that_frees_a_full_disk_reserves_its_size_and_no_more(disk: Path, stays_full: bool) -> None:
+    async with node_on(disk, 25 * MIB) as node:
+        await take_snapshots(node, 1)
+        node.store.has_room = lambda _: True
+        node.raft._post(DiskSpace(True))
+        async with snapshot_in_progress(node):
+            node.raft._post(DiskSpace(stays_full))
+            leave_free(disk, 40 * MIB)
+            assert not log_may_grow(node)
+            leave_free(disk, 70 * MIB)
+            assert log_may_grow(node)
+
+
+async def test_snapshots_that_a_guard_rejects_do_not_give_up_the_room_for_the_next(disk: Path, monkeypatch) -> None:
+    async with node_on(disk, MIB) as node:
+        await take_snapshots(node, 1)
+        node.store.has_room = lambda _: True
+        for _ in range(2):
+            monkeypatch.setattr(node.raft.guard, "allow_snapshot", Mock(side_effect=[None, DivergedError("differs")]))
+            with pytest.raises(DivergedError):
+                await node.raft.snapshot()
+        leave_free(disk, 20 * MIB)
+        assert not log_may_grow(node)
+
+
+async def test_a_deleted_snapshot_directory_stops_no_node(disk: Path) -> None:
+    async with node_on(disk, MIB) as node:
+        (node.directory / "snapshots").rmdir()
+        await write(node, 20)
+        with pytest.raises(RaftError, match="cannot create a snapshot in"):
+            await node.raft.snapshot()
 
 
 def test_a_write_that_does_not_fit_leaves_the_free_space_alone(disk: Path) -> None:

@@ -5,6 +5,7 @@ import re
 import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -90,14 +91,41 @@ def test_files_in_use_are_not_moved(node: Path) -> None:
     assert content(node) == (3, 1)
 
 
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a volume")
+def test_snapshots_on_a_mount_point_stay_on_their_volume(node: Path) -> None:
+    volume = node / "snapshots"
+    (volume / "lost+found").mkdir()
+    subprocess.run(["mount", "--bind", volume, volume], check=True)
+    try:
+        moved = [set_aside(node)]
+        assert content(node) == (0, 0)
+        moved.append(set_aside(node))
+        assert names(volume) == [moved[0].name, moved[1].name, "lost+found"]
+        assert [content(directory) for directory in moved] == [(3, 1), (0, 0)]
+    finally:
+        subprocess.run(["umount", volume], check=True)
+
+
+def test_an_interrupted_move_of_linked_snapshots_is_completed(node: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    volume = (node / "snapshots").rename(node.with_name("volume"))
+    (node / "snapshots").symlink_to(volume)
+    with monkeypatch.context() as failing:
+        failing.setattr(Path, "symlink_to", Mock(side_effect=OSError))
+        with pytest.raises(StorageError, match="cannot move the files"):
+            set_aside(node)
+    assert content(node) == (0, 0)
+    assert (node / "snapshots").readlink() == volume
+    assert [content(directory) for directory in node.glob("damaged-*")] == [(3, 1)]
+
+
 def test_files_that_cannot_be_moved_stay_together(node: Path) -> None:
-    """Here ``snapshots`` is on a disk of its own."""
+    """Here ``snapshots`` is on a read-only volume."""
     script = """
 import subprocess, sys
 from tests.storage.test_damaged_files import *
 node = Path(sys.argv[1])
-subprocess.run(["mount", "-t", "tmpfs", "none", node / "snapshots"], check=True)
-with pytest.raises(StorageError, match=f"^cannot move the files in {node} to .*: Device or resource busy$"):
+subprocess.run(["mount", "-t", "tmpfs", "-o", "ro", "none", node / "snapshots"], check=True)
+with pytest.raises(StorageError, match=f"^cannot move the files in {node} to .*: Read-only file system$"):
     set_aside(node)
 assert content(node) == (3, 0)
 """

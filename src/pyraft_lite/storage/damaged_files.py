@@ -2,8 +2,12 @@
 
 damaged-<time>.tmp/    the move has begun, and the next start completes it
 damaged-<time>/        all files are moved
+
+If snapshots/ is a mount point or a symbolic link, it stays in place. The snapshots then move to
+snapshots/damaged-<time>/, and damaged-<time>/snapshots links to that directory.
 """
 
+import errno
 import logging
 import os
 from contextlib import suppress
@@ -12,6 +16,7 @@ from pathlib import Path
 
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.storage.files import lock_directory, make_directory, rename, sync_directory
+from pyraft_lite.storage.snapshots import snapshot_names
 
 NAMES = ("snapshots", "data.mdb", "lock.mdb", "journal")
 """In this order, so that an earlier version, which does not complete the move, refuses the rest."""
@@ -52,13 +57,34 @@ def _move(directory: Path, unfinished: Path) -> Path:
         make_directory(unfinished)
         for name in NAMES:
             if name in os.listdir(directory) and name not in os.listdir(unfinished):
-                (directory / name).rename(unfinished / name)
+                move = _move_snapshots if name == "snapshots" else Path.rename
+                move(directory / name, unfinished / name)
         sync_directory(unfinished)
         sync_directory(directory)
         rename(unfinished, finished)
     except OSError as error:
         with suppress(OSError):
-            unfinished.rmdir()  # Fails if it holds files already.
+            if not (directory / "snapshots" / finished.name).exists():
+                unfinished.rmdir()  # Fails if it holds files already.
         raise StorageError(f"cannot move the files in {directory} to {unfinished}: {error.strerror}") from error
     logger.warning("moved the corrupt files of this node to %s: the cluster replaces them", finished)
     return finished
+
+
+def _move_snapshots(source: Path, target: Path) -> None:
+    """Makes the snapshots in ``source`` appear in ``target`` instead. They stay on their volume."""
+    if not (source.is_symlink() and source.is_dir()):
+        try:
+            source.rename(target)
+            return
+        except OSError as error:
+            if error.errno not in (errno.EBUSY, errno.EXDEV):  # Path.is_mount would miss a bind mount.
+                raise
+    kept = source / target.parent.stem
+    make_directory(kept)
+    for name in snapshot_names(source):
+        (source / name).rename(kept / name)
+    sync_directory(kept)
+    sync_directory(source)
+    target.symlink_to(Path("..", source.name, kept.name))
+    logger.warning("moved the snapshots of this node to %s, on their own volume", kept)
