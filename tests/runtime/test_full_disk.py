@@ -260,7 +260,7 @@ async def test_a_small_state_does_not_fill_a_small_volume(disk: Path, caplog: py
     async with cluster(disk, 1) as members:
         node = await members.leader()
         node.journal.snapshot = lambda: JournalSnapshot(bytes(MIB))
-        for _ in range(25):
+        for _ in range(100):
             await write(node, 1)
             await until(lambda: node.raft._snapshots._sizes()[1] <= 10 * MIB)  # A snapshot is due by then.
     assert "disk is full" not in caplog.text
