@@ -6,11 +6,11 @@ from grpc_health.v1.health_pb2_grpc import add_HealthServicer_to_server
 from grpc_lite import addresses
 from grpc_lite.addresses import AddressInfo, resolve, split_address
 from pyraft_lite.admin.entrance import Target
-from pyraft_lite.admin.status_table import show
+from pyraft_lite.admin.status_table import COLUMNS, row, show
 from pyraft_lite.clients import targets
 from pyraft_lite.node.services.cluster_status import StatusService
 from pyraft_lite.node.services.health import LeaderHealth
-from pyraft_lite.pb.raft_status_pb2 import ClusterResponse, Member
+from pyraft_lite.pb.raft_status_pb2 import ClusterResponse, Member, NodeResponse
 from pyraft_lite.pb.raft_status_pb2_grpc import add_RaftStatusServicer_to_server
 from tests.node.scripted_raft import ScriptedRaft, run, serving
 from tests.support.engines import chosen_engine
@@ -57,3 +57,15 @@ async def test_each_member_has_one_line():
         _, output, _ = await run("raftadmin", address, "status")
     rows = [line.split()[:2] for line in output.splitlines()[-3:]]
     assert rows == [["x[/red]", "[fd00:a:b::1]:1"], [long, "a:1"], [r"\x1b[2J", "%s:1"]]
+
+
+def test_a_go_node_has_no_disk_latency():
+    members = [Member(node=NodeResponse(role="Follower", version=each)) for each in ("hashicorp/raft", "0.12.0")]
+    assert [row(member)[COLUMNS.index("disk")] for member in members] == ["", "0.0 ms"]
+
+
+async def test_a_node_without_the_status_service_gets_advice_instead_of_a_table(capsys):
+    async with listening(chosen_engine()) as address:
+        assert await show(Target(address, None, 10), False, False) == 4
+    reason = "hashicorp/raft has no such command; ask a member that runs pyraft-lite"
+    assert capsys.readouterr().out == f"no status from {address}: {reason}\n"

@@ -9,6 +9,7 @@ from pyraft_lite.core.effects import LogMessage, Probe, ReadReady
 from pyraft_lite.core.events import Probed, ReadIndex
 from pyraft_lite.core.link import SAMPLES
 from pyraft_lite.core.messages import AppendEntriesRequest, AppendEntriesResponse, TimeoutNowRequest
+from pyraft_lite.core.reachability import ProbeHistory
 from tests.core.driver import Node, follower, leader, peer
 from tests.sim.mutants.links import the_read_lease_counts_from_arrival
 
@@ -103,6 +104,30 @@ def test_a_dead_stream_delays_neither_heartbeats_nor_a_read_for_long():
     (heartbeat,) = [send for send in node.heartbeats("B") if not send.on_stream]
     node.answer(heartbeat)
     assert isinstance(node.outcomes["read"], ReadReady)
+
+
+def test_reads_do_not_dial_a_silent_follower_until_it_answers_a_heartbeat():
+    node = leader()
+    node.tick(after=0.2)
+    node.fail(*node.heartbeats("B"))
+    node.step(ReadIndex("while silent"))
+    assert not node.heartbeats("B")
+    node.tick(after=0.2)
+    node.answer(*node.heartbeats("B"))
+    assert isinstance(node.outcomes["while silent"], ReadReady)
+    node.step(ReadIndex("after its return"))
+    assert node.heartbeats("B")
+
+
+def test_the_late_failure_of_a_heartbeat_delays_no_read():
+    node = leader()
+    node.tick(after=0.2)
+    node.step(ReadIndex("first"))
+    heartbeat, confirmation = node.heartbeats("B")
+    node.answer(confirmation)
+    node.fail(heartbeat)
+    node.step(ReadIndex("second"))
+    assert node.heartbeats("B")
 
 
 def test_the_read_lease_counts_from_sending_and_lasts_half_a_second():
@@ -214,14 +239,33 @@ def report(node: Node, term: int = 1):
 
 def test_a_follower_reports_its_leader_after_three_failed_probes_and_keeps_following():
     node = follower()
-    for probed, reported in (("B", ()), ("BC", ()), ("BC", ("B",))):
+    for reported in ((), (), ("B",)):
         probe = next_probe(node)
-        assert "".join(server.id for server in probe.servers) == probed
+        assert "".join(server.id for server in probe.servers) == "BC"
         node.step(Probed(probe.term, {"B": "no answer"}))
         assert report(node) == reported
     assert (node.core.leader, node.core.probes.error) == (peer("B"), "no answer")
     node.step(Probed(next_probe(node).term, {}))
     assert report(node) == ()
+
+
+def test_failed_probes_of_a_follower_are_not_reported_to_the_leader():
+    node = follower()
+    for _ in range(4):
+        node.step(Probed(next_probe(node).term, {"C": "no answer"}))
+        assert report(node) == ()
+    assert node.core.probes.others == {"C": ProbeHistory(4, 4, "no answer", node.now)}
+    assert not node.core.link_faults
+    node.step(Probed(next_probe(node).term, {}))
+    assert node.core.probes.others == {"C": ProbeHistory(5, 0, "", node.now)}
+
+
+def test_a_suspended_follower_forgets_its_probes():
+    node = follower()
+    node.step(Probed(next_probe(node).term, {}))
+    node.now += 20
+    report(node)
+    assert not node.core.probes.others
 
 
 def test_a_nonvoter_neither_probes_nor_reports():

@@ -6,6 +6,9 @@ CANNOT_JOIN = "cannot join the cluster"
 IDLE_STEPS = ADD_IT, REMOVED = "add it to its cluster", "removed from the cluster"
 """The steps of nodes that are no members, and do not try to join."""
 
+GO_VERSION = "hashicorp/raft"
+"""The version of a Go node in the status."""
+
 ASK_ANOTHER = "ask another member"
 CHECK_FIREWALL = "check the leader's address, and the firewall in front of its port"
 

@@ -16,7 +16,15 @@ from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.status import CallError
 from pyraft_lite.admin.comparison import compare, find_leader
 from pyraft_lite.admin.entrance import Target
-from pyraft_lite.admin.phrases import ASK_ANOTHER, CANNOT_JOIN, CHECK_FIREWALL, IDLE_STEPS, IF_BLOCKED, NO_CLUSTER
+from pyraft_lite.admin.phrases import (
+    ASK_ANOTHER,
+    CANNOT_JOIN,
+    CHECK_FIREWALL,
+    GO_VERSION,
+    IDLE_STEPS,
+    IF_BLOCKED,
+    NO_CLUSTER,
+)
 from pyraft_lite.admin.status_json import output_option, to_json
 from pyraft_lite.clients.targets import endpoints_of, parse_target
 from pyraft_lite.pb.raft_status_pb2 import ClusterRequest, ClusterResponse, Member
@@ -41,7 +49,7 @@ LONGEST_WAIT = 4.0
 MAX_DIFFERENCES = 5
 """Differences below the table. The JSON has all."""
 
-NO_SERVICE = "hashicorp/raft has no such command"
+NO_SERVICE = "hashicorp/raft has no such command; ask a member that runs pyraft-lite"
 
 
 @click.command("raftadmin TARGET status")
@@ -80,7 +88,8 @@ def print_status(found: ClusterResponse, as_json: bool) -> None:
     for member, cells in zip(found.members, rows, strict=True):
         table.add_row(*(escape_control(cells.get(x, "")) for x in columns), style="red" if member.error else None)
     console.print(escape_control(found.verdict), style=COLOURS[found.health], soft_wrap=True)
-    console.print("", table, sep="\n")
+    if found.members:
+        console.print("", table, sep="\n")
     if notes := [*_notes(found.members)]:
         console.print("", *map(escape_control, notes), sep="\n", soft_wrap=True)
 
@@ -177,7 +186,7 @@ def row(member: Member) -> list[str]:
     if member.error or not node.role:
         return [member.id, member.address, "Unreachable" if member.error else "", silence]
     role = node.role if member.suffrage == "Voter" else member.suffrage
-    latency = f"{node.disk_latency * 1000:.1f} ms"
+    latency = "" if node.version == GO_VERSION else f"{node.disk_latency * 1000:.1f} ms"
     numbers = (node.term, node.applied_index, member.lag)
     taken = _clock(node.snapshot_time) if node.snapshot_time else ""
     snapshot = f"{taken or 'none'}; failed: {node.snapshot_error}" if node.snapshot_error else taken

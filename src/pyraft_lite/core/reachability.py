@@ -2,12 +2,15 @@
 
 A leader opens all of its own connections, so it keeps its quorum behind a firewall that shuts out every client. Only
 the followers can notice this: they probe it with new connections, and report the result in their responses.
+
+They probe the other members too, since no other traffic uses those links until the leader fails. The status shows the
+results.
 """
 
 from __future__ import annotations
 
 from math import inf
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from pyraft_lite.core.configuration import majority_reached
 from pyraft_lite.core.effects import Level, LinkFault, Probe
@@ -22,16 +25,33 @@ INTERVAL = 5
 """Election timeouts between two rounds of probes."""
 
 ROUNDS = 3
-"""Rounds that must fail in a row before a follower reports its leader."""
+"""Rounds that must fail in a row before a follower reports its leader, or a different member."""
+
+
+class ProbeHistory(NamedTuple):
+    """A follower's probes of one member.
+
+    Attributes:
+        rounds: How many probes have finished since the follower has been in contact with its leader.
+        failures: How many of the latest probes have failed in a row.
+        error: Why the latest probe failed, or "".
+        started_at: When the latest probe started.
+    """
+
+    rounds: int = 0
+    failures: int = 0
+    error: str = ""
+    started_at: float = -inf
 
 
 class Probes:
-    """A follower's probes of the leader of one term. After a failure, they include the other voters.
+    """A follower's probes of the leader of one term, and of the other members.
 
     Attributes:
         unreachable: The ids of the leader and the voters that the last round did not reach; empty unless the leader
             has failed ROUNDS times.
         error: Why the leader is unreachable, or "".
+        others: The probes of the members other than the leader, by id. Only the status uses them.
     """
 
     def __init__(self, node: RawNode) -> None:
@@ -41,14 +61,22 @@ class Probes:
         self._failures = 0
         self.unreachable: tuple[str, ...] = ()
         self.error = ""
+        self.others: dict[str, ProbeHistory] = {}
+        self._probed: list[str] = []
+        self._started_at = self._heartbeat_at = node.now
 
     def report(self) -> tuple[str, ...] | None:
         """Starts a round if one is due, and returns ``unreachable``; None on a nonvoter, which needs no connection."""
         node, latest = self._node, self._node.configurations.latest
         if not latest.is_voter(node.me.id):
+            self.others = {}
             return None
+        if node.now - self._heartbeat_at > INTERVAL * node.settings.election_timeout:
+            self.others = {}  # This process was suspended, which the others must not mistake for a cut link.
+        self._heartbeat_at = node.now
         if node.now >= self._due and (leader := latest.get(self._leader.id)):
-            others = [voter for voter in latest.voters if self._failures and voter.id not in (leader.id, node.me.id)]
+            others = [server for server in latest if server.id not in (leader.id, node.me.id)]
+            self._probed, self._started_at = [server.id for server in others], node.now
             self._due = inf
             node.emit(Probe(self._term, tuple(map(node.locator.locate, (leader, *others)))))
         return self.unreachable
@@ -58,15 +86,23 @@ class Probes:
         if event.term != self._term:
             return
         self._due = node.now + INTERVAL * node.settings.election_timeout
+        self.others = {name: self._extend_history(name, event) for name in self._probed}
         self._failures = self._failures + 1 if leader.id in event.errors else 0
         if self._failures < ROUNDS:
             self.unreachable, self.error = (), ""
             return
-        self.unreachable, self.error = tuple(event.errors), event.errors[leader.id]
+        is_voter = node.configurations.latest.is_voter
+        self.unreachable = tuple(name for name in event.errors if name == leader.id or is_voter(name))
+        self.error = event.errors[leader.id]
         node.link_faults[leader.id, LinkFault.CONNECTIONS] += 1
         if self._failures == ROUNDS:
             text = "the leader sends heartbeats, but this node cannot connect to it: check its address and firewall"
             node.log_message(Level.WARNING, text, leader=leader.id, error=self.error)
+
+    def _extend_history(self, name: str, event: Probed) -> ProbeHistory:
+        history = self.others.get(name, ProbeHistory())
+        failures = history.failures + 1 if name in event.errors else 0
+        return ProbeHistory(history.rounds + 1, failures, event.errors.get(name, ""), self._started_at)
 
 
 def give_way_if_unreachable(leader: Leader) -> None:

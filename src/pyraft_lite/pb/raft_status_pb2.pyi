@@ -371,6 +371,41 @@ class NodeResponse(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class Probes(_message.Message):
+        """A follower's attempts to open a new connection to one member."""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        ID_FIELD_NUMBER: _builtins.int
+        ROUNDS_FIELD_NUMBER: _builtins.int
+        FAILURES_FIELD_NUMBER: _builtins.int
+        ERROR_FIELD_NUMBER: _builtins.int
+        AGE_FIELD_NUMBER: _builtins.int
+        id: _builtins.str
+        rounds: _builtins.int
+        """How many have finished since the follower has been in contact with its leader."""
+        failures: _builtins.int
+        """How many of the latest ones have failed in a row."""
+        error: _builtins.str
+        """Why the latest one failed; otherwise empty."""
+        age: _builtins.float
+        """Seconds since the latest one started."""
+        def __init__(
+            self,
+            *,
+            id: _builtins.str = ...,
+            rounds: _builtins.int = ...,
+            failures: _builtins.int = ...,
+            error: _builtins.str = ...,
+            age: _builtins.float = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["age", b"age", "error", b"error", "failures", b"failures", "id", b"id", "rounds", b"rounds"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     ROLE_FIELD_NUMBER: _builtins.int
     TERM_FIELD_NUMBER: _builtins.int
     COMMIT_INDEX_FIELD_NUMBER: _builtins.int
@@ -398,6 +433,8 @@ class NodeResponse(_message.Message):
     BUSY_FIELD_NUMBER: _builtins.int
     STALLS_FIELD_NUMBER: _builtins.int
     LEADER_ERROR_FIELD_NUMBER: _builtins.int
+    PROBES_FIELD_NUMBER: _builtins.int
+    FOLLOWS_FIELD_NUMBER: _builtins.int
     role: _builtins.str
     """Follower, Candidate, Leader or Shutdown; Foreign if another member, or a node of another cluster, runs at the
     address; Separated if both clusters were one before a recovery with peers.json; New for a member that has lost its
@@ -440,6 +477,8 @@ class NodeResponse(_message.Message):
     """The version that the program passes to serve or node; empty if it passes none."""
     leader_error: _builtins.str
     """On a follower: why it cannot connect to the leader although heartbeats arrive; otherwise empty."""
+    follows: _builtins.str
+    """On a follower: the id of the leader, while its heartbeats arrive; otherwise empty."""
     @_builtins.property
     def silences(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
         """On the leader: seconds since each other member answered, by id."""
@@ -461,6 +500,10 @@ class NodeResponse(_message.Message):
     @_builtins.property
     def stalls(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """On the leader: why members receive no entries although they answer heartbeats, by id."""
+
+    @_builtins.property
+    def probes(self) -> _containers.RepeatedCompositeFieldContainer[Global___NodeResponse.Probes]:
+        """On a follower that votes: its probes of the members other than the leader."""
 
     def __init__(
         self,
@@ -492,10 +535,12 @@ class NodeResponse(_message.Message):
         busy: Global___Busy | None = ...,
         stalls: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         leader_error: _builtins.str = ...,
+        probes: _abc.Iterable[Global___NodeResponse.Probes] | None = ...,
+        follows: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["busy", b"busy", "findings", b"findings"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["application", b"application", "application_version", b"application_version", "applied_index", b"applied_index", "busy", b"busy", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "commit_latency", b"commit_latency", "disk_full", b"disk_full", "disk_hangs", b"disk_hangs", "disk_id", b"disk_id", "disk_latency", b"disk_latency", "findings", b"findings", "http_address", b"http_address", "id", b"id", "last_index", b"last_index", "leader_error", b"leader_error", "milestones", b"milestones", "notice", b"notice", "refused_clients", b"refused_clients", "role", b"role", "silences", b"silences", "snapshot_error", b"snapshot_error", "snapshot_time", b"snapshot_time", "snapshot_transfer_errors", b"snapshot_transfer_errors", "stalls", b"stalls", "term", b"term", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["application", b"application", "application_version", b"application_version", "applied_index", b"applied_index", "busy", b"busy", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "commit_latency", b"commit_latency", "disk_full", b"disk_full", "disk_hangs", b"disk_hangs", "disk_id", b"disk_id", "disk_latency", b"disk_latency", "findings", b"findings", "follows", b"follows", "http_address", b"http_address", "id", b"id", "last_index", b"last_index", "leader_error", b"leader_error", "milestones", b"milestones", "notice", b"notice", "probes", b"probes", "refused_clients", b"refused_clients", "role", b"role", "silences", b"silences", "snapshot_error", b"snapshot_error", "snapshot_time", b"snapshot_time", "snapshot_transfer_errors", b"snapshot_transfer_errors", "stalls", b"stalls", "term", b"term", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -6,12 +6,11 @@ import os
 import re
 from collections.abc import AsyncIterator, Iterable
 from contextlib import suppress
-from dataclasses import asdict
 from importlib.metadata import PackageNotFoundError, version
-from typing import Any
 
 import grpc
 
+from grpc_lite import system
 from grpc_lite.addresses import WILDCARDS, split_address
 from grpc_lite.client.channel import Channel
 from grpc_lite.client.connection import GrpcConnection
@@ -19,12 +18,20 @@ from grpc_lite.server.interface import CallContext, GrpcServer
 from grpc_lite.status import CallError
 from grpc_lite.tls import Tls
 from pyraft_lite.admin.comparison import EQUAL, compare, find_leader
+from pyraft_lite.admin.phrases import GO_VERSION
 from pyraft_lite.core.configuration import Configuration, Server
 from pyraft_lite.core.entry import NANOSECONDS
 from pyraft_lite.core.messages import Peer
 from pyraft_lite.core.recovery import first_id
 from pyraft_lite.node.services.replay import ReplayProgress
-from pyraft_lite.node.services.verdict import LONGEST_SILENCE, is_blocked, judge, judge_outsider, judge_without_answer
+from pyraft_lite.node.services.verdict import (
+    LONGEST_SILENCE,
+    is_blocked,
+    judge,
+    judge_cut_off,
+    judge_outsider,
+    judge_without_answer,
+)
 from pyraft_lite.node.services.watches import Watches
 from pyraft_lite.pb.raft_admin_pb2 import StatsRequest
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
@@ -32,6 +39,7 @@ from pyraft_lite.pb.raft_status_pb2 import (
     Busy,
     ClusterRequest,
     ClusterResponse,
+    Difference,
     Findings,
     Member,
     Members,
@@ -123,6 +131,8 @@ class StatusService(RaftStatusServicer):
             snapshot_transfer_errors={id: _shorten(error) for id, error in raft.snapshot_transfer_errors.items()},
             stalls={id: _shorten(error) for id, error in raft.stalls.items()},
             leader_error=_shorten(raft.leader_error),
+            probes=_probes_of(raft),
+            follows=raft.leader.id if raft.hears_leader else "",
             refused_clients=self._server.refusals if self._server else 0,
             notice=_shorten(raft.notice()),
             findings=findings_of(raft),
@@ -211,13 +221,15 @@ class StatusService(RaftStatusServicer):
             del member.node.milestones[:]
         compare(members)
         if members and not self._raft.waits_for:
-            health, verdict = judge(members)
+            health, verdict = judge(members, me)
         else:
             health = ClusterResponse.UNAVAILABLE
             verdict = judge_outsider(self._raft.me, self._raft.waits_for, has_data=bool(members))
         verdict = "; ".join(filter(None, dict.fromkeys([verdict, *(member.node.notice for member in members)])))
         if leader is None and (address := self._raft.leader.address):
             health, verdict = ClusterResponse.DEGRADED, judge_without_answer(address, members)
+        elif leader is None and not self._raft.waits_for and (cut_off := judge_cut_off(me, members)):
+            health, verdict = ClusterResponse.DEGRADED, cut_off
         return ClusterResponse(
             health=health, verdict=verdict, members=members, source=self._raft.id, milestones=milestones
         )
@@ -251,15 +263,39 @@ def findings_of(raft: Raft) -> Findings | None:
     """Returns the findings of the node's guard as a message of bounded size, or None if it compares nothing."""
     if (found := raft.guard.findings()) is None:
         return None
-    values = asdict(found, dict_factory=_bounded)
-    del values["is_ready"]  # Only the node's own probe needs it.
-    return Findings(**values)
+    differences = [
+        Difference(
+            time=each.time,
+            fields=map(_shorten, each.fields[:MAX_NAMES]),
+            first=each.first,
+            last=each.last,
+            commands=map(_shorten, each.commands[:MAX_NAMES]),
+            text=_shorten(each.text),
+            is_rollout=each.is_rollout,
+            resolution=_shorten(each.resolution),
+            obstacle=_shorten(each.obstacle),
+        )
+        for each in found.differences
+    ]
+    return Findings(
+        outcome=found.outcome.value,
+        reason=_shorten(found.reason),
+        index=found.index,
+        progress=found.progress,
+        differences=differences,
+        count=found.count,
+        refusal=_shorten(found.refusal),
+    )
 
 
-def _bounded(fields: list[tuple[str, Any]]) -> dict[str, Any]:
-    """Shortens the texts of a report, and its lists of names."""
-    values = {name: _shorten(each) if isinstance(each, str) else each for name, each in fields}
-    return values | {name: map(_shorten, each[:MAX_NAMES]) for name, each in fields if name in ("fields", "commands")}
+def _probes_of(raft: Raft) -> list[NodeResponse.Probes]:
+    now = system.boot_time()
+    return [
+        NodeResponse.Probes(
+            id=name, rounds=each.rounds, failures=each.failures, error=_shorten(each.error), age=now - each.started_at
+        )
+        for name, each in raft.probes.items()
+    ]
 
 
 def _shorten(reason: str) -> str:
@@ -297,6 +333,6 @@ async def _status_of(connection: GrpcConnection) -> NodeResponse:
             commit_index=int(stats["commit_index"]),
             applied_index=int(stats["applied_index"]),
             last_index=int(stats["last_log_index"]),
-            version="hashicorp/raft",
+            version=GO_VERSION,
         )
     return response

@@ -11,6 +11,7 @@ from grpc_lite import system
 from pyraft_lite.admin.comparison import DIFFERENT, find_leader
 from pyraft_lite.admin.phrases import ADD_IT, ASK_ANOTHER, CHECK_FIREWALL, IF_BLOCKED, NO_CLUSTER, REMOVED
 from pyraft_lite.core.messages import Peer
+from pyraft_lite.node.services.links import count_lost_voters, find_cuts, find_witness
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse, Difference, Member
 
 LARGEST_LAG = 10_000
@@ -31,6 +32,7 @@ _EMPTY = "has no data"
 _NEW = "has lost its disk"
 _FULL = "has a full disk"
 _LACKS_SNAPSHOT = "cannot receive the snapshot that it needs"
+_CHECK_LINK = "check the network and the firewalls between these nodes"
 _IF_STUCK = 'if the call does not finish, see the runbook "Stuck node"'
 
 
@@ -55,12 +57,32 @@ def judge_without_answer(leader_address: str, members: Sequence[Member]) -> str:
     return f"unknown: the leader at {leader_address} does not answer this node; {ASK_ANOTHER}"
 
 
-def judge(members: Sequence[Member]) -> "tuple[ClusterResponse.Health.ValueType, str]":
-    """Returns the health of a cluster, and a sentence that names the problem and the next step."""
+def judge_cut_off(me: str, members: Sequence[Member]) -> str:
+    """Returns the verdict of a node that cannot connect to the leader that a different member follows, or ""."""
+    unreachable = {member.id for member in members if _is_unreachable(member)}
+    for member in members:
+        if (leader := member.node.follows) in unreachable:
+            return f"unknown: {me} cannot connect to the leader {leader}, which {member.id} follows; {_CHECK_LINK}"
+    return ""
+
+
+def _is_unreachable(member: Member) -> bool:
+    """Returns whether the network may be the cause of a member's error, unlike a bad certificate or a late answer."""
+    return "failed to connect" in member.error
+
+
+def judge(members: Sequence[Member], source: str = "") -> "tuple[ClusterResponse.Health.ValueType, str]":
+    """Returns the health of a cluster, and a sentence that names the problem and the next step.
+
+    Args:
+        source: The id of the member that has asked the others.
+    """
     has_leader = any(member.node.role == "Leader" for member in members)
     last_index = 0 if has_leader else max(member.node.last_index for member in members)
     defects = {member.id: defect for member in members if (defect := _defect(member, last_index))}
-    stalls = {name: stall for name, stall in _stalls(members).items() if name not in defects}
+    cut_off = _cut_off(members, source)
+    defects = {name: defect for name, defect in defects.items() if name not in cut_off}
+    stalls = {name: stall for name, stall in _stalls(members).items() if name not in defects} | cut_off
     voters = [member for member in members if member.suffrage == "Voter"]
     working = [member for member in voters if member.id not in defects | stalls]
     quorum = len(voters) // 2 + 1
@@ -68,11 +90,14 @@ def judge(members: Sequence[Member]) -> "tuple[ClusterResponse.Health.ValueType,
     # Without its failed voters, the cluster may tolerate more: new nodes may have replaced them under other ids.
     has_surplus = len(working) - (len(working) // 2 + 1) > spare
     cures = [_cure(defects, has_quorum=spare + len(stalls) >= 0, has_surplus=has_surplus)] if defects else []
-    cure = "; ".join(dict.fromkeys([*cures, *(stall.cure for stall in stalls.values())]))
+    cures += [stall.cure for stall in stalls.values()]
+    if cuts := find_cuts(working):
+        cures.append(_CHECK_LINK)
+    cure = "; ".join(dict.fromkeys(cures))
     defects |= {name: stall.defect for name, stall in stalls.items()}
     if any(member.id in defects and "DEADLINE_EXCEEDED" in member.error for member in members):
         cure += f"; {IF_BLOCKED}"
-    problem = ", ".join(f"{name} {defect}" for name, defect in defects.items())
+    problem = ", ".join([*(f"{name} {defect}" for name, defect in defects.items()), *map(str, cuts)])
     if spare < 0:
         text = f"no quorum: {len(working)} of {len(voters)} voters work, {quorum} are needed: {problem}; {cure}"
         return ClusterResponse.UNAVAILABLE, text
@@ -83,12 +108,13 @@ def judge(members: Sequence[Member]) -> "tuple[ClusterResponse.Health.ValueType,
     stuck = [f"{member.id} {_busy(member)}" for member in members if member.node.busy.is_stuck]
     if leader and leader.node.busy.is_stuck:
         return ClusterResponse.UNAVAILABLE, f"unavailable: {', '.join(stuck)}; {_IF_STUCK}"
+    spare = max(spare - count_lost_voters(cuts), 0)  # The current leader needs none of these links.
     lacks_voters = len(working) < len(voters)
     tolerated = f"tolerates {spare or 'no'} {'more ' if lacks_voters else ''}failure{'' if spare == 1 else 's'}"
     diverged, repairs = _divergences(members)
     repairs += f"; {_IF_STUCK}" if stuck else ""
-    if defects:
-        risk = "quorum at risk" if lacks_voters and not spare else "degraded"
+    if defects or cuts:
+        risk = "quorum at risk" if (lacks_voters or cuts) and not spare else "degraded"
         problem = ", ".join([problem, *diverged, *stuck])
         return ClusterResponse.DEGRADED, f"{risk}, {tolerated}: {problem}; {cure}{repairs}"
     lacks_snapshot = {name: why for member in members for name, why in member.node.snapshot_transfer_errors.items()}
@@ -118,6 +144,20 @@ def _stalls(members: Sequence[Member]) -> dict[str, _Stall]:
             defect = f"receives heartbeats from {leader.id}, but no entries ({error})"
             stalls[name] = _Stall(defect, "check the path MTU and the firewalls between these nodes")
     return stalls
+
+
+def _cut_off(members: Sequence[Member], source: str) -> dict[str, _Stall]:
+    """Describes the members that are up, but that the leader cannot reach, by id."""
+    if (leader := find_leader(members)) is None:
+        return {}
+    found = {}
+    for member in members:
+        # If only the leader's connections are blocked, the member can ask it, and then reports on itself.
+        is_cut = _is_unreachable(member) or member.id == source
+        if is_cut and member.silence > LONGEST_SILENCE and (witness := find_witness(member, members)):
+            defect = f"has been cut off from the leader {leader.id} for {member.silence:.0f} s"
+            found[member.id] = _Stall(f"{defect} (it still answers {witness.id})", _CHECK_LINK)
+    return found
 
 
 def _busy(member: Member) -> str:

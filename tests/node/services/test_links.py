@@ -1,0 +1,67 @@
+"""What the verdict concludes from the probes of the followers."""
+
+from itertools import combinations
+from random import Random
+
+import pytest
+
+from pyraft_lite.node.services.links import Cut, count_lost_voters
+from pyraft_lite.node.services.verdict import judge
+from pyraft_lite.pb.raft_status_pb2 import Member
+from tests.node.services.test_verdict import member
+
+WORKS = {"rounds": 3}
+FAILS = {"rounds": 3, "failures": 3, "error": "no route"}
+NO_ANSWER = "UNAVAILABLE: failed to connect: no answer for 1 s"
+
+
+def probing(name: str, **probes) -> Member:
+    found = member(name)
+    for target, fields in probes.items():
+        found.node.probes.add(id=target, **fields)
+    return found
+
+
+@pytest.mark.parametrize(
+    ("b", "c", "verdict"),
+    [
+        (probing("b", c=FAILS), probing("c", b=FAILS), "no failures: b and c cannot connect to each other (no route)"),
+        (probing("b", c=FAILS), probing("c", b=WORKS), "no failures: b cannot connect to c (no route)"),
+        (probing("b", c=WORKS), probing("c", b=FAILS), "no failures: c cannot connect to b (no route)"),
+        pytest.param(probing("b", c=FAILS | {"failures": 2}), probing("c", b=WORKS), "healthy", id="lost packets"),
+        pytest.param(probing("b", c=FAILS), probing("c", b={"rounds": 1}), "healthy", id="restarted"),
+        pytest.param(probing("b", c=FAILS), member("c"), "healthy", id="Go or a previous release"),
+    ],
+)
+def test_a_link_between_followers_is_judged_once_both_have_probed_it(b, c, verdict):
+    assert verdict in judge([member("a", "Leader"), b, c])[1]
+
+
+@pytest.mark.parametrize(
+    ("error", "probes", "source", "is_cut"),
+    [
+        pytest.param(NO_ANSWER, WORKS, "a", True, id="reached since"),
+        pytest.param("", WORKS, "b", True, id="reports on itself"),
+        pytest.param(NO_ANSWER, WORKS | {"age": 4.9}, "a", False, id="reached just before it failed"),
+        pytest.param(NO_ANSWER, FAILS, "a", False, id="not reached"),
+        pytest.param(NO_ANSWER, {}, "a", False, id="not probed"),
+        pytest.param("DEADLINE_EXCEEDED: late", WORKS, "a", False, id="accepts connections but hangs"),
+    ],
+)
+def test_a_silent_member_is_cut_off_only_if_a_follower_still_reaches_it(error, probes, source, is_cut):
+    _, verdict = judge([member("a", "Leader"), member("b", error=error, silence=5), probing("c", b=probes)], source)
+    assert ("b has been cut off from the leader a" in verdict) == is_cut
+    assert ("restart" in verdict) != is_cut
+
+
+def test_a_follower_that_reaches_no_other_counts_once():
+    assert count_lost_voters([Cut(name, "e", "", True) for name in "bcd"]) == 1
+
+
+def test_the_voters_that_count_can_all_reach_each_other():
+    random, followers = Random(0), "bcdefg"
+    for _ in range(200):
+        links = random.sample([*combinations(followers, 2)], random.randrange(16))
+        lost = count_lost_voters([Cut(*link, "", True) for link in links])
+        groups = combinations(followers, len(followers) - lost)
+        assert any({*combinations(group, 2)}.isdisjoint(links) for group in groups)
