@@ -54,6 +54,12 @@ def test_a_silent_member_is_cut_off_only_if_a_follower_still_reaches_it(error, p
     assert ("restart" in verdict) != is_cut
 
 
+def test_beside_a_cut_link_the_advice_names_the_node_to_restart():
+    members = [member("a", "Leader"), probing("b", c=FAILS), probing("c", b=FAILS), member("d")]
+    dead = member("e", error=NO_ANSWER, silence=5)
+    assert "; restart or replace e; check the network" in judge([*members, dead])[1]
+
+
 def test_a_follower_that_reaches_no_other_counts_once():
     assert count_lost_voters([Cut(name, "e", "", True) for name in "bcd"]) == 1
 

@@ -89,9 +89,11 @@ def judge(members: Sequence[Member], source: str = "") -> "tuple[ClusterResponse
     spare = len(working) - quorum
     # Without its failed voters, the cluster may tolerate more: new nodes may have replaced them under other ids.
     has_surplus = len(working) - (len(working) // 2 + 1) > spare
-    cures = [_cure(defects, has_quorum=spare + len(stalls) >= 0, has_surplus=has_surplus)] if defects else []
+    cuts = find_cuts(working)
+    has_quorum, by_name = spare + len(stalls) >= 0, bool(cuts or stalls)
+    cures = [_cure(defects, has_quorum=has_quorum, has_surplus=has_surplus, by_name=by_name)] if defects else []
     cures += [stall.cure for stall in stalls.values()]
-    if cuts := find_cuts(working):
+    if cuts:
         cures.append(_CHECK_LINK)
     cure = "; ".join(dict.fromkeys(cures))
     defects |= {name: stall.defect for name, stall in stalls.items()}
@@ -201,8 +203,8 @@ def _defect(member: Member, last_index: int) -> str:
     return _FULL if member.node.disk_full else ""
 
 
-def _cure(defects: Mapping[str, str], *, has_quorum: bool, has_surplus: bool) -> str:
-    """Returns the next step of the operator."""
+def _cure(defects: Mapping[str, str], *, has_quorum: bool, has_surplus: bool, by_name: bool) -> str:
+    """Returns the next step of the operator. ``by_name``: the verdict also mentions nodes that need no restart."""
     if _SEPARATED in defects.values():  # The newest writes may be in either cluster.
         return "keep the cluster with the data that you need, and start the nodes of the other with empty directories"
     if set(defects.values()) == {_FULL}:
@@ -212,6 +214,8 @@ def _cure(defects: Mapping[str, str], *, has_quorum: bool, has_surplus: bool) ->
     idle = [name for name, defect in defects.items() if defect not in (_FOREIGN, _EMPTY, _FULL, _NEW)]
     if has_quorum:
         them = "them" if len(defects) > 1 else "it"
+        if by_name:
+            them = " and ".join(defects)
         return (
             f"{'restart or ' if idle else ''}replace {them}{f', or remove {them} permanently' if has_surplus else ''}"
         )
