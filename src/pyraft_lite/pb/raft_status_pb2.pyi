@@ -222,6 +222,29 @@ Global___WatchMembersRequest: _TypeAlias = WatchMembersRequest  # noqa: Y015
 class Members(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class Replay(_message.Message):
+        """Nested, since this file has no package, and an application may have a message of the same name."""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        APPLIED_INDEX_FIELD_NUMBER: _builtins.int
+        LAST_INDEX_FIELD_NUMBER: _builtins.int
+        applied_index: _builtins.int
+        last_index: _builtins.int
+        """The index at which the replay finishes."""
+        def __init__(
+            self,
+            *,
+            applied_index: _builtins.int = ...,
+            last_index: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_index", b"applied_index", "last_index", b"last_index"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     CONFIGURATION_INDEX_FIELD_NUMBER: _builtins.int
     TERM_FIELD_NUMBER: _builtins.int
@@ -246,7 +269,7 @@ class Members(_message.Message):
         """Only id, address and suffrage are set."""
 
     @_builtins.property
-    def replay(self) -> Global___Replay:
+    def replay(self) -> Global___Members.Replay:
         """Set until the called node has applied the log that it had at startup. Updated at most once a second."""
 
     def __init__(
@@ -259,7 +282,7 @@ class Members(_message.Message):
         members: _abc.Iterable[Global___Member] | None = ...,
         source: _builtins.str = ...,
         waits_for: _builtins.str = ...,
-        replay: Global___Replay | None = ...,
+        replay: Global___Members.Replay | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["replay", b"replay"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
@@ -268,29 +291,6 @@ class Members(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Members: _TypeAlias = Members  # noqa: Y015
-
-@_typing.final
-class Replay(_message.Message):
-    DESCRIPTOR: _descriptor.Descriptor
-
-    APPLIED_INDEX_FIELD_NUMBER: _builtins.int
-    LAST_INDEX_FIELD_NUMBER: _builtins.int
-    applied_index: _builtins.int
-    last_index: _builtins.int
-    """The index at which the replay finishes."""
-    def __init__(
-        self,
-        *,
-        applied_index: _builtins.int = ...,
-        last_index: _builtins.int = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_index", b"applied_index", "last_index", b"last_index"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___Replay: _TypeAlias = Replay  # noqa: Y015
 
 @_typing.final
 class NodeRequest(_message.Message):

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from grpc_lite import system
-from pyraft_lite.pb.raft_status_pb2 import Replay
+from pyraft_lite.pb.raft_status_pb2 import Members
 from pyraft_lite.runtime import Raft
 
 REPORT_INTERVAL = 1.0
@@ -21,11 +21,11 @@ class ReplayProgress:
         self._next_report = 0.0
         raft.observe_applied(self._advance)
 
-    def current(self) -> Replay | None:
+    def current(self) -> Members.Replay | None:
         """Returns the progress, or None if the replay has finished."""
         if self._is_finished:
             return None
-        return Replay(applied_index=self._raft.applied_index, last_index=self._last_index)
+        return Members.Replay(applied_index=self._raft.applied_index, last_index=self._last_index)
 
     def _advance(self) -> None:
         if self._is_finished:
