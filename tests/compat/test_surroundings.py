@@ -49,8 +49,10 @@ def test_methods_that_use_the_loop_and_the_main_thread_replay(tmp_path):
 def test_methods_that_run_their_own_loop_replay(tmp_path):
     with running("a88ae20d", Importer, tmp_path) as (cluster, importer):
         assert importer.add("20") == 20
+        (log := cluster.nodes["a"].log).unlink()
         crash_and_upgrade(cluster)
         assert importer.add("1") == 21
+        assert "use self.log.time" not in log.read_text()
         assert importer.announce() == (True, "north")
 
 

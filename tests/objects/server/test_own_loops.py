@@ -2,6 +2,7 @@
 
 import asyncio
 import subprocess
+import threading
 from asyncio import run as run_now
 from functools import cache
 
@@ -60,6 +61,19 @@ class Methods(Base):
     def own_new_loop(self):
         asyncio.new_event_loop().run_until_complete(kiosk.parse("1"))
 
+    def own_current_or_new_loop(self):
+        try:
+            loop = asyncio.get_event_loop()
+        except RuntimeError:
+            loop = asyncio.new_event_loop()
+        loop.run_until_complete(kiosk.parse("1"))
+
+    def own_through_a_module(self):
+        kiosk.Importer()._parse("1")
+
+    def shared_with_a_thread(self):
+        threading.Thread(target=fetch).start()
+
     def shared_other_run(self):
         subprocess.run(["true"], check=True)
 
@@ -71,6 +85,17 @@ class Methods(Base):
             asyncio.get_running_loop().call_soon(print)
         except RuntimeError:
             fetch()
+
+
+def test_the_log_explains_a_conflict_of_loops(caplog):
+    class Mixed(Replicated):
+        @command
+        def both(self):
+            asyncio.get_running_loop().run_forever()
+
+    with Mixed.in_memory() as mixed, pytest.raises(RuntimeError, match="already running"):
+        mixed.both()
+    assert "both failed, since it starts an event loop inside the node's: call asyncio.run on a thread" in caplog.text
 
 
 @pytest.mark.parametrize("name", [name for name in vars(Methods) if name.startswith(("own_", "shared_"))])

@@ -62,6 +62,8 @@ class ImpurityProfiler:
                         self._record(name, frame)
 
     def _record(self, name: str, frame: FrameType) -> None:
+        if name.startswith("time.") and _package_of(frame) in ("asyncio", "grpc_lite"):  # The clock of an event loop.
+            return
         stack = [*takewhile(lambda each: each.f_code is not Watchdog.run.__code__, (x for x, _ in walk_stack(frame)))]
         callbacks = [getattr(each, "__code__", None) for each in gc.callbacks]
         if any(

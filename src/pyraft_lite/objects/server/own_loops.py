@@ -6,17 +6,29 @@ shows which. If it shows both or neither, the method sees the loop.
 
 import asyncio
 import inspect
+import re
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from types import CodeType, FunctionType, MethodType
+from types import CodeType, FunctionType, MethodType, ModuleType
 
 from pyraft_lite.objects.server.impurity import is_application_file
 from pyraft_lite.runtime.state_loop import StateLoop
 
 _RUNS_A_LOOP = {"run_until_complete", "async_to_sync"}
 _RUNNERS = ("asyncio", "run"), ("asyncio", "Runner"), ("uvloop", "run"), ("anyio", "run")
-_NEEDS_THE_LOOP = {"create_task", "ensure_future", "get_running_loop", "get_event_loop"}
+_USES_THE_LOOP = {
+    "create_task",
+    "ensure_future",
+    "get_running_loop",
+    "is_running",
+    "call_soon",
+    "call_later",
+    "call_at",
+}
+_USES_THREADS = {"Thread", "Timer", "submit", "run_in_executor", "to_thread"}  # The new loop may run there.
+
+_LOOP_ERRORS = re.compile(r"from a running event loop|loop is already running|another loop is running")
 
 _ASYNC = inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR
 
@@ -37,11 +49,16 @@ def runs_own_loop(kind: type, method: Callable[..., object]) -> bool:
             seen.add((id(owner), function))
             if is_application_file(function.__code__.co_filename, function.__globals__, home):
                 names = {*_names_in(function.__code__)}
-                if names & _NEEDS_THE_LOOP:
+                if names & (_USES_THE_LOOP | _USES_THREADS):
                     return False
                 is_found |= bool(names & _RUNS_A_LOOP)
                 waiting += _references(function, owner, names)
     return is_found
+
+
+def is_loop_conflict(error: BaseException) -> bool:
+    """Returns whether asyncio has rejected a second event loop."""
+    return type(error) is RuntimeError and bool(_LOOP_ERRORS.search(str(error)))
 
 
 @contextmanager
@@ -90,3 +107,5 @@ def _references(function: FunctionType, owner: object, names: set[str]) -> Itera
         for name in sorted(names):
             if (attribute := inspect.getattr_static(variable, name, None)) is not None:
                 yield variable, attribute
+                if type(variable) is ModuleType and not any(attribute is each for each in variables):
+                    variables.append(attribute)  # For ``module.instance.method()``.

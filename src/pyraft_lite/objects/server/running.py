@@ -19,7 +19,7 @@ from pyraft_lite.objects.messages import ExactResponse, Response
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.server.impurity import is_application
 from pyraft_lite.objects.server.linter import Linter
-from pyraft_lite.objects.server.own_loops import runs_own_loop, without_state_loop
+from pyraft_lite.objects.server.own_loops import is_loop_conflict, runs_own_loop, without_state_loop
 from pyraft_lite.objects.server.watchdog import CallInterrupted, Watchdog
 from pyraft_lite.program.logs import escape_control
 from pyraft_lite.runtime.api import MethodCalls
@@ -63,7 +63,7 @@ class Runner:
         self.linter = Linter()
         self.is_proposer: Callable[[int], bool] = lambda term: False
         self._on_interrupt = on_interrupt
-        self._bugs = LimitedLog(logger)
+        self._bugs, self._conflicts = LimitedLog(logger), LimitedLog(logger)
         self._suspended_until: dict[str, float] = {}
         self._limit = 0.0
         self._with_own_loop = {name for name, each in methods.items() if runs_own_loop(kind, each.function)}
@@ -155,6 +155,9 @@ class Runner:
             raise error  # Other nodes may not run out of memory, so the states would differ.
         if type(error) is RecursionError and str(error).startswith((_TOO_DEEP, "Stack overflow")):
             error.args = (_TOO_DEEP,)  # The rest depends on the node's stack and Python version.
+        if is_loop_conflict(error):  # Also in a replay, in which the command may once have succeeded.
+            advice = "call asyncio.run on a thread, or in a method that uses neither tasks nor threads"
+            self._conflicts.write(f"{method.name} failed, since it starts an event loop inside the node's: {advice}")
         error.with_traceback(error.__traceback__ and error.__traceback__.tb_next)  # Hides the watchdog.
         if method.is_command and self.is_proposer(term) and not _is_deliberate(error, method.function.__module__):
             text = escape_control("".join(format_exception_only(error)).strip()[:500])
