@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
-from pathlib import Path
 from time import time
 from typing import Any
 
@@ -126,7 +125,7 @@ def test_a_forked_process_that_leaves_the_context_does_not_close_it_for_its_pare
 
 
 def test_a_module_opens_a_connection_that_begins_with_the_first_call(
-    cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, opened
+    cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch, opened
 ) -> None:
     is_up, really = threading.Event(), socket.getaddrinfo
 
@@ -142,8 +141,6 @@ def test_a_module_opens_a_connection_that_begins_with_the_first_call(
             seats.guests()
     is_up.set()
     assert seats.take(400, "Ada")
-    with pytest.raises(TypeError, match="cannot stop an embedded node"):
-        Seats.node("127.0.0.1:1", data=tmp_path).open()
     assert Seats.in_memory().open().take(1, "Ada") == 1
 
 

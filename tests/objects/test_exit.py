@@ -137,3 +137,29 @@ with Counter.connect(address, timeout=40) as counter:
         counter.add()
 """
     assert run_forked("-c", PRELUDE + program, address, "") == (0, "0\n")
+
+
+def test_an_opened_node_stops_on_close_and_at_the_exit_of_its_own_process(tmp_path):
+    program = """
+warnings.filterwarnings("ignore", ".*multi-threaded")
+leads = threading.Semaphore(0)
+
+async def work(app, token):
+    try:
+        leads.release()
+        await asyncio.Event().wait()
+    finally:
+        print("stopped", flush=True)
+
+node = Counter.node(address, data=data, peers=[address], timeout=40, on_leader=work)
+node.open().add()
+leads.acquire()
+node.close()
+counter = node.open()
+leads.acquire()
+if not os.fork():
+    sys.exit()
+os.wait()
+print(counter.add())
+"""
+    assert run(PRELUDE + program, data=tmp_path) == ["stopped", "2", "stopped"]

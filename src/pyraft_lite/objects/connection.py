@@ -1,6 +1,8 @@
 """Connections to replicated objects, for coroutines and for ordinary code."""
 
 import asyncio
+import atexit
+import os
 from collections.abc import Callable
 from contextlib import AsyncExitStack, ExitStack
 from threading import Lock
@@ -24,7 +26,7 @@ class Connection(Generic[S]):
 
     - With ``async with``, commands and queries are coroutines.
     - With ``with``, they are blocking calls, which you can make from any thread and from forked processes.
-    - With :meth:`open`, they are blocking calls too, and the connection lasts until the process exits.
+    - With :meth:`open`, they are blocking calls too, and the connection lasts until :meth:`close`.
 
     Entering a connection that is already open raises ``RuntimeError``. Share the proxy instead.
     """
@@ -50,6 +52,7 @@ class Connection(Generic[S]):
         self._thread = thread
         self._is_open = Lock()
         self._client: Client | None = None
+        self._exit = ExitStack()
 
     if not TYPE_CHECKING:
 
@@ -92,18 +95,31 @@ class Connection(Generic[S]):
     def open(self) -> type[S]:
         """Returns a proxy without a ``with`` block, for use as a module-level variable.
 
-        Each process connects on its first call and stays connected until it exits.
+        Each process connects on its first call and stays connected until :meth:`close`. An embedded node starts at
+        once, and stops on :meth:`close` or when the process that opened it exits.
 
         Returns:
             A proxy whose commands and queries are blocking calls.
-
-        Raises:
-            TypeError: The connection comes from :meth:`.Replicated.node`. A node needs a ``with`` block to stop it.
         """
         if self._thread is not None:
-            raise TypeError("open() cannot stop an embedded node: use `with` or `async with`")
+            return self._open_node()
         client = self._client = self._new_client()
         return cast(type[S], make_proxy(self._kind, BlockingCalls(client, _shared)))
+
+    def _open_node(self) -> type[S]:
+        proxy, process = self.__enter__(), os.getpid()
+
+        def close_at_exit() -> None:
+            if os.getpid() == process:  # A fork inherits the exit handlers.
+                self.close()
+
+        atexit.register(close_at_exit)
+        self._exit.callback(atexit.unregister, close_at_exit)
+        return proxy
+
+    def close(self) -> None:
+        """Closes the connection, and stops its embedded node if it has one. Idempotent."""
+        self._exit.close()
 
     async def ready(self, timeout: Duration) -> None:
         """Waits until the cluster has a leader. Call it inside the ``async with`` block.
