@@ -1,6 +1,7 @@
 """Files and sockets that a forked process must not keep."""
 
 import os
+from contextlib import suppress
 from typing import Protocol
 from weakref import WeakSet
 
@@ -24,8 +25,9 @@ def leave_in_children(owner: _Owner) -> None:
 def _leave() -> None:
     null = os.open(os.devnull, os.O_RDWR | os.O_CLOEXEC)
     for owner in _owners:
-        if owner.fileno() >= 0:
-            os.dup2(null, owner.fileno(), inheritable=False)
+        with suppress(ValueError):  # A closed file raises it, and a closed socket has a negative number.
+            if owner.fileno() >= 0:
+                os.dup2(null, owner.fileno(), inheritable=False)
     os.close(null)
 
 

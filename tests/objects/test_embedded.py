@@ -153,14 +153,14 @@ def test_an_address_in_use_fails_on_entering(addresses: list[str], tmp_path: Pat
         assert before.issuperset(threading.enumerate())
 
 
-@pytest.mark.parametrize(("directory", "error"), [("first", StorageError), ("second", ListenError)])
-def test_a_second_worker_is_told_to_connect(
-    directory: str, error: type[Exception], addresses: list[str], tmp_path: Path
+@pytest.mark.parametrize(("address", "directory", "error"), [(1, "first", StorageError), (0, "second", ListenError)])
+def test_different_nodes_share_nothing(
+    address: int, directory: str, error: type[Exception], addresses: list[str], tmp_path: Path
 ) -> None:
     with (
         Counter.node(addresses[0], data=tmp_path / "first", bootstrap=True),
-        pytest.raises(error, match=r"in use.*with a reloader or several workers.*use connect\(\)"),
-        Counter.node(addresses[0], data=tmp_path / directory, bootstrap=True),
+        pytest.raises(error, match=r"in use.*the same class, address and data"),
+        Counter.node(addresses[address], data=tmp_path / directory, bootstrap=True),
     ):
         pass
 

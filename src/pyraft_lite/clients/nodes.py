@@ -54,6 +54,7 @@ class Nodes:
         set_serving: Called with a connection, and whether calls may go to it.
         refused: Called when :attr:`refusal` is set.
         first_call: A method that is called first on each connection, or an empty string. The outcome does not matter.
+        own_node: The address of a node that is retried without backoff while calls wait, or an empty string.
     """
 
     def __init__(
@@ -64,18 +65,20 @@ class Nodes:
         set_serving: Callable[[GrpcConnection, bool], None],
         refused: Callable[[], None],
         first_call: str = "",
+        own_node: str = "",
     ) -> None:
         self._addresses = addresses
         self._service = service
         self._set_serving = set_serving
         self._refused = refused
         self._first_call = first_call
+        self._own_node = own_node
         self._nodes: dict[str, KnownNode] = {}  # By IP address and port.
         self.cluster = Cluster(addresses, self._nodes.values())
         self._learned: set[str] = set()
         self._unresolved: set[str] = set()
         self._followers: dict[KnownNode, asyncio.Task[None]] = {}
-        self._is_awaited = True  # Calls wait for a leader, or the client has just started.
+        self.is_awaited = True  # Calls wait for a leader, or the client has just started.
         self._tasks: dict[asyncio.Task[None], None] = {}
         self._connections = ConnectionGroup(tls)
         self.kept: set[GrpcConnection] = set()  # Only closing ends them.
@@ -102,8 +105,8 @@ class Nodes:
 
     def hurry(self) -> None:
         """Shortens the pauses before nodes are connected, since a call waits for the leader."""
-        if not self._is_awaited:
-            self._is_awaited = True
+        if not self.is_awaited:
+            self.is_awaited = True
             for node in list(self._followers):
                 if node.connection is None and not node.is_refused:
                     self._follow(node, self._pause(node))
@@ -185,7 +188,7 @@ class Nodes:
         for node in nodes:
             if node.connection is not None:
                 self._set_serving(node.connection, node in leaders)
-        self._is_awaited = self._is_awaited and not leaders
+        self.is_awaited = self.is_awaited and not leaders
         learned = self.cluster.learned()
         for endpoint, node in list(self._nodes.items()):
             if not node.is_given and node.address not in learned:
@@ -218,10 +221,10 @@ class Nodes:
         if node.is_refused:
             return REFUSED_FIRST * random.uniform(1, 2)
         if is_elected or (self.cluster.is_leader(node) and not node.failure):
-            return 0 if self._is_awaited else random.uniform(0, SPREAD)
-        if node.failure and self._is_awaited:
+            return 0 if self.is_awaited else random.uniform(0, SPREAD)
+        if node.failure and self.is_awaited:
             return RECONNECT_FIRST
-        return random.uniform(*(SEARCH_OF_CALLS if self._is_awaited else SEARCH))
+        return random.uniform(*(SEARCH_OF_CALLS if self.is_awaited else SEARCH))
 
     def _follow(self, node: KnownNode, pause: float) -> None:
         """Connects to a node after a pause, and again when the connection is lost."""
@@ -255,10 +258,10 @@ class Nodes:
             node.failure = node.failure or "the connection was closed"
             if node.is_refused:
                 pause = min(max(2 * pause, REFUSED_FIRST), REFUSED_LAST) * random.uniform(1, 1.5)
-            elif node.has_answered:
+            elif node.has_answered or (self.is_awaited and node.address == self._own_node):
                 pause = self._pause(node)
             else:
-                last = RECONNECT_LAST if self._is_awaited else RECONNECT_LAST_IDLE
+                last = RECONNECT_LAST if self.is_awaited else RECONNECT_LAST_IDLE
                 pause = min(2 * max(pause, RECONNECT_FIRST), last)
             self._leave(node)
             self._lost.set()

@@ -1,7 +1,8 @@
 """Runs the local queries of a node inside a program on their callers' threads, which saves two thread switches."""
 
 import os
-from collections.abc import Iterator
+import threading
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
@@ -19,23 +20,33 @@ greenlets run."""
 class LocalQueries:
     """Never waits for the lock of the state, since its caller may be an event loop.
 
+    Args:
+        acknowledged: Returns the index of the latest command that queries must see.
+
     Attributes:
-        is_open: The node runs.
+        is_open: The node runs in this process.
     """
 
-    def __init__(self, kind: type[Base], machine: ObjectMachine, raft: Raft) -> None:
-        self._kind, self._machine, self._raft = kind, machine, raft
-        self._lock: Any = machine.lock
+    def __init__(self, kind: type[Base], acknowledged: Callable[[], int]) -> None:
+        self._kind = kind
+        self._acknowledged = acknowledged
+        self._lock: Any = threading.RLock()
+        self._process = self._count = self._suspensions = 0
+        self.is_open = False
+
+    def open(self, machine: ObjectMachine, raft: Raft) -> None:
+        self._machine, self._raft, self._lock = machine, raft, machine.lock
         self._process = os.getpid()
-        self._count = self._suspensions = 0
         self.is_open = True
 
     def run(self, method: Method, arguments: bytes) -> tuple[Any] | None:
         """Returns the result of a query; None if the node's state thread must run it."""
         self._count += 1
-        if not self._count % QUERIES_PER_TURN or self._machine.is_busy or not self.is_open:
+        if not self._count % QUERIES_PER_TURN or not self.is_open or self._machine.is_busy:
             return None
         if os.getpid() != self._process or self._lock._is_owned() or self._machine.is_provisional:
+            return None
+        if self._raft.applied_index < self._acknowledged():
             return None
         suspensions = self._suspensions
         try:  # Not ``with``, in which Ctrl-C can leak a lock on Python 3.14.
@@ -59,7 +70,7 @@ class LocalQueries:
     @property
     def is_state_thread(self) -> bool:
         """The caller is a command or query of this node, or a task that one of them has started."""
-        return self._machine.state_thread.is_current and os.getpid() == self._process
+        return os.getpid() == self._process and self._machine.state_thread.is_current
 
     @contextmanager
     def suspended(self) -> Iterator[None]:

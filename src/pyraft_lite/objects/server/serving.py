@@ -36,6 +36,8 @@ from pyraft_lite.runtime.state_thread import StateThread
 
 logger = logging.getLogger("node")
 
+HOW_TO_SHARE = "to share a node, all processes must call node() with the same class, address and data; or use connect()"
+
 _TIMEOUT = 5.0
 """Seconds until an attempt to reach the leader fails, and the log says why."""
 
@@ -114,8 +116,7 @@ async def _with_way_out(options: NodeOptions) -> AsyncIterator[None]:
     except (ListenError, StorageError) as error:
         if options.owns_process or "in use" not in str(error):  # The port, or the directory.
             raise
-        step = "with a reloader or several workers, run the node as a separate program, and use connect() instead"
-        raise type(error)(f"{error}; only one process can run this node: {step}") from error
+        raise type(error)(f"{error}; {HOW_TO_SHARE}") from error
 
 
 async def _announce(routes: Routes, options: NodeOptions, member: Member, nodes: Sequence[str]) -> None:

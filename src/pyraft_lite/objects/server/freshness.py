@@ -1,0 +1,41 @@
+"""Decides whether a node is current enough for the local queries of its workers (G4)."""
+
+import asyncio
+from contextlib import suppress
+from math import inf
+
+from grpc_lite import system
+from pyraft_lite.core.effects import RoleChanged
+from pyraft_lite.core.errors import RaftError
+from pyraft_lite.runtime import Raft
+
+MAX_WAIT = 0.5
+"""Seconds for which a local query waits for a node that is behind or busy, before it goes to the leader."""
+
+CUT_OFF = 5.0
+"""Seconds without a leader after which a node answers from the entries that it has."""
+
+
+class Freshness:
+    """Call its methods on the node's event loop."""
+
+    def __init__(self, raft: Raft) -> None:
+        self._raft = raft
+        self._missed = 0  # An index that was not applied in time. Until it is, no query waits.
+        self._alone_since = inf if raft.leader.address else system.monotonic()
+        raft.observe(self._role_changed)
+
+    def _role_changed(self, change: RoleChanged) -> None:
+        self._alone_since = inf if change.leader.address else min(self._alone_since, system.monotonic())
+
+    async def reaches(self, index: int) -> bool:
+        """Returns whether this node may answer a query that must see the entry at ``index``. It may wait briefly."""
+        raft = self._raft
+        if system.monotonic() > self._alone_since + CUT_OFF:
+            index = min(index, raft.commit_index)
+        if self._missed <= raft.applied_index < index:
+            with suppress(RaftError, TimeoutError):
+                async with asyncio.timeout(MAX_WAIT):
+                    await raft.wait_applied(index)
+            self._missed = index
+        return raft.applied_index >= index

@@ -1,0 +1,100 @@
+"""The numbers that the workers of a node share.
+
+A worker may die or hang at any point, so nothing here waits for a lock. Reads go through a memory map, since a local
+query takes less time than a few system calls. Writes do not, since a full disk would then raise SIGBUS.
+
+    fields u64[4] | a byte of 1 for each slot that has been used, then 0 | slots u64[SLOTS]
+"""
+
+import fcntl
+import logging
+import mmap
+import os
+import struct
+from contextlib import suppress
+from enum import IntEnum
+from pathlib import Path
+
+from grpc_lite.logs import LimitedLog
+
+SLOTS = 1024
+"""Processes that can record their commands at a time. Any further ones share the last slot."""
+
+_NUMBER = struct.Struct("Q")
+_USED = 4 * _NUMBER.size
+_FIRST_SLOT = _USED + SLOTS + _NUMBER.size
+_SIZE = _FIRST_SLOT + SLOTS * _NUMBER.size
+
+_log = LimitedLog(logging.getLogger("node"))
+
+
+class Field(IntEnum):
+    """The offsets of the fields."""
+
+    ARRIVALS = 0
+    """How many workers have joined."""
+    IS_SERVING = 8
+    """1 once the latest host has started the node."""
+    IS_WANTED = 16
+    """1 if a call has waited for a leader since the node lost its host."""
+
+
+class Board:
+    """A worker's view of the file. Forked processes keep using it, even if they change their user."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
+        self._slot = self._process = 0
+        try:
+            with open(self._descriptor, "ab", closefd=False) as file:
+                file.write(bytes(max(_SIZE - file.tell(), 0)))
+            self._map: mmap.mmap | bytes = mmap.mmap(self._descriptor, _SIZE, access=mmap.ACCESS_READ)
+        except OSError:
+            os.close(self._descriptor)
+            raise
+
+    def close(self) -> None:
+        self._map = self._map[:]  # A different thread may still read.
+        os.close(self._descriptor)
+        self._descriptor = -1
+
+    def clear(self) -> None:
+        """Forgets the workers of a previous run. A recovery or a new cluster may since have lowered the indexes."""
+        self._write(0, bytes(_USED))
+        self._write(_FIRST_SLOT, bytes(_SIZE - _FIRST_SLOT))
+
+    def __getitem__(self, offset: int) -> int:
+        number: int = _NUMBER.unpack_from(self._map, offset)[0]
+        return number
+
+    def __setitem__(self, offset: int, number: int) -> None:
+        self._write(offset, _NUMBER.pack(number))
+
+    def acknowledged(self) -> int:
+        """Returns the highest index that any worker has recorded. Any thread may call this."""
+        used = self._map.find(b"\0", _USED) - _USED
+        indexes: tuple[int, ...] = struct.unpack_from(f"{used or 1}Q", self._map, _FIRST_SLOT)
+        return max(indexes)
+
+    def acknowledge(self, index: int) -> None:
+        """Records the index of a command before its caller gets the result."""
+        if index > self.acknowledged() and self._descriptor >= 0:
+            if self._process != os.getpid():
+                self._slot, self._process = self._claim_slot(), os.getpid()
+            self[self._slot] = max(index, self[self._slot])
+
+    def _claim_slot(self) -> int:
+        """Returns the offset of a slot that no running process writes. Forks do not inherit this kind of lock."""
+        for number in range(SLOTS):
+            with suppress(OSError):  # It is taken.
+                fcntl.lockf(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, number)
+                break
+        self._write(_USED, b"\1" * (number + 1))
+        return _FIRST_SLOT + number * _NUMBER.size
+
+    def _write(self, offset: int, data: bytes) -> None:
+        try:
+            os.pwrite(self._descriptor, data, offset)
+        except OSError as error:  # Only a copy-on-write disk needs room for this.
+            _log.write(f"cannot write {self._path}: {error.strerror}; local queries may miss other workers' commands")

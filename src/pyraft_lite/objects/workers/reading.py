@@ -1,0 +1,79 @@
+"""Sends a worker's local queries to a node that has the commands of all workers (G4)."""
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+
+import grpc
+import msgspec
+
+from grpc_lite.status import CallError
+from pyraft_lite.clients.leader_channel import LeaderChannel, NotSentError
+from pyraft_lite.objects.client.calls import NODE_TIMEOUT
+from pyraft_lite.objects.codec.calls.arguments import NO_ARGUMENTS
+from pyraft_lite.objects.messages import Command
+from pyraft_lite.objects.methods import READ_INDEX
+from pyraft_lite.objects.routes import Routes, unary
+
+RETRY_INTERVAL = 0.05
+"""Seconds for which a query waits for a leader, before it tries the host again."""
+
+_READ_INDEX = msgspec.msgpack.encode(Command(0, 0, 0, READ_INDEX.name, NO_ARGUMENTS))
+
+
+class LocalReader:
+    """Prefers the workers' own node. Uses the leader while that node is down, stuck or behind.
+
+    Args:
+        host: An unopened channel to that node. The first query opens it.
+        acknowledged: Returns the index of the latest command that any worker has completed.
+    """
+
+    def __init__(
+        self, routes: Routes, host: LeaderChannel, leader: LeaderChannel, acknowledged: Callable[[], int]
+    ) -> None:
+        self._routes = routes
+        self._host, self._leader = host, leader
+        self._acknowledged = acknowledged
+        self._opening: asyncio.Task[None] | None = None
+        self._is_closed = False
+
+    async def close(self) -> None:
+        self._is_closed = True
+        if self._opening is not None:
+            await self._opening
+            await self._host.__aexit__()
+
+    async def attempt(self, name: str, request: bytes, timeout: float) -> bytes:
+        """The ``attempt`` of a :class:`Sender` of local queries."""
+        clock = asyncio.get_running_loop().time
+        deadline = clock() + timeout
+        wrapped = msgspec.msgpack.encode((self._acknowledged(), name == "Queries", request))
+        self._opening = self._opening or asyncio.create_task(self._open())
+        if not self._opening.done():
+            await asyncio.wait([self._opening], timeout=timeout)
+        while True:
+            try:
+                host = unary(self._host.connection())
+                return await self._routes.call(host, "Local", wrapped, max(deadline - clock(), 0))
+            except CallError as error:
+                if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
+                    raise
+            try:
+                leader = unary(await self._leader.wait_ready(min(RETRY_INTERVAL, deadline - clock())))
+                break
+            except NotSentError as error:
+                if error.code() is not grpc.StatusCode.DEADLINE_EXCEEDED or clock() >= deadline:
+                    raise
+        try:  # A new leader may not have applied all commands yet.
+            await self._routes.call(leader, "Query", _READ_INDEX, max(deadline - clock(), 0))
+        except CallError as error:
+            if error.code() is not grpc.StatusCode.FAILED_PRECONDITION:  # A leader of 0.11 lacks this query.
+                raise
+        return await self._routes.call(leader, name, request, max(deadline - clock(), 0))
+
+    async def _open(self) -> None:
+        if not self._is_closed:
+            with suppress(ValueError, CallError):  # The leader answers instead.
+                await self._host.__aenter__()
+                await self._host.wait_ready(NODE_TIMEOUT)

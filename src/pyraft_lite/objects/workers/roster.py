@@ -1,0 +1,119 @@
+"""The locks by which the workers of a node choose their host. The system releases those of a process that dies."""
+
+import fcntl
+import os
+from contextlib import ExitStack, closing, suppress
+from io import FileIO
+from pathlib import Path
+
+from grpc_lite.forks import leave_in_children
+from pyraft_lite.core.errors import StorageError
+from pyraft_lite.objects.server.serving import HOW_TO_SHARE
+from pyraft_lite.objects.workers.board import Board, Field
+from pyraft_lite.storage.files import make_directory
+
+_MAX_TEXT = 4096
+
+
+class Roster:
+    """One worker's membership. It uses these files:
+
+    - ``node`` describes the node. A worker locks it while it joins.
+    - ``candidates`` has a shared lock from each worker that can be the host.
+    - ``host`` is locked by the host.
+    - ``failure`` says why the latest host has given up.
+
+    Raises:
+        StorageError: Running workers use the directory for a different node.
+        OSError: The files cannot be created.
+    """
+
+    def __init__(self, directory: Path, node: str) -> None:
+        self._folder = directory / "workers"
+        make_directory(self._folder)
+        with ExitStack() as opened, self._open("node") as description:
+            fcntl.flock(description, fcntl.LOCK_EX)
+            self._host = opened.enter_context(self._open("host"))
+            self._candidates = opened.enter_context(self._open("candidates"))
+            self._failure = opened.enter_context(self._open("failure", is_lock=False))
+            self.board = opened.enter_context(closing(Board(self._folder / "board")))
+            if not self.has_candidates():
+                self.board.clear()
+                _write(description, node)
+            elif (theirs := _read(description)) != node:
+                raise StorageError(f"{directory} is in use by a node of {theirs}, not of {node}; {HOW_TO_SHARE}")
+            fcntl.flock(self._candidates, fcntl.LOCK_SH)
+            self._arrival = self.board[Field.ARRIVALS] = self.board[Field.ARRIVALS] + 1
+            self._files = opened.pop_all()
+
+    def _open(self, name: str, *, is_lock: bool = True) -> FileIO:
+        file = FileIO(os.open(self._folder / name, os.O_RDWR | os.O_CREAT, 0o600), "r+")
+        if is_lock:
+            leave_in_children(file)
+        return file
+
+    def close(self) -> None:
+        self._files.close()
+
+    @property
+    def newer_workers(self) -> int:
+        """How many workers have joined after this one. Some may have left again."""
+        return self.board[Field.ARRIVALS] - self._arrival
+
+    def has_host(self) -> bool:
+        """Returns whether a different worker is the host."""
+        return _is_locked(self._host, against=fcntl.LOCK_SH)
+
+    def has_candidates(self) -> bool:
+        """Returns whether any worker can be the host. This one must not be a candidate."""
+        return not self._candidates.closed and _is_locked(self._candidates, against=fcntl.LOCK_EX)
+
+    def try_to_host(self) -> bool:
+        """Returns whether this worker has become the host."""
+        if is_host := _try_lock(self._host, fcntl.LOCK_EX):
+            self.board[Field.IS_SERVING] = False
+        return is_host
+
+    def announce_serving(self) -> None:
+        self.failure = ""
+        self.board[Field.IS_SERVING], self.board[Field.IS_WANTED] = True, False
+
+    def stop_hosting(self) -> None:
+        self.board[Field.IS_SERVING] = False
+        fcntl.flock(self._host, fcntl.LOCK_UN)
+
+    def withdraw(self) -> None:
+        """Says that this worker will never be the host again."""
+        fcntl.flock(self._candidates, fcntl.LOCK_UN)
+
+    @property
+    def failure(self) -> str:
+        """Why the latest host could not run the node, or ""."""
+        return "" if self._failure.closed else _read(self._failure)
+
+    @failure.setter
+    def failure(self, text: str) -> None:
+        with suppress(OSError):  # The disk is full. The host's log has the same text.
+            _write(self._failure, text)
+
+
+def _try_lock(file: FileIO, kind: int) -> bool:
+    try:
+        fcntl.flock(file, kind | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True
+
+
+def _is_locked(file: FileIO, *, against: int) -> bool:
+    if is_free := _try_lock(file, against):
+        fcntl.flock(file, fcntl.LOCK_UN)
+    return not is_free
+
+
+def _read(file: FileIO) -> str:
+    return os.pread(file.fileno(), _MAX_TEXT, 0).decode(errors="surrogateescape")
+
+
+def _write(file: FileIO, text: str) -> None:
+    file.truncate(os.pwrite(file.fileno(), text.encode(errors="surrogateescape"), 0))

@@ -1,0 +1,209 @@
+"""Several connections share one embedded node. Their locks work as between processes: see e2e/test_web_servers.py."""
+
+import asyncio
+import logging
+import shutil
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass
+from queue import SimpleQueue
+
+import pytest
+
+from pyraft_lite import OutcomeUnknownError, Replicated, call_timeout, command, query
+from pyraft_lite.core.errors import StorageError
+from pyraft_lite.objects.server import freshness
+from pyraft_lite.objects.workers import client
+from pyraft_lite.runtime import State
+from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
+from tests.objects.server.test_busy import wait_for
+
+BLOCKED = {}
+"""By the id of a state: an event for which its commands wait."""
+
+
+@dataclass
+class Tally(Replicated):
+    total: int = 0
+
+    @command
+    def add(self) -> int:
+        if event := BLOCKED.get(id(self)):
+            assert event.wait(2 * WAIT_TIMEOUT)
+        self.total += 1
+        return self.total
+
+    @query(local=True)
+    def peek(self) -> int:
+        return self.total
+
+    @query(local=True)
+    def replica(self) -> int:
+        return id(self)
+
+
+class Newer:
+    @dataclass
+    class Tally(Tally):
+        bonus: int = 0
+
+        @command
+        def reward(self) -> None:
+            self.bonus += 1
+
+
+class Worker(ExitStack):
+    def __init__(self, connection):
+        super().__init__()
+        self.tally = self.enter_context(connection)
+        self.client = connection._client
+
+    @property
+    def leads(self):
+        return self.client._node.raft.state is State.LEADER
+
+
+@pytest.fixture
+def start(tmp_path):
+    addresses = [f"127.0.0.1:{port}" for port in free_ports(3)]
+
+    def start(machine=0, size=1, kind=Tally, **options):
+        data, peers = tmp_path / str(machine), addresses[:size]
+        node = kind.node(addresses[machine], data=data, peers=peers, timeout=WAIT_TIMEOUT, **options)
+        return stack.enter_context(Worker(node))
+
+    with ExitStack() as stack:
+        yield start
+
+
+def error_of(call):
+    with call_timeout(0.3), pytest.raises((TimeoutError, OutcomeUnknownError, RuntimeError)) as raised:
+        call()
+    return str(raised.value)
+
+
+def test_each_worker_in_turn_hosts_the_node_and_its_work(start):
+    hosts = SimpleQueue()
+
+    def work_of(name):
+        async def work(tally, token):
+            hosts.put(name)
+            await asyncio.Event().wait()
+
+        return work
+
+    workers = {name: start(on_leader=work_of(name)) for name in "abc"}
+    for total in (1, 2, 3):
+        host = hosts.get(timeout=WAIT_TIMEOUT)
+        assert workers[host].tally.add() == total
+        assert {each.tally.peek() for each in workers.values()} == {total}
+        assert hosts.empty()
+        workers.pop(host).close()
+
+
+def test_only_a_waiting_call_hastens_the_takeover_and_the_newest_worker_goes_first(start, monkeypatch, caplog):
+    caplog.set_level(logging.INFO)
+    for name in ("TAKEOVER_DELAY", "HEAD_START", "MAX_HEAD_START"):
+        monkeypatch.setattr(client, name, 1000)
+    first, older, newest = start(), start(), start()
+    assert [each.tally.add() for each in (first, older, newest)] == [1, 2, 3]
+    first.close()
+    assert older.tally.add() == 4
+    assert newest.client._is_host
+    idle = [start(), start()]
+    assert [each.tally.add() for each in idle] == [5, 6]
+    for each in (newest, *idle, older):
+        each.close()
+    assert caplog.text.count("entering leader state") == 2
+
+
+def test_a_different_class_is_rejected_even_while_no_worker_hosts(start, monkeypatch):
+    class Other(Replicated):
+        pass
+
+    monkeypatch.setattr(client, "TAKEOVER_DELAY", 1000)
+    host, other = start(), start()
+    other.tally.add()
+    host.close()
+    with pytest.raises(StorageError, match=r"in use by a node of Tally at .*, not of Other at"):
+        start(kind=Other)
+
+
+def test_a_worker_that_cannot_read_the_snapshot_names_the_cause_until_a_newer_one_arrives(start):
+    host, older = start(kind=Newer.Tally), start()
+    host.tally.reward()
+    host.close()
+    wait_for(lambda: "bonus" in error_of(older.tally.peek).partition("no worker can run the node: ")[2])
+    start(kind=Newer.Tally)
+    assert older.tally.add() == 1
+
+
+def test_a_host_that_cannot_replay_the_log_leaves_the_node_to_a_newer_worker(start, monkeypatch):
+    monkeypatch.setattr("pyraft_lite.objects.server.checks.guard.StateGuard.snapshots_at_stop", False)
+    host, older = start(kind=Newer.Tally), start()
+    host.tally.reward()
+    host.close()
+    wait_for(lambda: "lacks: 'reward'" in error_of(older.tally.peek))
+    start(kind=Newer.Tally)
+    assert older.tally.add() == 1
+    with suppress(StorageError):  # Unless the node had failed before it served.
+        older.close()
+
+
+def test_no_worker_forms_a_new_cluster_after_the_data_was_deleted(start, tmp_path):
+    host, other = start(), start()
+    other.tally.add()
+    shutil.rmtree(tmp_path / "0")
+    with suppress(StorageError):
+        host.close()
+    wait_for(lambda: "was deleted: restart all workers" in error_of(other.tally.add))
+
+
+@pytest.fixture
+def follower(start):
+    """The host of a follower, two more workers of that machine, and the other nodes."""
+    hosts = [start(machine, 3) for machine in range(3)]
+    assert [each.tally.add() for each in hosts] == [1, 2, 3]
+    machine = next(number for number, each in enumerate(hosts) if not each.leads)
+    return hosts.pop(machine), start(machine, 3), start(machine, 3), hosts
+
+
+def test_local_queries_see_the_commands_of_all_workers_also_while_the_host_is_stuck(follower):
+    host, writer, reader, _ = follower
+    for _ in range(20):
+        assert writer.tally.add() == host.tally.peek()
+        assert writer.tally.add() == reader.tally.peek()
+    own = id(host.client._service.machine.state)
+    BLOCKED[own] = threading.Event()
+    try:
+        for _ in range(3):
+            assert writer.tally.add() == reader.tally.peek() == host.tally.peek()
+        assert reader.tally.replica() != own
+    finally:
+        BLOCKED.pop(own).set()
+    wait_for(lambda: reader.tally.replica() == own)
+
+
+def test_a_query_leaves_a_host_that_is_stuck_in_the_command_of_a_different_machine(follower):
+    host, _, reader, others = follower
+    machine = host.client._service.machine
+    BLOCKED[id(machine.state)] = threading.Event()
+    try:
+        others[0].tally.add()
+        wait_for(lambda: machine.runner.running == "add")
+        with ThreadPoolExecutor() as pool:
+            assert {*pool.map(lambda _: reader.tally.peek(), range(8))} == {4}
+        assert not machine.state_thread.is_rejecting
+    finally:
+        BLOCKED.popitem()[1].set()
+
+
+def test_a_node_that_is_cut_off_answers_from_what_it_has(follower, monkeypatch):
+    monkeypatch.setattr(freshness, "CUT_OFF", 0.5)
+    host, writer, reader, others = follower
+    total = host.tally.add()
+    for each in others:
+        each.close()
+    writer.client._board.acknowledge(1_000_000)  # As if the node had missed the last commands.
+    assert reader.tally.peek() == host.tally.peek() == total
