@@ -6,19 +6,33 @@ Run a node with ``python -m pyraft_lite.locks ADDRESS --data DIR --peers HOST:PO
 import asyncio
 import logging
 import os
+from collections.abc import Callable
+from concurrent.futures import wait
 from contextlib import suppress
 from dataclasses import dataclass, field
-from functools import lru_cache, partial
-from typing import Any, Protocol
+from datetime import timedelta
+from functools import lru_cache, partial, wraps
+from itertools import repeat
+from operator import gt
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast
 
 from grpc_lite import system
+from pyraft_lite.objects.client.proxy import Proxy
 from pyraft_lite.objects.client.threads import BlockingCalls
 from pyraft_lite.objects.client.waiting import wait_until
 from pyraft_lite.objects.errors import OutcomeUnknownError, UpgradeNeededError
 from pyraft_lite.objects.inheritance import hidden_methods
 from pyraft_lite.objects.keywords import Duration, to_seconds
+from pyraft_lite.objects.methods import METHOD, Method
 from pyraft_lite.objects.replicated import Replicated, command, idempotency_key, query
 from pyraft_lite.objects.start import serve
+
+if TYPE_CHECKING:
+    _Seconds = float | timedelta
+else:  # Nodes announce the shapes of their parameters, and these must match those of previous releases.
+    _Seconds = float
+
+_Command = TypeVar("_Command", bound=Callable[..., Any])
 
 CLEANUP_TIMEOUT = 1.0
 """Timeout for the cleanup after a cancelled acquire, in seconds."""
@@ -64,12 +78,13 @@ class Hold:
         locks: The proxy of a connection to :class:`Locks`. ``locks.hold`` supplies it.
         name: The name of the lock.
         seconds: The length of the lease, which is how long other clients wait after the holder crashes.
-        timeout: How long to wait for the lock, in seconds. None waits forever, and 0 takes the lock only if it is free.
+        timeout: How long to wait for the lock, in seconds. None waits forever, and 0 or less takes only a free lock.
 
     Raises:
         ValueError: ``seconds`` is not positive.
         TimeoutError: On entering the block, if the lock was not acquired within ``timeout``.
         OutcomeUnknownError: On entering the block, if the first request for the lock got no response.
+        RuntimeError: On entering the block, if the connection is closed during the wait.
         LockLostError: The lock was lost while the block ran.
     """
 
@@ -78,7 +93,7 @@ class Hold:
             raise ValueError(f"a lock cannot be held for {seconds} seconds: want a number above 0")
         self._locks, self._name, self._seconds = locks, name, seconds
         self._timeout = None if timeout is None else to_seconds(timeout)
-        self._is_entered = self._is_lost = self._is_taken = False
+        self._is_entered = self._is_lost = self._is_taken = self._has_left = False
         self._until = 0.0  # The lock is ours until this time of the event loop.
         self._cause: Exception | None = None  # Why the last renewal failed.
         self._block: asyncio.Task[Any] | None = None
@@ -100,6 +115,7 @@ class Hold:
         self._is_entered = True
         self._process = os.getpid()
         self._client = system.randbits(63)
+        self._withdrawals = self._locks.__replicated_client__.withdrawals
 
     async def __aenter__(self) -> int:
         self._begin(is_blocking=False)
@@ -122,7 +138,10 @@ class Hold:
         try:
             token: int = self._thread.run(self._wait())
         except BaseException:  # Ctrl-C may come when the client has just got the lock.
-            self._thread.submit(self._leave())
+            if not self._has_left:
+                leaving = self._thread.submit(self._leave())
+                if self._attempt is not None:
+                    wait([leaving], CLEANUP_TIMEOUT)  # The process may be about to exit.
             raise
         return token
 
@@ -132,6 +151,8 @@ class Hold:
     async def _wait(self) -> int:
         system.unfreeze_loop()
         may_wait = self._timeout is None or self._timeout > 0
+        leave = getattr(Locks.leave, METHOD)
+        self._withdrawals.add(self._client, leave, leave.encode_arguments((self._name, self._client), {}))
         try:
             async with asyncio.timeout(self._timeout if may_wait else None) as limit:
                 while not await self._try():
@@ -140,6 +161,8 @@ class Hold:
                     with suppress(TimeoutError):  # Then the client keeps its place.
                         async with asyncio.timeout(self._seconds / 3):
                             await self._turn()
+            if not self._withdrawals.remove(self._client):
+                raise RuntimeError(f"the connection was closed while it waited for the lock {self._name}")
         except BaseException as error:
             await asyncio.shield(self._leave())  # The task may be cancelled again.
             if isinstance(error, TimeoutError) and limit.expired():
@@ -193,6 +216,8 @@ class Hold:
                     if not self._attempt.done():
                         await asyncio.wait([self._attempt])
                     await self._call("leave", self._client)
+        self._withdrawals.remove(self._client)
+        self._has_left = True
 
     async def _renew(self) -> None:
         """Renews the lock, and interrupts the block when the lease has expired, whatever the reason (G8)."""
@@ -247,6 +272,22 @@ class _HoldMethod:
         return partial(Hold, locks)
 
 
+def _accepts_timedelta(remote: _Command) -> _Command:
+    """Makes clients send a ``timedelta`` as seconds. Calls from other commands must replay as they first ran."""
+
+    def convert(value: object) -> object:
+        return value.total_seconds() if isinstance(value, timedelta) else value
+
+    @wraps(remote)
+    def call(self: object, /, *args: object, **kwargs: object) -> Any:
+        if isinstance(self, Proxy):
+            return remote(self, *map(convert, args), **{name: convert(value) for name, value in kwargs.items()})
+        return remote(self, *args, **kwargs)
+
+    vars(call)["on"] = call
+    return cast(_Command, call)
+
+
 @dataclass
 class Locks(Replicated):
     """Named locks, granted in order of arrival. A holder that crashes loses its lock when its lease expires.
@@ -276,15 +317,19 @@ class Locks(Replicated):
         """Gives the lock to the client that has waited longest, if any."""
         del self.holders[name]
         self.released = self.log.index
-        waiting = {client: until for client, until in self.queues.pop(name, {}).items() if until > self.log.time}
+        now = self.log.time
+        waiting = self.queues.pop(name, {})
+        if not all(map(gt, waiting.values(), repeat(now))):  # This check is much faster than a copy of the queue.
+            waiting = {client: until for client, until in waiting.items() if until > now}
         if waiting:
             client = next(iter(waiting))
             self.holders[name] = Holder(self.log.index, waiting.pop(client), client)
         if waiting:
             self.queues[name] = waiting
 
+    @_accepts_timedelta
     @command
-    def enter(self, name: str, client: int, seconds: float = 30) -> int | None:
+    def enter(self, name: str, client: int, seconds: _Seconds = 30) -> int | None:
         """Takes a lock, or joins its queue if it is taken. Returns the fencing token, or None while the client waits.
 
         Calling it again renews the client's lease or its place in the queue.
@@ -294,7 +339,7 @@ class Locks(Replicated):
             client: A nonzero number that uniquely identifies the client.
             seconds: How long the lease or the place in the queue lasts.
         """
-        holder, until = self.holders.get(name), self.log.time + seconds
+        holder, until = self.holders.get(name), self.log.time + cast(float, seconds)
         if holder is None or (holder.until <= self.log.time and name not in self.queues):
             holder = self.holders[name] = Holder(self.log.index, until, client)
         if holder.client != client:
@@ -316,8 +361,9 @@ class Locks(Replicated):
         elif self.queues.get(name, {}).pop(client, None) and not self.queues[name]:
             del self.queues[name]
 
+    @_accepts_timedelta
     @command
-    def acquire(self, name: str, seconds: float = 30) -> int | None:
+    def acquire(self, name: str, seconds: _Seconds = 30) -> int | None:
         """Takes a lock without waiting. Returns the fencing token, or None if the lock is taken or has waiters.
 
         Args:
@@ -327,11 +373,12 @@ class Locks(Replicated):
         holder = self.holders.get(name)
         if holder is not None and (holder.until > self.log.time or name in self.queues):
             return None
-        self.holders[name] = Holder(self.log.index, self.log.time + seconds)
+        self.holders[name] = Holder(self.log.index, self.log.time + cast(float, seconds))
         return self.log.index
 
+    @_accepts_timedelta
     @command
-    def renew(self, name: str, token: int, seconds: float = 30) -> bool:
+    def renew(self, name: str, token: int, seconds: _Seconds = 30) -> bool:
         """Extends the lease on a lock. Returns False if the token no longer holds the lock.
 
         Args:
@@ -342,7 +389,7 @@ class Locks(Replicated):
         holder = self.holders.get(name)
         if holder is None or holder.token != token:
             return False
-        holder.until = self.log.time + seconds
+        holder.until = self.log.time + cast(float, seconds)
         return True
 
     @command
@@ -395,6 +442,15 @@ class Locks(Replicated):
         """
         return None if name in self.holders else self.released
 
+
+def _holding_client(locks: Locks, name: str) -> int | None:
+    holder = locks.holders.get(name)
+    return holder.client if holder else None
+
+
+# Each waiter watches its own token. With a selector, a node runs one query per lock instead of one per waiter.
+_SELECTOR = getattr(Locks.token, METHOD).selector = Method(_holding_client, is_command=False)
+_SELECTOR.name = "(holding client)"
 
 if __name__ == "__main__":
     serve(Locks)

@@ -5,10 +5,11 @@ from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator
 from contextlib import aclosing, suppress
 from contextvars import copy_context
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Self
 
 from pyraft_lite.objects.client.contexts import Key
+from pyraft_lite.objects.client.withdrawals import Withdrawals
 from pyraft_lite.objects.messages import ExactResponse
 from pyraft_lite.objects.methods import Method
 
@@ -64,6 +65,10 @@ class Responder(ABC):
 
 class Client(Responder):
     """Calls a replicated object, within its context."""
+
+    @cached_property
+    def withdrawals(self) -> Withdrawals:
+        return Withdrawals()
 
     @abstractmethod
     async def __aenter__(self) -> Self: ...

@@ -1,0 +1,27 @@
+"""Commands that a client sends when it closes, to withdraw its waits for locks."""
+
+import os
+
+from pyraft_lite.objects.methods import Method
+
+
+class Withdrawals:
+    """The command that withdraws each wait of a client. Any thread may use it, and a fork sees only its own waits.
+
+    Either the waiter or the closing client removes a command, never both. So no block starts with a withdrawn lock.
+    """
+
+    def __init__(self) -> None:
+        self._commands: dict[tuple[int, int], tuple[Method, bytes]] = {}
+
+    def add(self, waiter: int, method: Method, arguments: bytes) -> None:
+        self._commands[os.getpid(), waiter] = method, arguments
+
+    def remove(self, waiter: int) -> bool:
+        """Removes the command of a waiter. Returns False if the closing client has already taken it."""
+        return self._commands.pop((os.getpid(), waiter), None) is not None
+
+    def take_all(self) -> list[tuple[Method, bytes]]:
+        """Removes and returns the commands, each with its arguments."""
+        own = [key for key in self._commands.copy() if key[0] == os.getpid()]
+        return [command for key in own if (command := self._commands.pop(key, None))]
