@@ -2,11 +2,11 @@
 
 import pytest
 
-from pyraft_lite.core import HardState, State
+from pyraft_lite.core import HardState, Settings, State
 from pyraft_lite.core.candidate import TIMEOUTS_BEFORE_WARNING
 from pyraft_lite.core.effects import Level, LogMessage, Removed
 from pyraft_lite.core.entry import Entry
-from pyraft_lite.core.events import RpcResponse
+from pyraft_lite.core.events import RpcResponse, Serving
 from pyraft_lite.core.messages import (
     AppendEntriesRequest,
     Peer,
@@ -272,6 +272,49 @@ def test_an_only_voter_elects_itself_when_its_vote_is_durable() -> None:
     assert not node.leads()
     node.durable(1)
     assert node.leads()
+
+
+@pytest.mark.parametrize("nonvoters", ["", "BC"])
+def test_an_only_voter_campaigns_as_soon_as_it_serves(nonvoters: str) -> None:
+    node = follower("A", nonvoters)
+    assert node.deadline == node.now + 1 + DIE
+    node.step(Serving())
+    node.tick()
+    node.durable(1)
+    assert node.leads()
+
+
+@pytest.mark.parametrize(("voters", "nonvoters"), [("AB", ""), ("B", "A"), ("B", "")])
+def test_a_node_that_is_not_the_only_voter_keeps_its_timeout(voters: str, nonvoters: str) -> None:
+    node = follower(voters, nonvoters)
+    node.step(Serving())
+    assert node.deadline == node.now + 1 + DIE
+
+
+def test_an_only_voter_waits_for_the_lease_of_the_previous_leader() -> None:
+    """R16: the leader that has appended its own removal may still serve reads."""
+    log = (*log_of(members("AB")), configuration_entry(2, 1, members("A")))
+    node = Node(log=log, settings=Settings(lease_reads=True))
+    node.step(Serving())
+    assert node.deadline == node.now + 1
+
+
+def test_an_only_voter_campaigns_when_its_check_for_a_copy_finishes() -> None:
+    """R27."""
+    node = follower("A")
+    node.core.locator.is_checking = True
+    node.step(Serving())
+    assert node.tick(after=0.5) == []
+    node.core.locator.is_checking = False
+    assert node.deadline == node.now
+
+
+def test_an_only_voter_that_steps_down_waits_for_its_timeout() -> None:
+    node = follower("A")
+    node.step(Serving())
+    node.tick()
+    node.core.become_follower(node.core.term)
+    assert node.deadline == node.now + 1 + DIE
 
 
 def test_a_candidate_starts_over_with_a_pre_vote_when_the_election_timeout_passes() -> None:

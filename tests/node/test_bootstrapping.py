@@ -45,14 +45,14 @@ def test_a_bootstrapping_node_adds_a_server_that_starts_late(method):
     play_tracker(story, 2)
 
 
-def test_the_only_voter_waits_for_its_election_after_a_restart():
+def test_the_only_voter_leads_at_once_after_a_restart():
     async def story(world):
         (machine,) = world.machines
         await start(world, machine, BOOTSTRAP)
         assert not await operate(machine, "Barrier")
         machine.kill()
         await start(world, machine, BOOTSTRAP)
-        assert not machine.raft.leader.address
+        assert machine.raft.leader.address == machine.address
         assert not await operate(machine, "Barrier")
 
     play_tracker(story, 1)

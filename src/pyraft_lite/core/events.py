@@ -200,6 +200,10 @@ class Form(Event):
     is_nonvoter: bool = False
 
 
+class Serving(Event):
+    """The node has finished starting, so a sole voter may elect itself (R1). Follows Form, if there is one."""
+
+
 class BackupRestored(Event):
     """The snapshot of a RestoreBackup effect is durable, and the state machine has loaded it."""
 

@@ -43,6 +43,7 @@ class Follower(Role):
     state: ClassVar[State] = State.FOLLOWER
     gone_term = 0
     _has_logged_why_idle = False
+    _skips_timeout = False
 
     def __init__(self, node: RawNode) -> None:
         super().__init__(node)
@@ -50,7 +51,14 @@ class Follower(Role):
         self.reset_election_timeout()
 
     def deadline(self) -> float:
+        node = self.node
+        if self._skips_timeout and not node.locator.is_checking and node.own_membership.is_sole_voter:
+            return max(node.now, node.no_votes_until)
         return self._timeout_at
+
+    def start_serving(self) -> None:
+        """Lets a sole voter skip its first timeout, since it has no leader to wait for (R1)."""
+        self._skips_timeout = self.node.own_membership.is_sole_voter
 
     def reset_election_timeout(self) -> None:
         self._timeout_at = self.node.now + self._timeout
@@ -73,14 +81,16 @@ class Follower(Role):
 
     def tick(self) -> None:
         node = self.node
-        if node.now < self._timeout_at:
+        if node.now < self.deadline():
             return
         if node.locator.is_checking:
             self.reset_election_timeout()
             return
         last, node.leader, self.gone_term = node.leader, None, 0
         if self._may_campaign():
-            if node.election_cause != Cause.LEADER_GONE:  # That has been logged.
+            if node.now < self._timeout_at:
+                node.log_message(Level.INFO, "this node is the only voter, starting election")
+            elif node.election_cause != Cause.LEADER_GONE:  # That has been logged.
                 level, last_leader = (Level.WARNING, last.address) if last else (Level.INFO, "")
                 node.log_message(level, "heartbeat timeout reached, starting election", last_leader=last_leader)
             node.election_cause = node.election_cause or Cause.HEARTBEAT_TIMEOUT

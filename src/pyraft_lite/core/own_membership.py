@@ -49,6 +49,12 @@ class OwnMembership:
         was_told = self._removed_at > 0 and self._removed_at >= index
         return self.has_joined and (was_told or lacks_us)
 
+    @property
+    def is_sole_voter(self) -> bool:
+        """True if the node needs no vote but its own."""
+        latest = self._node.configurations.latest
+        return len(latest.voters) == 1 and self.may_vote_in(latest) and not self.is_removed
+
     def may_vote_in(self, configuration: Configuration) -> bool:
         """True if the node is a voter in ``configuration``, with its present disk (R22)."""
         server = configuration.names(self._node.me.id, self._node.me.disk_id)

@@ -280,6 +280,7 @@ class Node:
             if self._start is not None:
                 self.raft.form_cluster(self._start)
             http = await self._start_http(status)
+            self.raft.announce_serving()
             self.is_serving.set()
             self.raft.supervise("comparing clusters", self._compare_clusters())
             if self._options.owns_process:

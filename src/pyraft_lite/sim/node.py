@@ -123,6 +123,8 @@ class SimulatedNode:
         self._schedule_tick()
         if self.disk.is_full:
             self.step(events.DiskSpace(True))
+        if self.core.own_membership.is_sole_voter:
+            self.step(events.Serving())
 
     def crash(self, *, host_up: bool = True) -> None:
         """Stops the node at once. If its host is up, the other nodes notice it soon."""
