@@ -16,6 +16,7 @@ from pyraft_lite.objects.client import sending
 from pyraft_lite.objects.client.calls import ObjectClient
 from pyraft_lite.objects.leader_work import LeaderWork
 from pyraft_lite.objects.replicated import Log
+from pyraft_lite.objects.server.clock import Clock
 from pyraft_lite.objects.server.idempotency import IdempotencyKeys, StoredKeys
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.objects.server.versions import Versions
@@ -142,6 +143,23 @@ def queries_see_the_time_of_the_last_command(patch: pytest.MonkeyPatch) -> None:
 
     def query(machine: ObjectMachine, method, arguments, applied=0) -> bytes:
         machine.state.log = Log(max(machine._index, applied), machine.state.log.time)
+        return machine.runner.run(method, machine.state, method.decode_arguments(arguments), is_legacy=False)
+
+    patch.setattr(ObjectMachine, "query", query)
+
+
+@shop_mutant("G5")
+def queries_do_not_advance_the_clock(patch: pytest.MonkeyPatch) -> None:
+    """Time stands still between commands."""
+    patch.setattr(Clock, "earliest", lambda _: -inf)
+
+
+@shop_mutant("G5")
+def queries_see_the_clock_of_the_leader(patch: pytest.MonkeyPatch) -> None:
+    """A query sees a later time than a command that is stamped, but not yet applied."""
+
+    def query(machine: ObjectMachine, method, arguments, applied=0) -> bytes:
+        machine.state.log = Log(max(machine._index, applied), machine.time)
         return machine.runner.run(method, machine.state, method.decode_arguments(arguments), is_legacy=False)
 
     patch.setattr(ObjectMachine, "query", query)

@@ -8,6 +8,7 @@ from functools import partial
 from pathlib import Path
 from random import Random
 
+from grpc_lite import system
 from grpc_lite.status import CallError
 from pyraft_lite import (
     OutcomeUnknownError,
@@ -28,6 +29,7 @@ from pyraft_lite.objects.client.sending import LARGE_CALL
 from pyraft_lite.objects.client.threads import LoopThread
 from pyraft_lite.objects.embedded import NodeClient
 from pyraft_lite.objects.leader_work import GRACE_PERIOD, LeaderWork
+from pyraft_lite.objects.server.clock import MAX_LAG
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.sim import Violation
 from pyraft_lite.storage.backups import open_backup
@@ -126,6 +128,7 @@ class Customers:
         self._leader_tokens: dict[int, int] = {}  # By term.
         self._numbers = itertools.count(1)
         self._seen = (0, 0, 0.0)  # The most orders, the highest index and the latest time that any call has returned.
+        self._reads: dict[int, float] = {}  # The time that a query saw, by index.
         self._lost_index = 0
         self._holders: list[int] = []
 
@@ -182,13 +185,19 @@ class Customers:
     async def _acknowledged(self, order: int, call) -> int:
         before = self._seen
         position = await call
+        latest = max((time for index, time in self._reads.items() if index < position[1]), default=0.0)
+        self.require("G5", position[2] >= latest, f"a command ran at {position}, after a query at the time {latest}")
         self.expected[order] = 1, "G1"
         self._saw(position, before)
         return position[0]
 
     async def read(self, shop: Shop) -> None:
-        before = self._seen
-        self._saw(await shop.position(), before)
+        before, called_at = self._seen, system.unix_time()
+        position = await shop.position()
+        self._saw(position, before)
+        self._reads[position[1]] = position[2]
+        lag = called_at - position[2]
+        self.require("G5", lag <= MAX_LAG, f"a query saw a time {lag} s before its call")
 
     async def wait(self, shop: Shop) -> None:
         """Waits for a condition that always holds, and so gets the first result."""

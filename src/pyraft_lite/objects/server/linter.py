@@ -1,4 +1,4 @@
-"""Warns about commands and queries that can make the replicas diverge."""
+"""Warns about commands and queries that can make the replicas diverge, or that read a clock that stands still."""
 
 import inspect
 import logging
@@ -37,6 +37,7 @@ class Linter:
         self._index = 0  # Of the last command that was inspected.
         self._calls: Counter[str] = Counter()
         self._encoded_bytes: Counter[str] = Counter()
+        self._clock_readers: set[str] = set()
         self._reported: set[tuple[str, int]] = set()
 
     def begin(self, method: Method, state: Base) -> Callable[[BaseException | None], None]:
@@ -64,6 +65,16 @@ class Linter:
         if method.is_command:
             profiler.start()
         return finish
+
+    def warn_of_idle_clock(self, method: Method, kind: str) -> None:
+        """Reports that a query of a ``kind`` that cannot advance the clock has read it."""
+        if method.name in self._clock_readers:
+            return
+        self._clock_readers.add(method.name)
+        code = inspect.unwrap(method.function).__code__
+        text = f"the {kind} query {method.name} reads self.log.time, which stands still on an idle cluster"
+        advice = "call it as a plain @query, or add a timed command with @command(every=...)"
+        self._warn(code.co_filename, code.co_firstlineno, f"{text}: {advice}")
 
     def _encode(self, method: Method, state: Base) -> dict[str, bytes]:
         encoded, names = {}, Names(type(state))
