@@ -107,6 +107,9 @@ class Connection(Generic[S]):
         return cast(type[S], make_proxy(self._kind, BlockingCalls(client, _shared)))
 
     def _open_node(self) -> type[S]:
+        from pyraft_lite.objects.server.early_start import check_definitions  # A client imports no server.
+
+        check_definitions(self._kind)
         proxy, process = self.__enter__(), os.getpid()
 
         def close_at_exit() -> None:

@@ -12,7 +12,8 @@ def acknowledge_many(board, seed):
     for _ in range(3000):
         index = seen + random.randrange(-3, 1000)
         board.acknowledge(index)
-        assert max(index, seen) <= (seen := board.acknowledged())
+        least, seen = max(index, seen), board.acknowledged()
+        assert seen >= least
 
 
 def test_the_index_never_decreases_while_processes_come_and_go(tmp_path):

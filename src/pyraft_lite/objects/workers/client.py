@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import os
+import sys
 from contextlib import AsyncExitStack
 from typing import Self
 
@@ -39,6 +40,7 @@ logger = logging.getLogger("node")
 
 def new_worker(kind: type[Base], options: NodeOptions, timeout: Duration, work: LeaderWork | None) -> NodeClient:
     """Returns the client for :meth:`Replicated.node`. The caller must enter it."""
+    _check_gevent()
     me, seconds = options.raft, to_seconds(timeout)
     named = "" if me.local_id == me.local_address else f" with the id {me.local_id}"
     try:
@@ -47,6 +49,15 @@ def new_worker(kind: type[Base], options: NodeOptions, timeout: Duration, work: 
         logger.warning("other processes cannot share this node: %s", error)
         return NodeClient(kind, options, seconds, work)
     return WorkerClient(kind, options, seconds, work, roster)
+
+
+def _check_gevent() -> None:
+    monkey = sys.modules.get("gevent.monkey")
+    if monkey is not None and monkey.is_module_patched("threading"):
+        advice = "use threaded workers, or run the node as a separate program with serve(), and use connect() here"
+        if sys.version_info >= (3, 14):
+            raise RuntimeError(f"an embedded node cannot start under gevent on Python 3.14 and later: {advice}")
+        logger.warning("under gevent, disk writes and busy requests block an embedded node's heartbeats: %s", advice)
 
 
 class WorkerClient(NodeClient):

@@ -1,0 +1,35 @@
+"""Rejects a node that would start before the program has defined all that its commands use.
+
+The node replays its log at once. A command that then raised NameError would lose its effect, without any caller to
+notice. The first start has no log, so only a later crash would reveal the mistake.
+"""
+
+import dis
+import inspect
+from traceback import walk_stack
+from types import FrameType
+
+from pyraft_lite.objects.methods import methods_of
+from pyraft_lite.objects.server.call_graph import code_of, reachable
+
+
+def check_definitions(kind: type) -> None:
+    """Raises RuntimeError if a command uses a global that a module on the caller's stack has yet to define."""
+    modules = [frame for frame, _ in walk_stack(inspect.currentframe()) if frame.f_code.co_name == "<module>"]
+    pending = {(id(frame.f_globals), name) for frame in modules for name in _defined_later(frame)}
+    for method in methods_of(kind).values():
+        for function, _, _ in reachable(kind, method.function) if method.is_command else ():
+            for step in (each for code in code_of(function.__code__) for each in dis.get_instructions(code)):
+                if step.opname == "LOAD_GLOBAL" and (id(function.__globals__), step.argval) in pending:
+                    raise RuntimeError(
+                        f"the command {method.name} uses {step.argval}, which {function.__module__} defines only after "
+                        "the node has started to replay its commands: move open() below that definition"
+                    )
+
+
+def _defined_later(module: FrameType) -> set[str]:
+    steps = dis.get_instructions(module.f_code)
+    names = {
+        each.argval for each in steps if each.opname in ("STORE_NAME", "STORE_GLOBAL") and each.offset > module.f_lasti
+    }
+    return names - module.f_globals.keys() - module.f_builtins.keys()
