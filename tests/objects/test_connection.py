@@ -73,15 +73,15 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
 @pytest.fixture
 def opened() -> Iterator[Callable[[Connection], Any]]:
     """Opens connections, and closes them after the test. Otherwise they would keep reconnecting during other tests."""
-    proxies = []
+    connections = []
 
     def open_one(connection: Connection) -> Any:
-        proxies.append(connection.open())
-        return proxies[-1]
+        connections.append(connection)
+        return connection.open()
 
     yield open_one
-    for proxy in proxies:
-        proxy.__replicated_client__._thread.run(proxy.__replicated_client__._client.__aexit__())
+    for connection in connections:
+        connection.close()
 
 
 def test_threads_share_a_connection(cluster: LocalCluster) -> None:
@@ -163,17 +163,17 @@ def test_a_call_that_would_wait_for_itself_is_an_error() -> None:
         seats.guests()
 
     with Seats.connect("127.0.0.1:1") as seats:
-        from pyraft_lite.objects.connection import _shared
+        from pyraft_lite.objects.client.threads import shared_thread
 
         with pytest.raises(RuntimeError, match="this call would wait for itself"):
-            _shared.run(call_from_the_loop_of_the_clients())
+            shared_thread.run(call_from_the_loop_of_the_clients())
 
 
 def test_gevent_shows_the_event_loop_of_one_greenlet_to_all(cluster: LocalCluster) -> None:
-    from pyraft_lite.objects.connection import _shared
+    from pyraft_lite.objects.client.threads import shared_thread
 
     with Seats.connect(cluster.addresses) as seats:
-        asyncio._set_running_loop(_shared._loop)
+        asyncio._set_running_loop(shared_thread._loop)
         try:
             seats.guests()
         finally:

@@ -7,16 +7,14 @@ from collections.abc import Callable
 from contextlib import AsyncExitStack, ExitStack
 from threading import Lock
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
+from weakref import WeakSet
 
 from pyraft_lite.objects.client.interface import Client
 from pyraft_lite.objects.client.proxy import make_proxy
-from pyraft_lite.objects.client.threads import AwaitedCalls, BlockingCalls, LoopThread
+from pyraft_lite.objects.client.threads import AwaitedCalls, BlockingCalls, LoopThread, shared_thread
 from pyraft_lite.objects.keywords import Duration, to_seconds
 
 S = TypeVar("S")
-
-_shared = LoopThread()
-"""Runs the clients of all ordinary code in this process."""
 
 
 class Connection(Generic[S]):
@@ -53,6 +51,8 @@ class Connection(Generic[S]):
         self._is_open = Lock()
         self._client: Client | None = None
         self._exit = ExitStack()
+        self._is_async = False
+        self._opened_calls = WeakSet[BlockingCalls]()  # Each call of open() creates a client.
 
     if not TYPE_CHECKING:
 
@@ -69,6 +69,8 @@ class Connection(Generic[S]):
                 stack.push_async_callback(self._thread.aclose)
             await self._wait(client.__aenter__())
             stack.push_async_callback(lambda: self._wait(client.__aexit__()))
+            self._is_async = True
+            stack.callback(setattr, self, "_is_async", False)
             self._async_exit = stack.pop_all()
         calls = AwaitedCalls(client, self._thread) if self._thread else client
         return cast(S, make_proxy(self._kind, calls))
@@ -77,15 +79,14 @@ class Connection(Generic[S]):
         await self._async_exit.__aexit__(*reason)
 
     def __enter__(self) -> type[S]:  # So type checkers know that calls return no coroutines. It is an object.
-        thread = self._thread or _shared
+        thread = self._thread or shared_thread
         with ExitStack() as stack:
             client = self._open(self._new_client, stack)
             if self._thread is not None:
                 stack.callback(self._thread.stop)
             thread.run(client.__aenter__())
-            stack.callback(lambda: thread.run(client.__aexit__()))
             calls = BlockingCalls(client, thread)
-            stack.callback(calls.disconnected.set_result, None)
+            stack.callback(calls.close)
             self._exit = stack.pop_all()
         return cast(type[S], make_proxy(self._kind, calls))
 
@@ -98,13 +99,18 @@ class Connection(Generic[S]):
         Each process connects on its first call and stays connected until :meth:`close`. An embedded node starts at
         once, and stops on :meth:`close` or when the process that opened it exits.
 
+        If you drop the connection and its proxy without closing it, the client disconnects with a ``ResourceWarning``
+        after its last call, watch and hold. An embedded node keeps running.
+
         Returns:
             A proxy whose commands and queries are blocking calls.
         """
         if self._thread is not None:
             return self._open_node()
         client = self._client = self._new_client()
-        return cast(type[S], make_proxy(self._kind, BlockingCalls(client, _shared)))
+        self._calls = calls = BlockingCalls(client, shared_thread)  # Keeps the client open for wait_ready.
+        self._opened_calls.add(calls)
+        return cast(type[S], make_proxy(self._kind, calls))
 
     def _open_node(self) -> type[S]:
         from pyraft_lite.objects.server.early_start import check_definitions  # A client imports no server.
@@ -121,7 +127,17 @@ class Connection(Generic[S]):
         return proxy
 
     def close(self) -> None:
-        """Closes the connection, and stops its embedded node if it has one. Idempotent."""
+        """Closes the connection, and stops its embedded node if it has one. Idempotent.
+
+        Watches stop, and later calls raise ``RuntimeError``. In a forked process, this does not affect the parent.
+
+        Raises:
+            RuntimeError: The connection was opened with ``async with``.
+        """
+        if self._is_async:
+            raise RuntimeError("close() cannot close a connection that `async with` has opened: leave that block")
+        for calls in [*self._opened_calls]:
+            calls.close()
         self._exit.close()
 
     async def ready(self, timeout: Duration) -> None:
@@ -150,7 +166,7 @@ class Connection(Generic[S]):
             TimeoutError: No leader was found in time.
             RuntimeError: The connection is closed, or its embedded node has stopped.
         """
-        (self._thread or _shared).run(self._opened().ready(to_seconds(timeout)))
+        (self._thread or shared_thread).run(self._opened().ready(to_seconds(timeout)))
 
     def _opened(self) -> Client:
         if self._client is None:

@@ -32,6 +32,8 @@ def test_thousands_of_calls_at_once_succeed_without_a_flood(tmp_path):
 class BusyLeader:
     """A channel to a leader that answers no call in time."""
 
+    replay = ""
+
     def __init__(self):
         self.sent = 0
 

@@ -70,6 +70,14 @@ class Client(Responder):
     def withdrawals(self) -> Withdrawals:
         return Withdrawals()
 
+    @property
+    def is_connected(self) -> bool:
+        """Whether this process has network connections that closing the client would release."""
+        return False
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        raise TypeError(f"cannot pickle the client of {self.kind.__name__} on {self.nodes}: use one from connect()")
+
     @abstractmethod
     async def __aenter__(self) -> Self: ...
 

@@ -9,6 +9,8 @@ from typing import Any
 
 from grpc_lite import system
 from pyraft_lite.objects.client.contexts import LARGE_ARGUMENTS, STALLS, key_for
+from pyraft_lite.objects.client.operators import guard_operators
+from pyraft_lite.objects.client.threads import BlockingCalls
 from pyraft_lite.objects.codec.records import fields_of
 from pyraft_lite.objects.methods import Method
 
@@ -32,6 +34,17 @@ class Proxy:
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} on {self.__replicated_client__.nodes}>"
+
+    def __copy__(self) -> Any:
+        twin = _new_instance(type(self))
+        vars(twin).update(vars(self))
+        return twin
+
+    def __reduce_ex__(self, protocol: object) -> tuple[Any, ...]:
+        client = self.__replicated_client__
+        if not isinstance(client, BlockingCalls):
+            raise TypeError(f"cannot pickle {self!r}, which is asynchronous: pass a proxy from connect(...).open()")
+        return make_proxy, (client.kind, client)
 
     # Those of a dataclass would read the fields.
     __eq__ = object.__eq__
@@ -71,8 +84,14 @@ def make_proxy(kind: type, client: Any) -> Any:
     subclass: Any = type(kind)(kind.__name__, (Proxy, kind), members)
     for name in (*fields, "log"):  # Not in the class body, which pydantic would reject.
         setattr(subclass, name, _RemoteField(kind, name))
+    proxy = _new_instance(subclass)
+    vars(proxy)["__replicated_client__"] = client
+    if not isinstance(client, BlockingCalls):
+        guard_operators(proxy)
+    return proxy
+
+
+def _new_instance(kind: type) -> Any:
     # This skips the program's ``__new__``. A base such as ``dict`` rules out ``object.__new__``.
     new: Any = next(vars(each)["__new__"] for each in kind.__mro__ if inspect.isbuiltin(vars(each).get("__new__")))
-    proxy = new(subclass)
-    vars(proxy)["__replicated_client__"] = client
-    return proxy
+    return new(kind)
