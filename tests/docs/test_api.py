@@ -44,7 +44,7 @@ def result_types(value: object, hidden: set[str]) -> Iterator[object]:
         yield inspect.get_annotations(value).get("return")
 
 
-@pytest.mark.parametrize("module", ["pyraft_lite", "pyraft_lite.locks", "pyraft_lite.testing"])
+@pytest.mark.parametrize("module", ["pyraft_lite", "pyraft_lite.locks", "pyraft_lite.store", "pyraft_lite.testing"])
 def test_the_reference_lists_every_public_name(module: str) -> None:
     assert set(public_names(module)) - ENTRIES.keys() - DEPRECATED == set()
 

@@ -1,0 +1,200 @@
+"""A key-value store with expiry, written as an ordinary replicated class.
+
+Run a node with ``python -m pyraft_lite.store ADDRESS --data DIR --peers HOST:PORT,…``.
+"""
+
+import math
+from bisect import bisect_left, bisect_right, insort
+from dataclasses import dataclass, field
+from datetime import timedelta
+from typing import Any
+
+from pyraft_lite import Replicated, command, query, serve
+
+# Nodes replay stored commands, so the effects of the commands must never change. That includes these two numbers.
+_EVICTIONS_PER_RUN = 1000
+_EVICTIONS_PER_WRITE = 2
+
+
+@dataclass
+class Page:
+    """A result of :meth:`Store.page`.
+
+    Attributes:
+        items: Keys and their values, sorted by key. Even a page that is not the last may be short or empty.
+        next: The ``after`` argument for the next page, or None if this page is the last.
+    """
+
+    items: dict[str, Any]
+    next: str | None
+
+
+@dataclass
+class Store(Replicated):
+    """A replicated dictionary whose keys can expire.
+
+    Keys are strings. Values are booleans, numbers, strings, bytes, and lists and dictionaries of these. None stands
+    for a missing key, and an expired key is missing.
+    """
+
+    # The prefix avoids conflicts with the fields of other bases.
+    store_values: dict[str, Any] = field(default_factory=dict)
+    store_deadlines: dict[str, float] = field(default_factory=dict)
+    # Sorted indexes of those two dictionaries, so that neither a page nor an eviction scans them.
+    store_keys: list[str] = field(default_factory=list)
+    store_expiries: list[tuple[float, str]] = field(default_factory=list)
+
+    @query
+    def get(self, key: str, default: Any = None) -> Any:
+        """Returns the value of a key.
+
+        Args:
+            key: The key to read.
+            default: The result if the key is missing.
+        """
+        value = self._read_key(key)
+        return default if value is None else value
+
+    @query
+    def page(self, prefix: str = "", after: str | None = None, limit: int = 100) -> Page:
+        """Returns one page of the keys that start with a prefix, and their values.
+
+        Args:
+            prefix: The start of the keys to list.
+            after: Lists only greater keys. Pass ``next`` of the previous page.
+            limit: The maximum number of keys.
+
+        Raises:
+            ValueError: ``limit`` is not positive.
+        """
+        if limit < 1:
+            raise ValueError(f"invalid limit={limit}: want at least 1")
+        start = bisect_left(self.store_keys, prefix)
+        if after is not None:
+            start = bisect_right(self.store_keys, after, start)
+        keys = [key for key in self.store_keys[start : start + limit + 1] if key.startswith(prefix)]
+        items = {key: value for key in keys[:limit] if (value := self._read_key(key)) is not None}
+        return Page(items, keys[limit - 1] if len(keys) > limit else None)
+
+    @command
+    def set(self, key: str, value: Any, ttl: float | timedelta | None = None) -> None:
+        """Replaces the value of a key, and its time to live.
+
+        Args:
+            key: The key to write.
+            value: The new value. None deletes the key.
+            ttl: The time to live, in seconds. With None, the key never expires.
+
+        Raises:
+            ValueError: ``ttl`` is not positive and finite.
+        """
+        self._write_key(key, value, _deadline(self.log.time, ttl))
+
+    @command
+    def delete(self, key: str) -> bool:
+        """Deletes a key. Returns False if it was missing.
+
+        Args:
+            key: The key to delete.
+        """
+        existed = self._read_key(key) is not None
+        self._remove_key(key)
+        return existed
+
+    @command
+    def increment(self, key: str, amount: int = 1, ttl: float | timedelta | None = None) -> int:
+        """Adds to an integer, and returns the sum. A missing key counts as 0.
+
+        Args:
+            key: The key of the integer.
+            amount: The number to add, which may be negative.
+            ttl: The time to live, in seconds, if this call creates the key. An existing key keeps its deadline.
+
+        Raises:
+            TypeError: The key's value is not an integer.
+            ValueError: ``ttl`` is not positive and finite.
+        """
+        value, deadline = self._read_key(key), _deadline(self.log.time, ttl)
+        if value is not None:
+            if type(value) is not int:
+                raise TypeError(f"cannot increment the key '{key:.100}': want an int, got {type(value).__name__}")
+            amount += value
+            deadline = self.store_deadlines.get(key)
+        self._write_key(key, amount, deadline)
+        return amount
+
+    @command
+    def compare_and_set(self, key: str, expected: Any, value: Any, ttl: float | timedelta | None = None) -> bool:
+        """Sets a key only if it has the expected value. Returns whether it had.
+
+        Args:
+            key: The key to write.
+            expected: The value to compare with ``==``. None expects a missing key.
+            value: The new value. None deletes the key.
+            ttl: The new time to live, in seconds. With None, the key never expires.
+
+        Raises:
+            ValueError: ``ttl`` is not positive and finite.
+        """
+        deadline = _deadline(self.log.time, ttl)
+        if self._read_key(key) != expected:
+            return False
+        self._write_key(key, value, deadline)
+        return True
+
+    def _has_expired_key(self) -> bool:
+        return bool(self.store_expiries) and self.store_expiries[0][0] <= self.log.time
+
+    @command(every=0.25, when=_has_expired_key)
+    def evict_expired_keys(self) -> None:
+        """Frees a batch of expired keys, which also wakes their watchers. The cluster runs this automatically."""
+        self._evict_keys(_EVICTIONS_PER_RUN)
+
+    def _evict_keys(self, limit: int) -> None:
+        for deadline, key in self.store_expiries[:limit]:
+            if deadline <= self.log.time:
+                self._remove_key(key)
+
+    def _read_key(self, key: str) -> Any:
+        # Reading the clock may cost a query a log entry, so only keys with a deadline do it.
+        if key in self.store_deadlines and self.store_deadlines[key] <= self.log.time:
+            return None
+        return self.store_values.get(key)
+
+    def _write_key(self, key: str, value: Any, deadline: float | None) -> None:
+        self._evict_keys(_EVICTIONS_PER_WRITE)  # So that eviction keeps up with any rate of writes.
+        if value is None:
+            self._remove_key(key)
+            return
+        if key not in self.store_values:
+            insort(self.store_keys, key)
+        self.store_values[key] = value
+        self._set_key_deadline(key, deadline)
+
+    def _remove_key(self, key: str) -> None:
+        if key in self.store_values:
+            del self.store_values[key]
+            del self.store_keys[bisect_left(self.store_keys, key)]
+            self._set_key_deadline(key, None)
+
+    def _set_key_deadline(self, key: str, deadline: float | None) -> None:
+        if deadline == self.store_deadlines.get(key):
+            return
+        if key in self.store_deadlines:
+            del self.store_expiries[bisect_left(self.store_expiries, (self.store_deadlines.pop(key), key))]
+        if deadline is not None:
+            self.store_deadlines[key] = deadline
+            insort(self.store_expiries, (deadline, key))
+
+
+def _deadline(now: float, ttl: float | timedelta | None) -> float | None:
+    if ttl is None:
+        return None
+    seconds = ttl.total_seconds() if isinstance(ttl, timedelta) else ttl
+    if not 0 < seconds < math.inf:
+        raise ValueError(f"invalid ttl={seconds:g}: want a finite number of seconds above 0, or None for no expiry")
+    return now + seconds
+
+
+if __name__ == "__main__":
+    serve(Store)

@@ -1,0 +1,123 @@
+"""The key-value store, compared with a naive model."""
+
+import math
+from dataclasses import asdict, dataclass
+from datetime import timedelta
+from random import Random
+
+import pytest
+
+from pyraft_lite import command
+from pyraft_lite.locks import Locks
+from pyraft_lite.store import Page, Store
+from tests.support.sizes import size
+
+pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
+
+KEYS = ["", "a", "a/", "a/1", "a/2", "a\0", "a\U0010ffff", "b", "é"]
+VALUES = [None, 0, 1, 2**70, False, 0.5, "", "1", b"\xff", [], [1, None], {"a": {1: b""}}]
+
+
+def list_all(store, prefix, limit):
+    pages = [store.page(prefix, limit=limit)]
+    while pages[-1].next is not None:
+        pages.append(store.page(prefix, pages[-1].next, limit))
+    assert all(len(page.items) <= limit for page in pages)
+    return [item for page in pages for item in page.items.items()]
+
+
+@pytest.mark.parametrize("seed", range(size(4, 100)))
+def test_random_calls_agree_with_a_model(seed):
+    random, now, model = Random(seed), 1000.0, {}
+    memory = Store.in_memory(clock=lambda: now)
+    with memory as store:
+        for _ in range(250):
+            key, value, ttl = random.choice(KEYS), random.choice(VALUES), random.choice([None, 1 / 32, 1 / 8, 1])
+            deadline = now + (ttl or math.inf)
+            if ttl and random.random() < 0.5:
+                ttl = timedelta(seconds=ttl)
+            old, old_deadline = model.get(key, (None, deadline))
+            assert repr(store.get(key, "missing")) == repr(old if key in model else "missing")
+            match random.choice(["set", "delete", "increment", "compare", "list"]):
+                case "set":
+                    store.set(key, value, ttl)
+                    model[key] = value, deadline
+                case "delete":
+                    assert store.delete(key) is bool(model.pop(key, None))
+                case "increment" if old is None or type(old) is int:
+                    amount = random.randint(-2, 2)
+                    model[key] = (old or 0) + amount, old_deadline
+                    assert store.increment(key, amount, ttl) == model[key][0]
+                case "increment":
+                    with pytest.raises(TypeError, match=f"want an int, got {type(old).__name__}"):
+                        store.increment(key)
+                case "compare":
+                    expected = random.choice([old, random.choice(VALUES)])
+                    assert store.compare_and_set(key, expected, value, ttl) is (old == expected)
+                    if old == expected:
+                        model[key] = value, deadline
+                case "list":
+                    items = [(each, model[each][0]) for each in sorted(model) if each.startswith(key)]
+                    assert list_all(store, key, random.randint(1, 4)) == items
+            state = memory.state
+            assert state.store_keys == sorted(state.store_values)
+            assert state.store_expiries == sorted((at, each) for each, at in state.store_deadlines.items())
+            assert state.store_deadlines.keys() <= state.store_values.keys()
+            now += random.choice([0, 1 / 32])  # Less than the period of evictions, so calls meet expired keys.
+            model = {each: (held, at) for each, (held, at) in model.items() if held is not None and at > now}
+
+
+@pytest.mark.parametrize("ttl", [0, -1, math.nan, math.inf, timedelta(0)])
+def test_an_invalid_ttl_changes_nothing(ttl):
+    with Store.in_memory() as store:
+        store.set("key", 1)
+        for method, arguments in (store.set, [2]), (store.increment, []), (store.compare_and_set, [1, 2]):
+            with pytest.raises(ValueError, match="invalid ttl="):
+                method("key", *arguments, ttl=ttl)
+        assert store.get("key") == 1
+
+
+def test_a_page_needs_a_positive_limit():
+    with Store.in_memory() as store, pytest.raises(ValueError, match="invalid limit=0"):
+        store.page(limit=0)
+
+
+def test_mass_expiry_costs_each_call_a_fixed_number_of_keys():
+    """Replays depend on these numbers, and snapshots on these fields."""
+
+    @dataclass
+    class Filled(Store):
+        @command
+        def fill(self) -> None:
+            for number in range(1005):
+                self.set(f"{number:04}", number, ttl=1)
+
+    now = 1000.0
+    memory = Filled.in_memory(clock=lambda: now)
+    with memory as store:
+        store.fill()
+        now += 1
+        assert store.page(limit=2) == Page({}, "1001")
+        store.set("b", "kept")
+        store.set("a", [1], ttl=5)
+    assert asdict(memory.state) == {
+        "store_values": {"1004": 1004, "b": "kept", "a": [1]},
+        "store_deadlines": {"1004": 1001, "a": 1006},
+        "store_keys": ["1004", "a", "b"],
+        "store_expiries": [(1001, "1004"), (1006, "a")],
+    }
+
+
+def test_the_store_combines_with_locks():
+    @dataclass
+    class App(Store, Locks):
+        pass
+
+    now = 1000.0
+    memory = App.in_memory(clock=lambda: now)
+    with memory as app:
+        app.set("token", app.acquire("lock", seconds=1), ttl=1)
+        assert app.get("token") == app.holder("lock") > 0
+        now += 2
+        assert app.holder("lock") is None
+        assert not memory.state.store_values
