@@ -161,3 +161,18 @@ with open({str(file)!r}, "wb") as sink:
     with file.open("rb") as source:
         restored.restore(source)
     assert restored.filled["payments"] == 7
+
+
+@pytest.mark.parametrize("release", ["1a09c4d", "053da39"])
+def test_previous_releases_apply_ticks(tmp_path, release):
+    cluster = MixedCluster(tmp_path, sources_of(release, tmp_path))
+    cluster.old.remove("b")
+    with cluster, Till.connect(cluster.addresses, 30) as till:
+        cluster.lead("b")
+        start = till.time()
+        cluster.wait_for(lambda: till.time() > start + 0.2, "the clock advances")
+        seen = till.time()
+        cluster.lead("a")
+        if release == "1a09c4d":  # Its queries see the time of the latest command.
+            till.pay(())
+        assert till.time() >= seen

@@ -34,3 +34,7 @@ class Till(Replicated):
     @query
     def count(self, payment: Payment) -> int:
         return self.payments.count(payment)
+
+    @query
+    def time(self) -> float:
+        return self.log.time
