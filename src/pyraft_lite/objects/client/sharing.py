@@ -54,6 +54,11 @@ class SharedStream(Generic[T]):
         """The stream has ended, or its last follower has left. New followers need another stream."""
         return self._reading.done() or self._reading.cancelling() > 0
 
+    @property
+    def has_item(self) -> bool:
+        """A new follower would start with an item that has already arrived."""
+        return self._latest is not None and not self.has_ended
+
     async def close(self) -> None:
         """Ends the stream for all followers."""
         self._reading.cancel()
