@@ -31,6 +31,7 @@ from bench.overload import overload
 from bench.results import Measurement, Samples, table
 from bench.simulated_network import why_unavailable
 from bench.snapshot import LargeStateCluster, snapshot
+from bench.takeover import Workers, takeover
 from pyraft_lite.testing.processes import LocalClusterError
 
 BUILD = ROOT / "build" / "bench"
@@ -50,11 +51,12 @@ WORKLOADS: dict[str, tuple[Workload, Sequence[Any]]] = {
     "log-size": (log_size, [BenchCluster]),
     "classes": (classes, [CounterCluster, SyncObjCluster]),
     "class-failover": (class_failover, [CounterCluster, SyncObjCluster]),
+    "takeover": (takeover, [Workers]),
     "records": (records, [ObjectCluster]),
     "busy": (busy, [ServedCluster, EmbeddedCluster]),
 }
 
-COMPARABLE = ("unary", "streamed", "reads", "classes")
+COMPARABLE = ("unary", "streamed", "reads", "failover", "classes")
 """The workloads that ``--base`` supports."""
 
 
