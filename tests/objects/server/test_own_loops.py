@@ -58,6 +58,11 @@ class Methods(Base):
     def own_through_an_object(self):
         return [gateway.send() for _ in range(2)]
 
+    def submit(self, job): ...
+
+    def own_beside_a_method_named_like_a_pool(self):
+        self.submit(fetch())
+
     def own_new_loop(self):
         asyncio.new_event_loop().run_until_complete(kiosk.parse("1"))
 

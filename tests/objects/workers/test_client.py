@@ -118,6 +118,17 @@ def test_only_a_waiting_call_hastens_the_takeover_and_the_newest_worker_goes_fir
     assert caplog.text.count("entering leader state") == 2
 
 
+@pytest.mark.parametrize("variable", ["WERKZEUG_RUN_MAIN", "RUN_MAIN"])
+def test_the_parent_of_a_reloader_leaves_the_node_to_its_children(start, monkeypatch, variable):
+    parent = start()
+    assert parent.tally.add() == 1
+    monkeypatch.setenv(variable, "true")
+    with start() as child:
+        assert child.client._is_host
+    start(kind=Newer.Tally).tally.reward()
+    assert parent.tally.add() == 2
+
+
 def test_a_different_class_is_rejected_even_while_no_worker_hosts(start, monkeypatch):
     class Other(Replicated):
         pass

@@ -27,8 +27,9 @@ def program(directory, *parts):
 
 
 def test_a_node_does_not_open_above_a_helper_of_its_commands(tmp_path):
-    _, output = run_forked(*program(tmp_path, CLASS, OPEN, HELPER))
-    assert "the command sell uses with_tax, which __main__ defines only after" in output
+    for placeholder in ("", "with_tax = None"):
+        _, output = run_forked(*program(tmp_path, CLASS, placeholder, OPEN, HELPER))
+        assert "the command sell uses with_tax, which __main__ defines only after" in output
     _, output = run_forked(*program(tmp_path, CLASS, HELPER, OPEN))
     assert "sold for 107" in output
 

@@ -29,7 +29,5 @@ def check_definitions(kind: type) -> None:
 
 def _defined_later(module: FrameType) -> set[str]:
     steps = dis.get_instructions(module.f_code)
-    names = {
-        each.argval for each in steps if each.opname in ("STORE_NAME", "STORE_GLOBAL") and each.offset > module.f_lasti
-    }
-    return names - module.f_globals.keys() - module.f_builtins.keys()
+    stores = (each for each in steps if each.opname in ("STORE_NAME", "STORE_GLOBAL"))
+    return {each.argval for each in stores if each.offset > module.f_lasti}

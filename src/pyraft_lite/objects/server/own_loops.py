@@ -10,6 +10,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+from pyraft_lite.objects.codec.records import fields_of
 from pyraft_lite.objects.server.call_graph import reachable
 from pyraft_lite.runtime.state_loop import StateLoop
 
@@ -34,7 +35,7 @@ def runs_own_loop(kind: type, method: Callable[..., object]) -> bool:
     runners = {id(getattr(sys.modules.get(module), name, asyncio.run)) for module, name in _RUNNERS}
     functions = [*reachable(kind, method)]
     names = {name for each in functions for name in each.names}
-    if names & (_USES_THE_LOOP | _USES_THREADS):
+    if (names - {*dir(kind), *(fields_of(kind) or ())}) & (_USES_THE_LOOP | _USES_THREADS):
         return False
     return bool(names & _RUNS_A_LOOP) or any(id(value) in runners for each in functions for value in each.objects)
 

@@ -159,7 +159,9 @@ class Runner:
             advice = "call asyncio.run on a thread, or in a method that uses neither tasks nor threads"
             self._conflicts.write(f"{method.name} failed, since it starts an event loop inside the node's: {advice}")
         error.with_traceback(error.__traceback__ and error.__traceback__.tb_next)  # Hides the watchdog.
-        if method.is_command and self.is_proposer(term) and not _is_deliberate(error, method.function.__module__):
+        # These errors may occur only in a replay, which has started before the program has finished its imports.
+        is_news = self.is_proposer(term) or isinstance(error, NameError | ImportError)
+        if method.is_command and is_news and not _is_deliberate(error, method.function.__module__):
             text = escape_control("".join(format_exception_only(error)).strip()[:500])
             self._bugs.write(f"the command {method.name} raised {text}; its changes remain:\n{format_frames(error)}")
         return encode_error(kind, error, method.function.__module__, is_legacy=is_legacy)

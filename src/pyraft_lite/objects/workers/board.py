@@ -3,7 +3,7 @@
 A worker may die or hang at any point, so nothing here waits for a lock. Reads go through a memory map, since a local
 query takes less time than a few system calls. Writes do not, since a full disk would then raise SIGBUS.
 
-    fields u64[4] | a byte of 1 for each slot that has been used, then 0 | slots u64[SLOTS]
+    fields u64[8] | a byte of 1 for each slot that has been used, then 0 | slots u64[SLOTS]
 """
 
 import fcntl
@@ -21,7 +21,7 @@ SLOTS = 1024
 """Processes that can record their commands at a time. Any further ones share the last slot."""
 
 _NUMBER = struct.Struct("Q")
-_USED = 4 * _NUMBER.size
+_USED = 8 * _NUMBER.size
 _FIRST_SLOT = _USED + SLOTS + _NUMBER.size
 _SIZE = _FIRST_SLOT + SLOTS * _NUMBER.size
 
@@ -37,6 +37,8 @@ class Field(IntEnum):
     """1 once the latest host has started the node."""
     IS_WANTED = 16
     """1 if a call has waited for a leader since the node lost its host."""
+    HAS_RELOADER = 24
+    """1 if a development server's reloader has started a worker. Only such workers have the current code."""
 
 
 class Board:

@@ -7,6 +7,7 @@ import sys
 from contextlib import AsyncExitStack
 from typing import Self
 
+from grpc_lite import system
 from pyraft_lite.clients.leader_channel import LeaderChannel
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.node.options import NodeOptions
@@ -23,6 +24,9 @@ from pyraft_lite.objects.workers.roster import Roster
 
 POLL_INTERVAL = 0.04
 """Seconds between two looks at the host's lock."""
+
+RELOADER_INTERVAL = 0.5
+"""Seconds between two checks whether the host has turned out to be the parent process of a reloader."""
 
 TAKEOVER_DELAY = 1.0
 """Seconds for which the lock stays free, unless a call waits for a leader. The workers of a server that shuts down exit
@@ -69,6 +73,7 @@ class WorkerClient(NodeClient):
         self._roster, self._board = roster, roster.board
         self._has_local_queries = any(each.is_local for each in methods_of(kind).values())
         self._hosting = AsyncExitStack()
+        self._has_resigned = False
         super().__init__(kind, options, timeout, work, acknowledged=self._board.acknowledged)
 
     def _use_loop(self) -> None:
@@ -104,8 +109,9 @@ class WorkerClient(NodeClient):
 
     async def _wait_for_node(self) -> None:
         """Returns once a worker runs the node. If the node cannot start, each worker in turn raises the error."""
+        deadline = system.monotonic() + self._timeout  # The other nodes may answer while a slow host starts.
         while not self._roster.try_to_host():
-            if self._roster.has_host() and self._board[Field.IS_SERVING]:
+            if self._roster.has_host() and (self._board[Field.IS_SERVING] or system.monotonic() > deadline):
                 logger.info("a different process hosts the node in %s; this one stands by", self._options.directory)
                 return
             await asyncio.sleep(POLL_INTERVAL)
@@ -143,9 +149,12 @@ class WorkerClient(NodeClient):
                 backoff = min(2 * backoff, MAX_BACKOFF)
         async with AsyncExitStack() as working:
             self._start_work(working)
-            await asyncio.wait((self._leaving, self._running), return_when=asyncio.FIRST_COMPLETED)
-        if failure := self._node.raft.failure:  # For example, the log has a command that only newer workers know.
-            self._roster.failure = failure
+            ends = self._leaving, self._running
+            while not (any(each.done() for each in ends) or self._roster.is_outdated):
+                await asyncio.wait(ends, timeout=RELOADER_INTERVAL, return_when=asyncio.FIRST_COMPLETED)
+        # For example, a node fails if the log has a command that only newer workers know.
+        if self._node.raft.failure or self._roster.is_outdated:
+            self._has_resigned, self._roster.failure = True, self._node.raft.failure or ""
             self._roster.withdraw()
             await self._hosting.aclose()  # Raises the failure, for the end of the block.
 
@@ -173,7 +182,7 @@ class WorkerClient(NodeClient):
     # -- calls --------------------------------------------------------------------------------------------------------
 
     def _has_substitute(self) -> bool:
-        if not self._node.raft.failure or self._leaving.done():
+        if not (self._has_resigned or self._node.raft.failure) or self._leaving.done():
             return False
         self._roster.withdraw()
         return self._roster.has_candidates()

@@ -14,6 +14,9 @@ from pyraft_lite.storage.files import make_directory
 
 _MAX_TEXT = 4096
 
+_RELOADER_VARIABLES = "WERKZEUG_RUN_MAIN", "RUN_MAIN"
+"""Flask's and Django's reloaders set these in the child process that they restart after each edit."""
+
 
 class Roster:
     """One worker's membership. It uses these files:
@@ -44,6 +47,9 @@ class Roster:
                 raise StorageError(f"{directory} is in use by a node of {theirs}, not of {node}; {HOW_TO_SHARE}")
             fcntl.flock(self._candidates, fcntl.LOCK_SH)
             self._arrival = self.board[Field.ARRIVALS] = self.board[Field.ARRIVALS] + 1
+            self._is_reloaded = any(os.environ.get(name) == "true" for name in _RELOADER_VARIABLES)
+            if self._is_reloaded and not self.board[Field.HAS_RELOADER]:  # Its parent is about to stop hosting.
+                self.board[Field.HAS_RELOADER], self.board[Field.IS_SERVING] = True, False
             self._files = opened.pop_all()
 
     def _open(self, name: str, *, is_lock: bool = True) -> FileIO:
@@ -59,6 +65,11 @@ class Roster:
     def newer_workers(self) -> int:
         """How many workers have joined after this one. Some may have left again."""
         return self.board[Field.ARRIVALS] - self._arrival
+
+    @property
+    def is_outdated(self) -> bool:
+        """This worker may be the parent process of a reloader, whose commands would never follow an edit."""
+        return bool(self.board[Field.HAS_RELOADER]) and not self._is_reloaded
 
     def has_host(self) -> bool:
         """Returns whether a different worker is the host."""
