@@ -1,4 +1,4 @@
-"""Programs that ran on 0.11.0, and that 0.12.0 broke."""
+"""Programs that ran on a previous release, and that a later change broke."""
 
 from dataclasses import dataclass
 from typing import TypedDict
@@ -119,3 +119,18 @@ def test_a_mixin_may_override_a_timed_command():
 
     with EagerCache.in_memory() as cache:
         assert cache.sweeper() == "Eager"
+
+
+def test_an_internal_property_may_have_an_annotation_that_only_type_checkers_know():
+    class Cart(Replicated):
+        @property
+        @query
+        def total(self) -> "Money":  # noqa: F821
+            return 5
+
+        @command
+        def pay(self) -> int:
+            return self.total
+
+    with Cart.in_memory() as cart:
+        assert cart.pay() == 5
