@@ -44,15 +44,15 @@ class LocalQueries:
         self._count += 1
         if not self._count % QUERIES_PER_TURN or not self.is_open or self._machine.is_busy:
             return None
-        if os.getpid() != self._process or self._lock._is_owned() or self._machine.is_provisional:
+        if os.getpid() != self._process or self._lock._is_owned() or self._machine.interruptions.found:
             return None
-        if self._raft.applied_index < self._acknowledged():
+        if (applied := self._raft.applied_index) < self._acknowledged():
             return None
         suspensions = self._suspensions
         try:  # Not ``with``, in which Ctrl-C can leak a lock on Python 3.14.
             if not self._lock.acquire(False):
                 return None
-            found = self._machine.query_here(method, arguments, self._raft.applied_index)
+            found = self._machine.query_here(method, arguments, applied)
         finally:
             try:  # noqa: SIM105  # Ctrl-C could interrupt ``suppress`` before the release.
                 self._lock.release()

@@ -11,6 +11,7 @@ import logging
 import mmap
 import os
 import struct
+from collections.abc import Callable
 from contextlib import suppress
 from enum import IntEnum
 from pathlib import Path
@@ -41,6 +42,11 @@ class Field(IntEnum):
     """1 if a development server's reloader has started a worker. Only such workers have the current code."""
 
 
+def _reader_of(slots: int) -> tuple[int, Callable[[mmap.mmap | bytes, int], tuple[int, ...]]]:
+    """Returns the offset of the byte that marks the next slot as used, and a function that reads so many slots."""
+    return _USED + slots, struct.Struct(f"{slots}Q").unpack_from
+
+
 class Board:
     """A worker's view of the file. Forked processes keep using it, even if they change their user."""
 
@@ -48,6 +54,7 @@ class Board:
         self._path = path
         self._descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
         self._slot = self._process = 0
+        self._reader = _reader_of(1)
         try:
             with open(self._descriptor, "ab", closefd=False) as file:
                 file.write(bytes(max(_SIZE - file.tell(), 0)))
@@ -75,9 +82,10 @@ class Board:
 
     def acknowledged(self) -> int:
         """Returns the highest index that any worker has recorded. Any thread may call this."""
-        used = self._map.find(b"\0", _USED) - _USED
-        indexes: tuple[int, ...] = struct.unpack_from(f"{used or 1}Q", self._map, _FIRST_SLOT)
-        return max(indexes)
+        first_unused, unpack = self._reader
+        if self._map[first_unused]:
+            first_unused, unpack = self._reader = _reader_of(self._map.find(b"\0", _USED) - _USED)
+        return max(unpack(self._map, _FIRST_SLOT))
 
     def acknowledge(self, index: int) -> None:
         """Records the index of a command before its caller gets the result."""
