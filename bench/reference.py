@@ -31,6 +31,16 @@ def rewritten(page: str, results: dict[str, Cases]) -> str:
     return HEADLINE.sub(lambda _: _headline(results), TABLE.sub(replace, page))
 
 
+def _rewritten_pages(root: Path, results: dict[str, Cases]) -> dict[str, str]:
+    pages = {name: (root / name).read_text() for name in PAGES}
+    if not HEADLINE.search(pages["README.md"]):
+        raise click.ClickException(
+            "README.md lacks the headline figures; expected 'A replicated class handles ... over a streaming call' "
+            "on one line"
+        )
+    return {name: rewritten(page, results) for name, page in pages.items()}
+
+
 def _beside(classes: Cases) -> str:
     rows = [
         [case, *(shown(systems[system]["calls/s"][0]) for system in ("Replicated", "PySyncObj"))]
@@ -48,8 +58,8 @@ def _headline(results: dict[str, Cases]) -> str:
     return (
         f"{rate('classes', 'client, 1 task, command')} writes per second from one caller, "
         f"and {rate('classes', 'client, 64 tasks, command')} from 64. "
-        f"A gRPC service handles {rate('unary', '1 caller')} from one caller, {rate('unary', '64 callers')} from 64, "
-        f"and {rate('streamed', '1 stream')} over a streaming call"
+        f"A gRPC service handles {rate('unary', '1 caller')} and {rate('unary', '64 callers')}, "
+        f"or {rate('streamed', '1 stream')} over a streaming call"
     )
 
 
@@ -57,7 +67,7 @@ def adopt(run: Path, root: Path) -> None:
     """Makes the run in the directory ``run`` the reference of the repository at ``root``."""
     results = json.loads((run / "results.json").read_text())
     try:
-        pages = {name: rewritten((root / name).read_text(), results) for name in PAGES}
+        pages = _rewritten_pages(root, results)
     except KeyError as missing:
         raise click.ClickException(f"{run} has no results for {missing}; run scripts/bench without --only") from None
     if run.resolve() != (root / REFERENCE).resolve():
@@ -79,7 +89,7 @@ def adopt_workloads(run: Path, root: Path, names: Sequence[str]) -> None:
             raise click.ClickException(f"{run} has no results for {name!r}; run scripts/bench --only {name}")
         results[name] = new[name]
         results["run"].setdefault("measured separately", {})[name] = new["run"]
-    pages = {name: rewritten((root / name).read_text(), results) for name in PAGES}
+    pages = _rewritten_pages(root, results)
     file.write_text(json.dumps(results, indent=1, ensure_ascii=False) + "\n")
     for name, text in pages.items():
         (root / name).write_text(text)

@@ -6,7 +6,7 @@ import shutil
 import click
 import pytest
 
-from bench.reference import PAGES, REFERENCE, adopt, adopt_workloads, rewritten
+from bench.reference import HEADLINE, PAGES, REFERENCE, adopt, adopt_workloads, rewritten
 from bench.results import table
 from tests.docs.walk_through import ROOT
 
@@ -51,6 +51,10 @@ def repository(tmp_path):
     return root
 
 
+def prose(page):
+    return [line for line in HEADLINE.sub("", page).splitlines() if line and not line.startswith("|")]
+
+
 def save_run(directory, results):
     (directory / "results.json").write_text(json.dumps(results))
     (directory / "unary.svg").write_text("<svg/>")
@@ -77,8 +81,7 @@ def test_adopting_a_run_replaces_the_figures_and_keeps_the_text(tmp_path, reposi
     assert json.loads((repository / REFERENCE / "results.json").read_text()) == results
     for name, page in pages.items():
         assert rewritten(page, results) == page
-        text = [line for line in (ROOT / name).read_text().splitlines() if line and not line.startswith("|")]
-        assert text == [line for line in page.splitlines() if line and not line.startswith("|")]
+        assert prose(page) == prose((ROOT / name).read_text())
 
 
 def test_adopting_one_workload_keeps_the_others(tmp_path, repository):
@@ -101,3 +104,13 @@ def test_a_partial_run_is_rejected_and_changes_nothing(tmp_path, repository):
         adopt(tmp_path, repository)
     for name in (*PAGES, REFERENCE / "results.json", REFERENCE / "unary.svg"):
         assert (repository / name).read_text() == (ROOT / name).read_text()
+
+
+def test_a_readme_without_the_headline_is_rejected(tmp_path, repository):
+    (repository / "README.md").write_text("A class manages 300 writes per second.\n")
+    save_run(tmp_path, KEPT)
+    with pytest.raises(click.ClickException, match="lacks the headline"):
+        adopt(tmp_path, repository)
+    with pytest.raises(click.ClickException, match="lacks the headline"):
+        adopt_workloads(tmp_path, repository, ["failover"])
+    assert (repository / REFERENCE / "results.json").read_text() == (ROOT / REFERENCE / "results.json").read_text()

@@ -7,6 +7,8 @@ import pytest
 
 from tests.docs.walk_through import ROOT, blocks, commands, kept_ports, run, save_files
 
+INSTALL = 'pip install "pyraft-lite @ git+REPOSITORY_URL"'
+
 RUN_ELSEWHERE = ["scripts/demo", "scripts/test"]
 """``tests/e2e/test_demo.py`` runs the first; the second runs the tests."""
 
@@ -39,12 +41,12 @@ def test_the_failover_of_the_readme_works_as_one_block(tmp_path, monkeypatch, ac
 
 @pytest.mark.xdist_group("documented ports")
 def test_the_replicated_class_of_the_readme_works(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    shown = commands("README.md")
-    assert shown[:2] == RUN_ELSEWHERE
+    install, *shown, demo, tests = commands("README.md")
+    assert [install, demo, tests] == [INSTALL, *RUN_ELSEWHERE]
     save_files("README.md", tmp_path)
     monkeypatch.setenv("PATH", f"{ROOT}/.venv/bin", prepend=":")
     with kept_ports((50061, 50062, 50063)):
-        output, _ = run([*shown[2:], "kill $(jobs -p)", "wait"], tmp_path, timeout=60)
+        output, _ = run([*shown, "wait"], tmp_path, timeout=60)
     assert output == "jobs waiting: 1\n"
 
 
