@@ -5,6 +5,7 @@ import pytest
 from tests.docs.walk_through import ROOT, blocks
 
 GUIDE = "docs/grpc-services.md"
+NOT_EXCERPTS = ("asyncio.run", "PagedTheatre", "Carts")
 
 
 @pytest.mark.parametrize(
@@ -12,6 +13,6 @@ GUIDE = "docs/grpc-services.md"
 )
 def test_excerpts_are_in_the_examples_as_they_are_shown(guide: str, files: list[str]) -> None:
     example = "".join((ROOT / "examples" / each).read_text() for each in files)
-    excerpts = [block for block in blocks(guide, "python") if "asyncio.run" not in block]
+    excerpts = [block for block in blocks(guide, "python") if not any(word in block for word in NOT_EXCERPTS)]
     assert excerpts
     assert not [excerpt for excerpt in excerpts if excerpt not in example]

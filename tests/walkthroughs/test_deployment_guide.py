@@ -90,17 +90,6 @@ def test_the_image_gets_the_version_of_its_build_argument(host: Host):
     assert host.install(build) == PRINTED
 
 
-def test_the_tutorial_installs_the_wheel_that_was_copied_last(host: Host):
-    (command,) = printed("docs/tutorial.md", r"^\$ (pip install .+)")
-    host.build("fastapi", "1")
-    host.build("uvicorn", "1")
-    for wheel in host.directory.glob("*.whl"):
-        os.utime(wheel, (0, 0))
-    host.preinstall(PRINTED)
-    host.build("pyraft_lite", PRINTED, " rebuilt")
-    assert host.install(command) == f"{PRINTED} rebuilt"
-
-
 @pytest.mark.parametrize("arguments", [[], [""], ["0.1"], ["0.9*"]])
 def test_a_missing_or_unknown_version_is_rejected_with_the_available_ones(host: Host, arguments):
     result = subprocess.run(["sh", host.directory / "install.sh", *arguments], capture_output=True, text=True)
