@@ -36,6 +36,7 @@ groups:
         annotations:
           summary: "{{ $labels.peer }} of {{ $labels.job }} is {{ $value }} entries behind the leader"
           next_step: Check the follower's disk and CPU, and the network between it and the leader.
+          runbook: runbooks.md#lagging-follower
 
       - alert: RaftEntriesDoNotArrive
         expr: increase(raft_link_faults_total{kind="entries"}[10m]) > 0
@@ -59,6 +60,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has changed leaders {{ $value | humanize }} times in 15 minutes"
           next_step: Look for an overloaded machine, a slow disk or an unreliable network. On slow networks, raise --heartbeat_timeout and --election_timeout.
+          runbook: runbooks.md#frequent-elections
 
       - alert: RaftNodeStuck
         expr: raft_busy_seconds >= 10
@@ -82,6 +84,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has reached {{ $value | humanizePercentage }} of its limit on idempotency keys"
           next_step: Use idempotency keys only for commands that need them. At the limit, calls with new keys fail until older keys expire.
+          runbook: runbooks.md#too-many-idempotency-keys
 
       - alert: RaftDiskHangs
         expr: raft_disk_hangs == 1
@@ -98,6 +101,7 @@ groups:
         annotations:
           summary: "1% of the disk writes on {{ $labels.instance }} take longer than {{ $value | humanizeDuration }}"
           next_step: Look for other programs that use the disk, or move the data to a faster disk.
+          runbook: runbooks.md#slow-disk
 
       - alert: RaftSnapshotsFail
         expr: raft_snapshot_failed == 1
@@ -106,6 +110,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot take snapshots, so its log keeps growing"
           next_step: Run "raftadmin HOST:PORT status" to find the cause, and fix it. The node retries automatically.
+          runbook: runbooks.md#failing-snapshots
 
       - alert: RaftSnapshotTransfersFail
         expr: max by (job, peer) (raft_snapshot_transfer_failed) == 1
@@ -114,6 +119,7 @@ groups:
         annotations:
           summary: "{{ $labels.peer }} of {{ $labels.job }} cannot receive the snapshot that it needs"
           next_step: Run "raftadmin HOST:PORT status" to find the cause, and fix it. The leader retries automatically.
+          runbook: runbooks.md#failing-snapshots
 
       - alert: RaftStateDiffers
         # Fires while the node is diverged, and for 15 minutes after the divergence was found, since a repair can finish between two scrapes.
@@ -142,6 +148,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is rejecting {{ $value | printf \"%.1f\" }} calls per second with {{ $labels.code }}"
           next_step: "For PERMISSION_DENIED, the node's log names the rejected clients. For RESOURCE_EXHAUSTED, reduce the load, unless a disk is full."
+          runbook: runbooks.md#rejected-calls
 
       - alert: RaftHandshakesFail
         expr: rate(tls_failed_handshakes_total[5m]) > 0.1

@@ -59,7 +59,7 @@ class Host:
     def install(self, command: str) -> str:
         """Runs a command; returns the content of the installed wheel."""
         offline = f"export PIP_NO_INDEX=1 PIP_FIND_LINKS={self.directory} PATH={self.venv}/bin:$PATH"
-        run([offline, "umask 077", command], self.directory, WAIT_TIMEOUT)
+        run([offline, "umask 077", f"VERSION={PRINTED}", command], self.directory, WAIT_TIMEOUT)
         return (self.site / "pyraft_lite.txt").read_text()
 
 
@@ -79,7 +79,7 @@ def test_the_runbook_upgrades_reinstalls_and_rolls_back_among_several_wheels(hos
     assert (host.site / "web.txt").stat().st_mode & 0o777 == 0o644
     host.build("pyraft_lite", PRINTED, " rebuilt")
     assert host.install(upgrade) == f"{PRINTED} rebuilt"
-    assert host.install(upgrade.replace(PRINTED, OLDER)) == OLDER
+    assert host.install(f"VERSION={OLDER}; {upgrade}") == OLDER
 
 
 def test_the_image_gets_the_version_of_its_build_argument(host: Host):
