@@ -16,7 +16,8 @@ ENTRIES = {
     for name, hidden in re.findall(r"^- `([\w.]+)`(?:, except (.+(?:\n  .+)*))?$", REFERENCE, re.MULTILINE)
 }
 """Each documented name, and its members that are not public."""
-DEPRECATED = set(re.findall(r"^\| `([\w.]+)` \|", REFERENCE, re.MULTILINE))
+DEPRECATIONS = (ROOT / "docs/compatibility.md").read_text().partition("## Deprecated names")[2]
+DEPRECATED = set(re.findall(r"^\| `(pyraft_lite\.[\w.]+)` \|", DEPRECATIONS, re.MULTILINE))
 IGNORED = {
     "GrpcConnection",  # Only the library uses the result of LeaderChannel.wait_ready.
     "Response",  # A type variable of LeaderStream, which shares its name with a class.
