@@ -9,7 +9,7 @@ import msgspec
 
 from grpc_lite.status import CallError
 from pyraft_lite.clients.leader_channel import LeaderChannel, NotSentError
-from pyraft_lite.objects.client.calls import NODE_TIMEOUT
+from pyraft_lite.objects.client.watches import NODE_TIMEOUT
 from pyraft_lite.objects.codec.calls.arguments import NO_ARGUMENTS
 from pyraft_lite.objects.messages import Command
 from pyraft_lite.objects.methods import READ_INDEX

@@ -1,0 +1,124 @@
+"""Streams the results of watched queries to a client, from any node that it can reach."""
+
+import asyncio
+import logging
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import aclosing
+from itertools import chain, cycle
+from weakref import WeakValueDictionary
+
+import grpc
+import msgspec
+
+from grpc_lite.status import CallError
+from pyraft_lite.clients.leader_channel import FIRST_PAUSE, RETRIED, LeaderChannel
+from pyraft_lite.objects.client.sharing import SharedContext, SharedStream
+from pyraft_lite.objects.messages import Watch
+from pyraft_lite.objects.methods import Method
+from pyraft_lite.objects.routes import Routes
+
+NODE_TIMEOUT = 0.5
+"""Seconds for which a watch waits for one of the given nodes, or for the leader, before it tries the other way."""
+
+logger = logging.getLogger("pyraft_lite.objects.client.calls")  # Programs configure it by this name.
+
+
+class Watches:
+    """The watches of a client on one event loop. Callers that watch the same query and arguments share a stream.
+
+    Args:
+        leader: The client's channel to the leader.
+        connect: Returns a new channel to any node. All watches share one, which closes with the last of them.
+        time_limit: Returns the seconds for which a watch tries to reach a node.
+        read_index: Returns an index that includes all acknowledged commands.
+        after_rejection: Receives the method, the arguments, the error and the node's address. Returns the arguments
+            for another attempt, or raises the error for the caller.
+    """
+
+    def __init__(
+        self,
+        leader: LeaderChannel,
+        connect: Callable[[], LeaderChannel],
+        routes: Routes,
+        *,
+        time_limit: Callable[[], float],
+        read_index: Callable[[], Awaitable[int]],
+        after_rejection: Callable[[Method, bytes, CallError, str], bytes],
+    ) -> None:
+        self._leader = leader
+        self._any_node = SharedContext(connect)
+        self._routes = routes
+        self._time_limit = time_limit
+        self._read_index = read_index
+        self._after_rejection = after_rejection
+        self._streams = WeakValueDictionary[tuple[str, bytes, int, bool], SharedStream[bytes]]()  # See _join.
+
+    async def close(self) -> None:
+        """Closes the streams of all callers."""
+        for stream in [*self._streams.values()]:
+            await stream.close()
+
+    async def open(self, method: Method, arguments: bytes, *, is_current: bool) -> AsyncGenerator[bytes, None]:
+        """Returns the encoded responses to a query. The caller must start to read them at once, and close them.
+
+        Args:
+            is_current: The first response must include all acknowledged commands.
+        """
+        after = await self._read_index() if is_current else 0
+        if after and (running := self._streams.get((method.name, arguments, after, False))) and running.has_item:
+            # Its result may have read an old time. A new watch makes the leader advance the clock in that case (G5).
+            async with aclosing(self._join(method, arguments, after, is_probe=True)) as probe:
+                await anext(probe, None)
+            after = await self._read_index()
+        return self._join(method, arguments, after)
+
+    def _join(
+        self, method: Method, arguments: bytes, after: int, *, is_probe: bool = False
+    ) -> AsyncGenerator[bytes, None]:
+        """Follows the stream that all callers with the same arguments share."""
+        key = method.name, arguments, after, is_probe
+        shared = self._streams.get(key)
+        if shared is None or shared.has_ended:
+            shared = self._streams[key] = SharedStream(self._follow(method, arguments, after))
+        return shared.follow()
+
+    async def _follow(self, method: Method, arguments: bytes, after: int) -> AsyncGenerator[bytes, None]:
+        """Yields the responses to a query. Any node serves this, and the leader does if the given ones fail.
+
+        Args:
+            after: The index of the oldest state that is wanted. With it, the first response comes from the leader,
+                which never lags. Later ones do not, since many streams would leave its connection no room for calls.
+        """
+        last, sent, is_brief = b"", arguments, bool(after)
+        has_warned = False
+        clock = asyncio.get_running_loop().time
+        deadline = clock() + self._time_limit()
+        async with self._any_node as nodes:
+            for channel in chain([self._leader] if after else [], cycle((nodes, nodes, self._leader))):
+                try:
+                    node = await channel.wait_ready(min(NODE_TIMEOUT, deadline - clock()))
+                except CallError:
+                    if clock() < deadline or channel is not nodes:
+                        continue
+                    text = f"no node answered within {self._time_limit():g} s: {nodes.diagnosis}"
+                    raise TimeoutError(text) from None
+                request = msgspec.msgpack.encode(Watch(after, method.name, msgspec.Raw(sent)))
+                try:
+                    async with aclosing(self._routes.stream(node, "Watch", request)) as stream:
+                        async for data in stream:
+                            after, response = msgspec.msgpack.decode(data, type=tuple[int, bytes])
+                            if response != last:
+                                last = response
+                                yield response
+                            if is_brief:
+                                break
+                except CallError as error:
+                    if error.code() not in RETRIED:
+                        sent = self._after_rejection(method, sent, error, node.address)
+                    elif error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED and not has_warned:
+                        has_warned = True
+                        logger.warning(
+                            "%s rejects a watch of %s, retrying: %s", node.address, method.name, error.details()
+                        )
+                await asyncio.sleep(0 if is_brief else FIRST_PAUSE)
+                deadline, is_brief = clock() + self._time_limit(), False
