@@ -52,10 +52,17 @@ class Call(NamedTuple):
 
 
 class ReplayedStep(NamedTuple):
-    """A command in a replay: its outcome and the state after it, as text and without the order of sets."""
+    """A command in a replay. ``outcome`` and the ``state`` after it are encoded, without the order of sets."""
 
     text: str
-    encoded: tuple[bytes, ...]
+    outcome: tuple[bytes, ...]
+    state: tuple[bytes, ...]
+
+    def describe(self, kind: type[Replicated]) -> str:
+        """Returns the text with the state. Writing it for each step would take minutes if the state keeps growing."""
+        state = ObjectMachine(kind).codec.decode(self.state)
+        fields = {name: value for name, value in attributes_of(state).items() if name != "log"}
+        return f"{self.text}; state: {''.join(JsonWriter().write(fields))}"
 
 
 def check_determinism(kind: type[T], client: Client[T], seed: int = 0) -> None:
@@ -86,8 +93,9 @@ def check_determinism(kind: type[T], client: Client[T], seed: int = 0) -> None:
                 replays.append(process.submit(replay, kind, log))
     for first, *others in zip(*(each.result() for each in replays), strict=True):
         for other in others:
-            text = f"a command has different outcomes in two processes:\n{first.text}\n{other.text}"
-            assert other.encoded == first.encoded, text
+            if (other.outcome, other.state) != (first.outcome, first.state):
+                both = f"{first.describe(kind)}\n{other.describe(kind)}"
+                raise AssertionError(f"a command has different outcomes in two processes:\n{both}")
 
 
 def replay(kind: type[Replicated], log: Sequence[Entry]) -> list[ReplayedStep]:
@@ -99,10 +107,8 @@ def replay(kind: type[Replicated], log: Sequence[Entry]) -> list[ReplayedStep]:
         if isinstance(command, Command) and command.number and command.method not in SWITCHES:
             call = Call(machine.methods[command.method], command.arguments)
             outcome = call.outcome(kind, response)
-            encoded = machine.codec.encode_value(outcome) + machine.codec.encode(machine.state)
-            fields = {name: value for name, value in attributes_of(machine.state).items() if name != "log"}
-            state = "".join(JsonWriter().write(fields))
-            outcomes.append(ReplayedStep(f"{call}: {outcome!r}; state: {state}", encoded))
+            encoded = machine.codec.encode_value(outcome), machine.codec.encode(machine.state)
+            outcomes.append(ReplayedStep(f"{call}: {outcome!r}", *encoded))
     return outcomes
 
 
