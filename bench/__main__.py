@@ -32,6 +32,7 @@ from bench.results import Measurement, Samples, table
 from bench.simulated_network import why_unavailable
 from bench.snapshot import LargeStateCluster, snapshot
 from bench.takeover import Workers, takeover
+from bench.values import MSGSPEC, PICKLE, ValueCluster, values
 from pyraft_lite.testing.processes import LocalClusterError
 
 BUILD = ROOT / "build" / "bench"
@@ -53,10 +54,11 @@ WORKLOADS: dict[str, tuple[Workload, Sequence[Any]]] = {
     "class-failover": (class_failover, [CounterCluster, SyncObjCluster]),
     "takeover": (takeover, [Workers]),
     "records": (records, [ObjectCluster]),
+    "values": (values, [ValueCluster, PICKLE, MSGSPEC]),
     "busy": (busy, [ServedCluster, EmbeddedCluster]),
 }
 
-COMPARABLE = ("unary", "streamed", "reads", "failover", "classes")
+COMPARABLE = ("unary", "streamed", "reads", "failover", "classes", "values")
 """The workloads that ``--base`` supports."""
 
 

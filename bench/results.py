@@ -45,7 +45,8 @@ class Samples:
                     f"{statistics.median(ratios):.2f} × ({ratios[0]:.2f}–{ratios[-1]:.2f})" if ratios else ""
                 )
         names = next(iter(cases.values()))
-        return markdown(["", *names], [[case, *cells.values()] for case, cells in cases.items()])
+        rows = [[case, *(cells.get(name, "") for name in names)] for case, cells in cases.items()]
+        return markdown(["", *names], rows)
 
 
 def table(cases: Cases) -> str:

@@ -10,6 +10,7 @@ from bench.calls import unary
 from bench.classes import CounterCluster, SyncObjCluster, classes
 from bench.clusters import BenchCluster, GoCluster
 from bench.results import Samples
+from bench.values import MSGSPEC, PICKLE, ValueCluster, values
 from pyraft_lite.testing.processes import LocalClusterError
 from tests.interop.mixed_cluster import ROOT
 
@@ -39,7 +40,19 @@ def test_every_case_of_a_class_is_measured(system, tmp_path):
         assert all(value > 0 for value in metrics.values()), case
 
 
-@pytest.mark.parametrize(("workload", "system"), [(classes, CounterCluster), (unary, BenchCluster)])
+@pytest.mark.parametrize(("system", "cases"), [(ValueCluster, 6), (PICKLE, 2), (MSGSPEC, 2)])
+def test_every_kind_of_record_is_measured(system, cases, tmp_path):
+    measured = dict(values(system, tmp_path, seconds=0.02))
+    assert bool(measured.pop("single argument, both sides", None)) == (system is ValueCluster)
+    assert len(measured) == cases
+    for case, metrics in measured.items():
+        assert [*metrics] == ["flat µs", "nested µs", "model µs", "dict µs"]
+        assert all(value > 0 for value in metrics.values()), case
+
+
+@pytest.mark.parametrize(
+    ("workload", "system"), [(classes, CounterCluster), (unary, BenchCluster), (values, ValueCluster)]
+)
 def test_the_base_runs_its_own_sources(workload, system, tmp_path):
     package = tmp_path / "src" / "pyraft_lite"
     package.mkdir(parents=True)
