@@ -30,6 +30,7 @@ from pyraft_lite.objects.codec.standard import TEXTS, compile_pattern
 from pyraft_lite.objects.codec.state import encoder as tags
 
 _CONTAINERS = frozenset((list, dict))
+_set_attribute: Callable[[Any, Any, Any], None] = object.__setattr__
 _SET_THEMSELVES = ("attr._make", "pydantic.main", "pydantic.root_model")
 
 
@@ -155,7 +156,7 @@ class Decoder:
         """Decodes the values from ``start`` on."""
         if value[0] == tags.CHUNKS:
             return chain.from_iterable(self._rest([None, *self._part(number)]) for number in value[2:])
-        return (self._decode(each) if type(each) in _CONTAINERS else each for each in islice(value, start, None))
+        return (self._decode(each) if type(each) in _CONTAINERS else each for each in value[start:])
 
     def _part(self, number: int) -> Any:
         return msgspec.msgpack.decode(self._parts[number])
@@ -233,8 +234,8 @@ class Decoder:
         if is_simple and self._target is None and _CONTAINERS.isdisjoint(map(type, value)):
             new: Any = object.__new__(kind)
             self._objects.append(new)
-            for name, each in zip(names, islice(value, start, None), strict=True):
-                object.__setattr__(new, str(name), each)  # Needs less memory than to use the dictionary.
+            for name, each in zip(names, value[start:], strict=True):
+                _set_attribute(new, name, each)  # Needs less memory than to use the dictionary.
             return new
         values = self._rest(value, start)
         if issubclass(kind, msgspec.Struct):  # It needs its attributes from the beginning.
@@ -259,7 +260,7 @@ class Decoder:
     def _reduced(self, value: list[Any]) -> Any:
         number = len(self._objects)
         self._objects.append(None)
-        kind, args = map(self._decode, value[1:3])
+        kind, args = self._decode(value[1]), self._decode(value[2])
         is_call = value[0] == tags.CALL or kind in TEXTS  # ``Path()`` has no arguments, but needs its ``__init__``.
         call: Any = compile_pattern if kind is re.compile else kind
         try:
@@ -269,6 +270,8 @@ class Decoder:
             raise StorageError(text) from None
         if isinstance(found, tuple) and (added := getattr(kind, "_fields", ())[len(args) :]):
             self._note_filled(kind, added)
+        if value[3] is value[4] is value[5] is None:  # Complete, as a ``datetime`` is.
+            return found
         state, items, pairs = map(self._decode, value[3:])  # A generator would need one more frame per level.
         if state is not None and (added := _set_state(found, state, self._marks)):
             self._note_filled(kind, added)

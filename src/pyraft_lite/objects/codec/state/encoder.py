@@ -16,7 +16,7 @@ objects. A version of the class that lacks such a field can ignore it.
 import copyreg
 import re
 from collections import defaultdict, deque
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Sized
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Sized
 from contextlib import closing
 from dataclasses import is_dataclass
 from enum import Enum
@@ -202,10 +202,15 @@ class Encoder:
         self._numbers[id(value)] = -abs(number)
         return [REFERENCE, abs(number)]
 
+    def _defined(self, key: object) -> list[int] | None:
+        """Returns a reference to an existing definition, which saves the caller from computing its content."""
+        number = self._definitions.get(key)
+        return None if number is None else [number]
+
     def _define(self, key: object, tag: int, *content: object) -> list[Any]:
         """Returns a reference to a definition; or the definition, where it is used first."""
-        if (number := self._definitions.get(key)) is not None:
-            return [number]
+        if reference := self._defined(key):
+            return reference
         self._definitions[key] = FIRST_DEFINITION + len(self._definitions)
         return [tag, *map(self._encode, content)]
 
@@ -278,9 +283,11 @@ class Encoder:
 
     def _named(self, value: Any) -> list[Any]:
         """Encodes a class or function by its name."""
-        return self._define(value, NAME, *self._names.of(value))
+        return self._defined(value) or self._define(value, NAME, *self._names.of(value))
 
     def _member(self, value: Enum) -> list[Any]:
+        if reference := self._defined(id(value)):
+            return reference
         is_member = value.name in type(value).__members__  # Else it is a combination of flags.
         return self._define(id(value), MEMBER, type(value), value.name if is_member else value.value)
 
@@ -313,6 +320,8 @@ class Encoder:
         self._unfinished.remove(id(value))
         encoded.append(self._encode(state))
         self._is_whole, self._inner_levels = was_whole, self._inner_levels - inner
+        if items is None and pairs is None:
+            return [*encoded, None, None]
         return [*encoded, *(each if each is None else self._rules[list](each) for each in lists)]
 
     def _opaque(self, value: Any) -> list[Any]:
@@ -428,9 +437,11 @@ def _pack_any(value: Any) -> bytes:
         return _pack(_escape(value))
 
 
-def _can_be_keys(values: Iterable[Any]) -> bool:
+def _can_be_keys(values: Collection[Any]) -> bool:
     """Returns whether a dictionary with these keys stands for itself."""
-    return all(are_scalars(map(type, chunk)) and can_pack(chunk) for chunk in _chunks_of(values))
+    if len(values) > _CHUNK:
+        return all(map(_can_be_keys, _chunks_of(values)))
+    return are_scalars(map(type, values)) and can_pack([*values])
 
 
 def _chunks_of(values: Iterable[Any]) -> Iterator[list[Any]]:
@@ -463,6 +474,8 @@ def _escape(value: Any) -> Any:
 
 def in_order(values: set[Any] | frozenset[Any]) -> list[Any]:
     """Returns the elements of a set in an order that is the same on all nodes."""
+    if len(values) <= _CHUNK and {*map(type, values)} == {str}:  # Common, and merging would take most of the time.
+        return sorted(values)
     kinds = {kind for chunk in _chunks_of(values) for kind in {*map(type, chunk)}}
     key = None if len(kinds) == 1 and are_scalars(kinds) else _text_of
     return [*merge(*(sorted(chunk, key=key) for chunk in _chunks_of(values)), key=key)]
