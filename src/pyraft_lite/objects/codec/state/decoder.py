@@ -177,7 +177,8 @@ class Decoder:
         found: dict[Any, Any] = self._begin(dict)
         for number in value[2:]:
             chunk = self._part(number)
-            found.update(zip(chunk, self._rest([None, *chunk.values()]), strict=True))
+            is_plain = _CONTAINERS.isdisjoint(map(type, chunk.values()))
+            found.update(chunk if is_plain else zip(chunk, self._rest([None, *chunk.values()]), strict=True))
         return found
 
     def _set(self, value: list[Any]) -> set[Any]:

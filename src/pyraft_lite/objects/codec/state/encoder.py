@@ -236,8 +236,8 @@ class Encoder:
             return reference
         if not _can_be_keys(value):
             return self._pairs(value)
-        if len(value) <= _CHUNK and are_scalars(map(type, value.values())):
-            return value
+        if _has_only_scalars(value.values()):
+            return value if len(value) <= _CHUNK else self._chunked(DICT, iter(value.items()), dict)
         items = zip(value, self._encode_items(value.values()), strict=True)
         return dict(items) if len(value) <= _CHUNK else self._chunked(DICT, items, dict)
 
@@ -271,7 +271,10 @@ class Encoder:
             is_equal = type(value) is type(default) in _PLAIN and value == default
             if not is_equal or (value == 0 and copysign(1, value) != copysign(1, default)):
                 self._compare(kind, name, value, default)
-        return [number, *values] if are_scalars(map(type, values)) else [number, *map(self._encode, values)]
+        encoded = [number]
+        for value in values:  # Faster than ``map``. In Python 3.11, a comprehension needs one more frame per level.
+            encoded.append(value if type(value) in _PLAIN else self._encode(value))  # noqa: PERF401
+        return encoded
 
     def _struct(self, value: msgspec.Struct) -> list[Any]:
         if reference := self._reference(value):
@@ -435,6 +438,12 @@ def _pack_any(value: Any) -> bytes:
         return _pack(value)
     except _CANNOT_PACK:
         return _pack(_escape(value))
+
+
+def _has_only_scalars(values: Collection[Any]) -> bool:
+    if len(values) > _CHUNK:
+        return all(map(_has_only_scalars, _chunks_of(values)))
+    return are_scalars(map(type, values))
 
 
 def _can_be_keys(values: Collection[Any]) -> bool:
