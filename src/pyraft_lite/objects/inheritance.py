@@ -7,10 +7,8 @@ from collections.abc import Iterable
 from types import CodeType
 from typing import Any
 
-import msgspec
-
 from pyraft_lite.objects.codec.classes import lineage_of
-from pyraft_lite.objects.codec.records import fields_of, is_model
+from pyraft_lite.objects.codec.records import fields_of, info_of
 from pyraft_lite.objects.methods import METHOD, Method, methods_of
 
 _IGNORED = {"renamed_fields", "removed_fields", "_abc_impl", "_is_protocol"}
@@ -21,14 +19,9 @@ def check_bases(kind: type) -> None:
     """Warns of each name that one base of a new class hides from an unrelated one, unless the class defines it.
 
     Raises:
-        TypeError: The class is a pydantic model or a Struct.
+        TypeError: The class is a model or a Struct.
     """
-    # A model that accepts the field ``log`` ran on 0.11, so it must keep working.
-    is_strict_model = is_model(kind) and not vars(kind)["model_config"].get("arbitrary_types_allowed")
-    if is_strict_model or issubclass(kind, msgspec.Struct):
-        other = "a pydantic model" if is_strict_model else "a msgspec Struct"
-        advice = f"use a dataclass, an attrs class or a plain class, whose fields can hold {other}"
-        raise TypeError(f"{kind.__name__} cannot be both a replicated class and {other}: {advice}")
+    info_of(kind).check_as_base()
     if len(kind.__bases__) < 2 or "__dataclass_fields__" in vars(kind):  # slots=True creates a class a second time.
         return
     app = kind.__name__

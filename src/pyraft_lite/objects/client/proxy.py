@@ -82,7 +82,7 @@ def make_proxy(kind: type, client: Any) -> Any:
         fields = [name for name, hint in hints.items() if not re.search("ClassVar|Final", str(hint))]
     members = {"__module__": kind.__module__, "__qualname__": kind.__qualname__, "__doc__": kind.__doc__}
     subclass: Any = type(kind)(kind.__name__, (Proxy, kind), members)
-    for name in (*fields, "log"):  # Not in the class body, which pydantic would reject.
+    for name in (*fields, "log"):  # Not in the class body, which a model's metaclass would reject.
         setattr(subclass, name, _RemoteField(kind, name))
     proxy = _new_instance(subclass)
     vars(proxy)["__replicated_client__"] = client

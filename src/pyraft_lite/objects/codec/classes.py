@@ -6,17 +6,23 @@ import warnings
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from copy import copy
-from dataclasses import MISSING, Field, fields, is_dataclass
+from dataclasses import Field
 from functools import cached_property
 from itertools import chain, islice
 from types import CodeType, FunctionType
-from typing import Any, cast, get_args
+from typing import Any, get_args
 from weakref import ref
 
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.codec.hints import hints_of
-from pyraft_lite.objects.codec.records import attributes_of, changes_of, fields_of, generic_of, is_model, stored_fields
+from pyraft_lite.objects.codec.records import (
+    attributes_of,
+    fields_of,
+    generic_of,
+    info_of,
+    stored_fields,
+)
 from pyraft_lite.objects.codec.standard import STANDARD
 
 _DEEPEST = 10
@@ -118,7 +124,7 @@ class Names:
         Raises:
             TypeError: The class declares fields wrongly as renamed or removed.
         """
-        changes_of(kind)
+        _ = info_of(kind).changes
         for name in [*attributes_of(kind())] if kind is self._root else stored_fields(kind):
             for depth, factory in enumerate(self._factories_of(kind, name)):
                 if isinstance(factory, FunctionType):
@@ -133,7 +139,7 @@ class Names:
     def factory_at(self, kind: type | None, name: str, depth: int) -> Callable[[], Any] | None:
         """Returns the factory that new objects have at a place; None if this version has a plain dictionary there."""
         kind = kind or self._root
-        today = changes_of(kind)[0].get(name, name)
+        today = info_of(kind).changes[0].get(name, name)
         return next(islice(self._factories_of(kind, today), depth, None), None)
 
     def _factories_of(self, kind: type, name: str) -> Iterator[Callable[[], Any]]:
@@ -158,7 +164,7 @@ class Names:
             if isinstance(hint, type) and hint not in found.values():
                 found[hint.__qualname__] = hint
                 waiting += hints_of(hint).values() if stored_fields(hint) else ()
-                waiting += [each.annotation for each in cast(Any, hint).model_fields.values()] if is_model(hint) else ()
+                waiting += info_of(hint).hints().values() if info_of(hint).is_model else ()
         return found
 
 
@@ -172,7 +178,7 @@ def home_of(root: type, writers: Sequence[type], stored: Sequence[str]) -> str:
 
     Of several ``writers`` that know all the fields, it is the most basic one.
     """
-    known = [x for x in writers if len(writers) == 1 or {*stored} <= {*fields_of(x), *chain(*changes_of(x))}]
+    known = [x for x in writers if len(writers) == 1 or {*stored} <= {*fields_of(x), *chain(*info_of(x).changes)}]
     writer = min(known, key=lambda each: len(each.__mro__), default=root)
     return "" if writer is root else writer.__module__
 
@@ -191,15 +197,7 @@ def check_declaration(kind: type) -> None:
             if not all(hasattr(kind(), name) for name in lost):
                 raise TypeError(text)
             warnings.warn(text, RuntimeWarning, stacklevel=2)  # It runs, but nodes do not compare the field.
-    for field in fields(kind) if is_dataclass(kind) else ():
-        place = f"{kind.__name__}.{field.name}"
-        if field.init and field.default is MISSING and field.default_factory is MISSING:
-            raise TypeError(f"{place} needs a default")
-        if getattr(field.default, "__qualname__", "").endswith(f".{field.name}"):
-            raise TypeError(f"{place} is both a field and a method: rename one of them")
-    is_frozen_attrs = getattr(kind.__setattr__, "__name__", "") == "_frozen_setattrs"  # attrs has no public test.
-    if is_frozen_attrs or (is_dataclass(kind) and kind.__dataclass_params__.frozen):  # type: ignore[attr-defined]
-        raise TypeError(f"{kind.__name__} must not be frozen, since commands change it")
+    info_of(kind).check_as_state()
 
 
 def _look_up(module: str, name: str) -> Any:

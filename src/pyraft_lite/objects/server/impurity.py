@@ -11,6 +11,7 @@ from traceback import walk_stack
 from types import FrameType
 from typing import Any
 
+from pyraft_lite.objects.codec.adapters.model import MODEL_MODULE, factories_used
 from pyraft_lite.objects.server.watchdog import Watchdog
 
 MAX_EVENTS = 20_000
@@ -55,9 +56,9 @@ class ImpurityProfiler:
         self._events += 1
         if self._events > MAX_EVENTS:
             self.stop()
-        elif event == "c_call" or (event == "return" and frame.f_globals.get("__name__") == "pydantic.main"):
+        elif event == "c_call" or (event == "return" and frame.f_globals.get("__name__") == MODEL_MODULE):
             with suppress(Exception):  # It would be raised inside the command.
-                for function in [argument] if event == "c_call" else _factories_used(frame, argument):
+                for function in [argument] if event == "c_call" else factories_used(frame, argument):
                     if _advice_for(name := _name_of(function, frame)):
                         self._record(name, frame)
 
@@ -111,11 +112,3 @@ def _name_of(function: Any, caller: FrameType) -> str:
     if owner is random._inst or (name == "Random.seed" and caller.f_locals.get("a", 0) is None):
         return f"random.{function.__name__}"
     return f"{function.__module__}.{name}" if function.__module__ else name
-
-
-def _factories_used(frame: FrameType, result: Any) -> list[Any]:
-    """Returns the default factories of a new pydantic model. Native code calls them, which hides built-in ones."""
-    name = frame.f_code.co_name
-    model: Any = frame.f_locals["self"] if name == "__init__" else result if name.startswith("model_validate") else None
-    fields = getattr(type(model), "model_fields", {})
-    return [info.default_factory for key, info in fields.items() if key not in model.model_fields_set]

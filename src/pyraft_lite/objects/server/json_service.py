@@ -45,7 +45,7 @@ class JsonService:
         self._describing: asyncio.Task[dict[str, JsonMethod]] | None = None
 
     async def _methods(self) -> dict[str, JsonMethod]:
-        """Describes the methods when they are first needed, which takes long with many pydantic models."""
+        """Describes the methods when they are first needed, which takes long with many models."""
         if self._describing is None:
             methods = self._machine.methods.items()
             describing = asyncio.to_thread(lambda: {name: JsonMethod(self._kind, each) for name, each in methods})

@@ -11,7 +11,7 @@ from typing import Any
 
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.codec.classes import Names
-from pyraft_lite.objects.codec.records import attributes_of, fields_of
+from pyraft_lite.objects.codec.records import attributes_of, fields_of, info_of
 from pyraft_lite.objects.codec.state.encoder import Encoder
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.server.impurity import ImpurityProfiler, is_application
@@ -124,6 +124,5 @@ class _FieldEncoder(Encoder):
 def _declared(record: Any) -> dict[str, Any]:
     """Returns the fields of an object, except those with ``compare=False``; if it has none, all attributes."""
     fields, attributes = fields_of(type(record)), attributes_of(record)
-    ignored = {name for name, each in getattr(record, "__dataclass_fields__", {}).items() if not each.compare}
-    ignored |= {"log"} if isinstance(record, Base) else set()
+    ignored = info_of(type(record)).uncompared | ({"log"} if isinstance(record, Base) else set())
     return {name: attributes.get(name) for name in fields or attributes if name not in ignored}

@@ -187,7 +187,7 @@ def encode_error(kind: type, error: BaseException, home: str = "", *, is_legacy:
         details = ()
     if is_legacy:
         return _encode(Response(error=name, details=tuple(details)))
-    with suppress(Exception):  # Some classes, such as pydantic's, keep their text elsewhere.
+    with suppress(Exception):  # Some classes, such as native ones, keep their text elsewhere.
         details = details or [*filter(None, [str(error).encode(errors="replace").decode()])]
     raised, trace = pack_exception(kind, error, home), format_frames(error)
     return _encode(ExactResponse(error=name, details=tuple(details), raised=raised, trace=trace))

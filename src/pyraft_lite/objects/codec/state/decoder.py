@@ -18,12 +18,8 @@ import msgspec
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.codec.classes import Lost, Names, home_of
 from pyraft_lite.objects.codec.records import (
-    changes_of,
-    default_for,
     fields_of,
-    fill,
-    is_model,
-    is_record,
+    info_of,
     post_init_of,
 )
 from pyraft_lite.objects.codec.standard import TEXTS, compile_pattern
@@ -31,7 +27,6 @@ from pyraft_lite.objects.codec.state import encoder as tags
 
 _CONTAINERS = frozenset((list, dict))
 _set_attribute: Callable[[Any, Any, Any], None] = object.__setattr__
-_SET_THEMSELVES = ("attr._make", "pydantic.main", "pydantic.root_model")
 
 
 class StoredFields(NamedTuple):
@@ -212,7 +207,7 @@ class Decoder:
 
     def _factory(self, kind: type | None, name: str, depth: int) -> Any:
         owner = kind or self._root
-        renamed, removed = changes_of(owner)
+        renamed, removed = info_of(owner).changes
         if name in self._marks.get(owner, ()) and name not in {*fields_of(owner), *renamed, *removed}:
             return self._names.stand_in(f"the factory of {owner.__qualname__}.{name}")
         return self._names.factory_at(kind, name, depth)
@@ -255,7 +250,7 @@ class Decoder:
                 if name is not None:
                     object.__setattr__(found, name, each)
         for name in defaults:
-            object.__setattr__(found, name, default_for(found, name))
+            object.__setattr__(found, name, info_of(kind).default_for(found, name))
         return found
 
     def _reduced(self, value: list[Any]) -> Any:
@@ -290,10 +285,11 @@ def _match_fields(
 ) -> StoredFields:
     """Compares the fields that a class had with those of today."""
     declared = fields_of(kind)
-    renamed, removed = changes_of(kind)
+    renamed, removed = info_of(kind).changes
     today: list[str | None] = [renamed.get(name, name) for name in names]
     new = declared.keys() - {renamed.get(name, name) for name in (*known, *names)}
-    if kind in marks and is_record(kind) and not new:  # Otherwise a marked field may be a new one by another name.
+    # If there are new fields, a marked field may be one of them by a different name.
+    if kind in marks and info_of(kind).is_record and not new:
         made = getattr(getattr(post_init_of(kind), "__code__", None), "co_names", ())  # Attributes of this version.
         removed = removed | {name for name in marks[kind] if name not in made}
     for place, name in enumerate(names):
@@ -307,7 +303,7 @@ def _match_fields(
         if declared[name].default is None:
             raise StorageError(f"the field {kind.__qualname__}.{name} is new: it needs a default")
     has_slots = bool(copyreg._slotnames(kind))  # type: ignore[attr-defined]
-    is_simple = None not in today and not has_slots and not defaults and not issubclass(kind, msgspec.Struct)
+    is_simple = None not in today and not has_slots and not defaults and info_of(kind).is_fillable
     return StoredFields(kind, today, defaults, is_simple)
 
 
@@ -315,9 +311,7 @@ def _set_state(target: Any, state: Any, marks: Mapping[type, Set[str]]) -> Seque
     """Sets the state of an object as ``copy`` does. Returns the fields that got their defaults."""
     if hasattr(target, "__setstate__"):
         target.__setstate__(state)
-        if getattr(target.__setstate__, "__module__", "") in _SET_THEMSELVES and type(state) is dict:
-            return _update_fields(target, state, marks)
-        return ()
+        return _update_fields(target, state, marks) if type(state) is dict else ()
     for attributes in state if type(state) is tuple else (state,):
         for name, each in (attributes or {}).items():
             object.__setattr__(target, name, each)
@@ -325,21 +319,19 @@ def _set_state(target: Any, state: Any, marks: Mapping[type, Set[str]]) -> Seque
 
 
 def _update_fields(target: Any, state: dict[str, Any], marks: Mapping[type, Set[str]]) -> Sequence[str]:
-    """Applies today's fields to a pydantic model or an attrs class with slots, which store themselves.
+    """Applies today's fields to a record that its library has restored.
 
     Returns the fields that got their defaults.
     """
-    kind, others = type(target), {}
-    if is_model(kind):
-        others = {**state}
-        state = {**others.pop("__dict__")}
-        if state.keys() == fields_of(kind).keys() and not kind.__private_attributes__:
-            return ()
-        vars(target).clear()
-    elif state.keys() == fields_of(kind).keys() or not is_record(kind):
+    kind = type(target)
+    info = info_of(kind)
+    if getattr(target.__setstate__, "__module__", "") not in info.state_modules:
         return ()
+    if (outdated := info.take_outdated(target, state)) is None:
+        return ()
+    state, others = outdated
     known = [name for name in state if not isinstance(getattr(kind, name, None), cached_property)]
     stored = _match_fields(marks, kind, [name for name in known if not (others and name.startswith("_"))], [*state])
     values = zip(stored.names, state.values(), strict=True)
-    fill(target, {name: each for name, each in values if name is not None} | others)
+    info.fill(target, {name: each for name, each in values if name is not None} | others)
     return stored.defaults

@@ -1,7 +1,6 @@
 """Defines which parts of a value count in a digest. They are the same on all Python versions, and after a restart."""
 
 import copyreg
-import dataclasses
 import sys
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Sequence
@@ -16,7 +15,7 @@ from typing import Any, NamedTuple
 from fastcrc import crc64
 from msgspec import UNSET
 
-from pyraft_lite.objects.codec.records import fields_of, generic_of, is_cache, is_model
+from pyraft_lite.objects.codec.records import fields_of, generic_of, info_of, is_cache
 from pyraft_lite.objects.codec.standard import LEAVES, MAPPINGS, SEQUENCES, unfrozen
 
 Met = dict[Any, set[str]]
@@ -24,7 +23,6 @@ Met = dict[Any, set[str]]
 
 _IMMUTABLE = (int, float, str, bytes, tuple, frozenset, range, timezone)
 _STORE_ATTRIBUTES = [each.__reduce__ for each in (object, set, frozenset, deque, OrderedDict)]
-_LIBRARIES = (None, "dataclasses", "attr._make")
 _MAX_ATTRIBUTES = 256
 
 _LEAVES: dict[type, Callable[[Any], Sequence[Any]]] = {
@@ -78,10 +76,12 @@ def rule_for(kind: Any, met: Met) -> Rule:
         return Rule(name, 5, False, _getter(["_value_" if issubclass(kind, Flag | int) else "_name_"]))
     container = next((each for each in kind.__mro__ if each in (*SEQUENCES, *MAPPINGS)), None)
     is_mutable = not (issubclass(kind, _IMMUTABLE) or _is_frozen(kind))
-    if is_model(kind):
-        return Rule(name, 8, is_mutable, _getter([*compared_fields(kind), "__pydantic_extra__"]))
+    info = info_of(kind)
+    if info.is_model:
+        return Rule(name, 8, is_mutable, _getter([*compared_fields(kind), *info.extra_slots]))
     methods = kind.__getstate__, kind.__reduce__
-    if fields_of(kind) and all(getattr(each, "__module__", None) in _LIBRARIES for each in methods):
+    libraries = (None, "dataclasses", *info.state_modules)
+    if fields_of(kind) and all(getattr(each, "__module__", None) in libraries for each in methods):
         return Rule(name, 8, is_mutable, _getter(compared_fields(kind)), container)
     if container is None:
         return Rule(name, 60, is_mutable, partial(_reduced_parts, attributes))
@@ -92,10 +92,7 @@ def rule_for(kind: Any, met: Met) -> Rule:
 
 def compared_fields(kind: Any) -> list[str]:
     """Returns the declared fields that count, sorted by name."""
-    skipped = {each.name for each in getattr(kind, "__attrs_attrs__", ()) if not each.eq}
-    if dataclasses.is_dataclass(kind):
-        skipped |= {each.name for each in dataclasses.fields(kind) if not each.compare}
-    return sorted(fields_of(kind).keys() - skipped)
+    return sorted(fields_of(kind).keys() - info_of(kind).uncompared)
 
 
 @lru_cache(1024)
@@ -113,9 +110,7 @@ def version_of(definition: Any) -> int:
 
 
 def _is_frozen(kind: Any) -> bool:
-    options = getattr(kind, "__dataclass_params__", None) or getattr(kind, "__struct_config__", None)
-    is_frozen_model = is_model(kind) and kind.model_config.get("frozen")
-    return bool(is_frozen_model or getattr(options, "frozen", False) or "frozen" in kind.__setattr__.__name__)
+    return info_of(kind).is_frozen or "frozen" in kind.__setattr__.__name__
 
 
 def _getter(names: Sequence[str]) -> Callable[[Any], Sequence[Any]]:

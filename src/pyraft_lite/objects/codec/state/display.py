@@ -18,7 +18,9 @@ from uuid import UUID
 
 import msgspec
 
-from pyraft_lite.objects.codec.records import MODEL_SLOTS, attributes_of
+from pyraft_lite.objects.codec.adapters.model import is_secret, is_url
+from pyraft_lite.objects.codec.adapters.named_tuple import NamedTupleInfo
+from pyraft_lite.objects.codec.records import info_of
 from pyraft_lite.objects.codec.standard import SEQUENCES, TEXTS, unfrozen
 from pyraft_lite.objects.codec.state.encoder import in_order
 
@@ -93,13 +95,9 @@ def _children(value: Any) -> tuple[bool, Iterable[tuple[Any, Any]]]:
     """Returns whether a value is an array, and its items with their positions, or with their keys in JSON."""
     if type(value) is _Contents:
         return _contents(value.container)
-    attributes = {"$class": type(value).__qualname__, **attributes_of(value)}
-    if MODEL_SLOTS[0] in attributes:
-        _, extra, private = (attributes.pop(name, None) or {} for name in MODEL_SLOTS)
-        attributes |= extra | private
-    elif isinstance(value, tuple) and hasattr(value, "_fields"):
-        attributes |= zip(value._fields, tuple.__iter__(value), strict=False)
-    elif isinstance(value, _SPECIAL):
+    info = info_of(type(value))
+    attributes = {"$class": type(value).__qualname__, **info.visible_attributes(value)}
+    if isinstance(value, _SPECIAL) and not isinstance(info, NamedTupleInfo):
         if names := next((names.split() for kind, names in _HIDDEN.items() if isinstance(value, kind)), None):
             attributes |= {name: getattr(value, name) for name in names}
         elif len(attributes) == 1:
@@ -140,11 +138,11 @@ def _scalar(value: Any) -> str:
 
 @lru_cache(1024)
 def _rule_for(kind: type) -> Callable[[Any], str]:
-    if hasattr(kind, "get_secret_value"):
+    if is_secret(kind):
         return lambda _: '"**********"'
     if issubclass(kind, Enum):
         return lambda member: _scalar(member.name or member.value)
-    if kind.__module__ in ("pydantic.networks", "pydantic_core._pydantic_core"):  # URLs.
+    if is_url(kind):
         return lambda value: _string(str(value))
     return next((_SCALARS[each] for each in kind.__mro__ if each in _SCALARS), lambda _: "")
 

@@ -1,0 +1,225 @@
+"""The description of a class, which the adapters specialize."""
+
+import logging
+from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
+from dataclasses import MISSING
+from functools import cached_property
+from typing import Any, NamedTuple
+from weakref import ref
+
+from pyraft_lite.objects.codec.hints import hints_of
+
+logger = logging.getLogger("node")
+
+
+class Field(NamedTuple):
+    """A declared field.
+
+    Attributes:
+        default: Returns the default for an object that has the preceding fields; None if there is no default.
+        constant: The default, if it is known without running code of the program; otherwise ``MISSING``.
+        factory: The function or class that makes the default, if there is one.
+    """
+
+    default: Callable[[Any], Any] | None
+    constant: Any = MISSING
+    factory: Any = None
+
+
+def make_field(value: Any = MISSING, factory: Any = MISSING, missing: Any = MISSING) -> Field:
+    """Returns a field with a default value or a factory. ``missing`` is the library's marker for neither."""
+    if value is not missing:
+        return Field(lambda _: value, value)
+    if factory is missing:
+        return Field(None)
+    return Field(lambda _: factory(), factory() if factory in (list, dict, set, frozenset, tuple) else MISSING, factory)
+
+
+class ClassInfo:
+    """Describes a class: its fields, its other attributes, and how to build an instance. This base has no fields.
+
+    Attributes:
+        marker: The class attribute that the library assigns whenever it completes an existing class.
+        is_record: Instances keep declared fields in attributes. A named tuple has fields, but is not a record.
+        is_model: A validator chooses the classes of the fields' values.
+        lists_fields: Snapshots list the fields. Nodes up to 0.11 would reject those of other records.
+        is_fillable: An instance can be created empty, and then filled.
+        internals: The attributes in which the library keeps data besides the fields. None stands for no data.
+        given_slot: The internal attribute that names the fields that were set explicitly.
+        hash_cache: The attribute in which an instance may cache its hash, which differs between processes.
+        extra_slots: The internal attributes that count in comparisons.
+        state_modules: The modules whose ``__getstate__`` and ``__setstate__`` have a layout that the adapter knows.
+    """
+
+    marker = ""
+    is_record = False
+    is_model = False
+    lists_fields = False
+    is_fillable = True
+    internals: tuple[str, ...] = ()
+    given_slot = ""
+    hash_cache = ""
+    extra_slots: tuple[str, ...] = ()
+    state_modules: tuple[str, ...] = ()
+
+    def __init__(self, kind: type) -> None:
+        self._kind = ref(kind)  # The cache must not keep a stand-in alive: see ``Names.check_lost``.
+        self._checked_defaults: set[str] = set()
+
+    @staticmethod
+    def accepts(kind: type) -> bool:
+        """Returns whether the adapter applies to a class."""
+        return True
+
+    # -- the class ----------------------------------------------------------------------------------------------------
+
+    @property
+    def kind(self) -> Any:
+        """The class that is described."""
+        return self._kind()
+
+    @property
+    def origin(self) -> Any:
+        """``Page`` if the class is ``Page[Item]``, whose instances are equal to its own; otherwise the class."""
+        return self._kind()
+
+    @cached_property
+    def fields(self) -> dict[str, Field]:
+        """The declared fields, in order."""
+        return self._read_fields()
+
+    def _read_fields(self) -> dict[str, Field]:
+        return {}
+
+    @property
+    def parameters(self) -> dict[str, str]:
+        """The fields that the constructor takes, each with its keyword."""
+        return {name: name for name in self.fields if name not in self.late}
+
+    @property
+    def late(self) -> list[str]:
+        """The fields that a call may leave unset."""
+        return []
+
+    @property
+    def uncompared(self) -> set[str]:
+        """The fields that ``==`` ignores."""
+        return set()
+
+    @property
+    def is_frozen(self) -> bool:
+        """Whether the class is declared as immutable."""
+        return False
+
+    @property
+    def post_init_name(self) -> str:
+        """The name of the method that completes a new instance. The class need not have it."""
+        return "__post_init__"
+
+    def hints(self) -> dict[str, Any]:
+        """Evaluates the annotations of the fields. They are not cached, since they may name classes defined later."""
+        hints = hints_of(self.kind, include_extras=True)
+        return {name: hints.get(name, Any) for name in self.fields} if self.is_record or self.fields else hints
+
+    def private_hints(self) -> list[Any]:
+        """Returns the annotations of the values in the internal attributes."""
+        return []
+
+    @cached_property
+    def changes(self) -> tuple[dict[str, str], set[str]]:
+        """The fields that the class and its bases declare as renamed, with their new names, and those removed.
+
+        Raises:
+            TypeError: A declaration is invalid.
+        """
+        kind, declared = self.kind, self.fields
+        renamed: dict[str, str] = {}
+        removed: set[str] = set()
+        for each in reversed(kind.__mro__):
+            new, old = vars(each).get("renamed_fields", {}), vars(each).get("removed_fields", ())
+            if not isinstance(new, dict):
+                raise TypeError(f"{each.__qualname__}.renamed_fields must be a dictionary, such as {{'old': 'new'}}")
+            if isinstance(old, str) or not isinstance(old, Collection):
+                raise TypeError(f"{each.__qualname__}.removed_fields must be a tuple of names, such as ('old',)")
+            renamed |= new
+            removed |= {*old}
+        for name in {"renamed_fields", "removed_fields"} & declared.keys():
+            raise TypeError(f"{kind.__qualname__}.{name} must have no annotation, which makes it a field")
+        for name in (*renamed, *removed):
+            if name in declared:
+                text = f"{kind.__qualname__}.{name} is a field: it must not be in renamed_fields or removed_fields"
+                raise TypeError(text)
+        for name, today in renamed.items():
+            if today not in declared:
+                raise TypeError(f"{kind.__qualname__}.renamed_fields: {name!r} became {today!r}, which is not a field")
+        return renamed, removed
+
+    def check_as_base(self) -> None:
+        """Raises TypeError if the library rules out a replicated class. Its decorators have not run yet."""
+
+    def check_as_state(self) -> None:
+        """Raises TypeError if the declaration of a replicated class has a mistake."""
+        if self.is_frozen and not self.is_model:  # A frozen model ran on 0.11.
+            raise TypeError(f"{self.kind.__name__} must not be frozen, since commands change it")
+
+    def _not_replicable(self, other: str) -> TypeError:
+        advice = f"use a dataclass, an attrs class or a plain class, whose fields can hold {other}"
+        return TypeError(f"{self.kind.__name__} cannot be both a replicated class and {other}: {advice}")
+
+    # -- instances ----------------------------------------------------------------------------------------------------
+
+    def attributes(self, value: Any) -> dict[str, Any]:
+        """Returns the attributes of an instance, including those in slots. The caller must not change the result."""
+        state = self._read_state(value)
+        if type(state) is tuple:
+            state = {**(state[0] or {}), **state[1]}
+        if state and "__orig_class__" in state:  # Python adds it in ``Kind[int]()``, and nothing depends on it.
+            return {name: each for name, each in state.items() if name != "__orig_class__"}
+        return state or {}
+
+    def _read_state(self, value: Any) -> Any:
+        return object.__getstate__(value)
+
+    def visible_attributes(self, value: Any) -> dict[str, Any]:
+        """Returns the attributes of an instance as the program reads them, wherever the library keeps them."""
+        return self.attributes(value)
+
+    def build(self, attributes: Mapping[str, Any], unset: Collection[str] = ()) -> Any:
+        """Returns an instance with these attributes, without validation. See ``fill``."""
+        kind: Any = self._kind()
+        self.fill(new := kind.__new__(kind), attributes, unset)
+        return new
+
+    def fill(self, target: Any, attributes: Mapping[str, Any], unset: Collection[str] = ()) -> None:
+        """Sets the attributes of an empty instance. Other fields get their defaults, except those in ``unset``."""
+        fields = self.fields
+        for name, field in fields.items():
+            if name in attributes:
+                object.__setattr__(target, name, attributes[name])
+            elif field.default is not None and name not in unset:
+                object.__setattr__(target, name, self.default_for(target, name))
+        for name, value in attributes.items():
+            if name not in fields and name not in self.internals:
+                object.__setattr__(target, name, value)
+
+    def default_for(self, target: Any, name: str) -> Any:
+        """Returns the default of a field that a stored record lacks. Warns once if it is not the same each time."""
+        make: Any = self.fields[name].default
+        value = make(target)
+        if name not in self._checked_defaults:
+            self._checked_defaults.add(name)
+            again = make(target)
+            with suppress(Exception):  # The user's ``__eq__`` must not fail a restore.
+                if again != value and " at 0x" not in repr(value):
+                    text = "%s.%s is new, and its default differs each time, so nodes diverge"
+                    logger.error(text + ": give it a constant default", self.kind.__qualname__, name)
+        return value
+
+    def take_outdated(self, target: Any, state: dict[str, Any]) -> tuple[dict[str, Any], dict[str, Any]] | None:
+        """Prepares an instance for ``fill`` if the library's ``__setstate__`` gave it a different version's state.
+
+        Returns:
+            The stored attributes and the stored internals; None if the state is up to date.
+        """
+        return None if state.keys() == self.fields.keys() else (state, {})
