@@ -70,7 +70,7 @@ def test_digests_count_only_in_the_term_of_their_check():
     leader.machine.state.vault.append("damage")
 
     def apply(node, index, term, entry):
-        node.machine.apply(Entry(index, term, EntryType.COMMAND, msgspec.msgpack.encode(entry)))
+        node.apply(Entry(index, term, EntryType.COMMAND, msgspec.msgpack.encode(entry)), entry)
 
     for check, term in ((1, 2), (3, 1)):
         assert follower.difference is None

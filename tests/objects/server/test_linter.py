@@ -27,6 +27,7 @@ import pydantic
 import pytest
 
 from pyraft_lite import Replicated, command, query
+from pyraft_lite.objects.server.host import Host
 from pyraft_lite.objects.server.linter import FIRST_CALLS, Linter
 from pyraft_lite.objects.server.machine import ObjectMachine
 from tests.objects.harness import simulate_briefly
@@ -215,8 +216,8 @@ def test_a_command_that_raises_after_a_change_is_reported_with_the_line(recwarn)
 
 def test_the_cost_of_comparisons_is_linear_in_the_calls():
     def encoded_bytes(calls):
-        log = Log(ObjectMachine(Shop))
-        linter = log.machine.runner.linter = Linter(is_test=True)
+        linter = Linter(is_test=True)
+        log = Log(ObjectMachine(Shop, host=Host(linter=linter)))
         for number in range(1, calls):
             log.call(number, "add", str(number))
         return linter._encoded_bytes["add"]

@@ -129,8 +129,8 @@ def test_a_local_query_never_sees_half_a_restore_or_a_repair(node, accounts, mon
         machine.install(*machine.load(snapshot))
 
     reached, resume = stop_at("install")
-    run, on_restore = LocalQueries.run, machine.on_restore
-    machine.on_restore = lambda: (hook("install"), on_restore())
+    run, on_restore = LocalQueries.run, machine.host.on_restore
+    machine.host.on_restore = lambda: (hook("install"), on_restore())
     monkeypatch.setattr(LocalQueries, "run", lambda *arguments: (run(*arguments), resume.set())[0])
     installing = node._thread.submit(install())
     assert reached.wait(30)

@@ -105,7 +105,7 @@ def test_a_memory_error_stops_the_node():
 @pytest.mark.parametrize("swallows", [0, 3])
 async def test_a_looping_command_is_interrupted_and_reported(swallows):
     log, interrupted = Log(ObjectMachine(Tree)), []
-    log.machine.on_interrupt = lambda *place: interrupted.append(place)
+    log.machine.host.on_interrupt = lambda *place: interrupted.append(place)
     async with log.machine.runner.watching(0.02):
         name, text = log.call(1, "loop", swallows)
     assert name == "CommandError"
@@ -119,7 +119,7 @@ async def test_a_looping_command_is_interrupted_and_reported(swallows):
 )
 async def test_a_command_that_0_11_may_have_acknowledged_finishes(replays_to, member, is_interrupted):
     log = Log(ObjectMachine(Tree, ClusterVersion.FIRST))
-    log.machine.replays_to, log.machine.members["a"] = replays_to, Member("a", member, {})
+    log.machine.host.replays_to, log.machine.members["a"] = replays_to, Member("a", member, {})
     async with log.machine.runner.watching(0.02):
         outcome = log.call(1, "work_until_overdue")
     assert outcome[0] == "CommandError" if is_interrupted else outcome == "finished"
@@ -127,7 +127,7 @@ async def test_a_command_that_0_11_may_have_acknowledged_finishes(replays_to, me
 
 async def test_looping_queries_and_conditions_are_interrupted_but_not_reported(caplog):
     tree, stuck = ObjectMachine(Tree), ObjectMachine(Stuck)
-    tree.on_interrupt = stuck.on_interrupt = lambda *place: pytest.fail(f"reported {place}")
+    tree.host.on_interrupt = stuck.host.on_interrupt = lambda *place: pytest.fail(f"reported {place}")
     async with tree.runner.watching(0.02), stuck.runner.watching(0.02):
         assert decode_response(tree.query(tree.methods["search"], NO_ARGUMENTS)).error == "CommandError"
         assert stuck.due(10) == stuck.due(20) == []
@@ -217,7 +217,7 @@ def test_a_node_survives_a_loop_and_logs_bugs_only_for_its_own_callers(tmp_path,
 
 def test_a_command_of_a_different_leader_logs_no_traceback(caplog):
     log = Log(ObjectMachine(Tree))
-    log.machine.runner.is_proposer = lambda term: term == 2
+    log.machine.host.is_proposer = lambda term: term == 2
     assert log.call(1, "find", "oak") == ("KeyError", "oak")
     assert not [each for each in caplog.records if each.levelno >= logging.WARNING]
 

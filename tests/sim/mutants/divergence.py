@@ -184,13 +184,13 @@ def a_provisional_state_is_served(patch: pytest.MonkeyPatch) -> None:
 @told("G14", succession.test_an_interruption_that_no_digest_shows_reaches_a_node_that_was_down)
 def an_interruption_is_left_to_the_digests(patch: pytest.MonkeyPatch) -> None:
     """A node that has finished the command keeps a different response for a retry."""
-    original = Comparison._apply
+    original = Comparison.apply
 
     def apply(node: Comparison, entry, check) -> None:
         if node.machine.interruptions.found or not isinstance(check, Overrule):
             original(node, entry, check)
 
-    patch.setattr(Comparison, "_apply", apply)
+    patch.setattr(Comparison, "apply", apply)
 
 
 @told("G15", partial(succession.test_a_leader_that_steps_down_leaves_its_state, depot_harness.stop))

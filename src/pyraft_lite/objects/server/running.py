@@ -17,8 +17,8 @@ from pyraft_lite.objects.codec.exceptions import describe, format_frames, pack_e
 from pyraft_lite.objects.errors import CommandError
 from pyraft_lite.objects.messages import ExactResponse, Response
 from pyraft_lite.objects.methods import Method
+from pyraft_lite.objects.server.host import Host
 from pyraft_lite.objects.server.impurity import is_application
-from pyraft_lite.objects.server.linter import Linter
 from pyraft_lite.objects.server.own_loops import is_loop_conflict, runs_own_loop, without_state_loop
 from pyraft_lite.objects.server.watchdog import CallInterrupted, Watchdog
 from pyraft_lite.program.logs import escape_control
@@ -48,20 +48,20 @@ class Runner:
 
     Attributes:
         calls: Counts the runs of each method.
-        is_proposer: Says whether this node proposed the commands of a term, and so answers their callers.
     """
 
     def __init__(
         self,
         kind: type[Base],
         methods: dict[str, Method],
+        host: Host,
         on_interrupt: Callable[[str], None],
         may_interrupt: Callable[[], bool],
     ) -> None:
         self.calls = {name: MethodCalls("command" if each.is_command else "query") for name, each in methods.items()}
         self._commands, self._queries = Watchdog(may_interrupt), Watchdog()  # They may run on different threads.
-        self.linter = Linter()
-        self.is_proposer: Callable[[int], bool] = lambda term: False
+        self.linter = host.linter
+        self._host = host
         self._on_interrupt = on_interrupt
         self._bugs, self._conflicts = LimitedLog(logger), LimitedLog(logger)
         self._suspended_until: dict[str, float] = {}
@@ -160,7 +160,7 @@ class Runner:
             self._conflicts.write(f"{method.name} failed, since it starts an event loop inside the node's: {advice}")
         error.with_traceback(error.__traceback__ and error.__traceback__.tb_next)  # Hides the watchdog.
         # These errors may occur only in a replay, which has started before the program has finished its imports.
-        is_news = self.is_proposer(term) or isinstance(error, NameError | ImportError)
+        is_news = self._host.is_proposer(term) or isinstance(error, NameError | ImportError)
         if method.is_command and is_news and not _is_deliberate(error, method.function.__module__):
             text = escape_control("".join(format_exception_only(error)).strip()[:500])
             self._bugs.write(f"the command {method.name} raised {text}; its changes remain:\n{format_frames(error)}")

@@ -11,15 +11,17 @@ import msgspec
 from grpc_lite.addresses import ListenError
 from grpc_lite.status import CallError
 from pyraft_lite.clients.leader_channel import LeaderChannel
+from pyraft_lite.core.entry import Entry
 from pyraft_lite.core.errors import OtherNodeError, RaftError, StorageError
 from pyraft_lite.node.node import Node
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.inheritance import service_names
-from pyraft_lite.objects.messages import ClusterVersion, Member
+from pyraft_lite.objects.messages import CheckEntry, ClusterVersion, Member
 from pyraft_lite.objects.routes import Routes, unary
 from pyraft_lite.objects.server.checks.comparison import Comparison
 from pyraft_lite.objects.server.checks.guard import StateGuard
+from pyraft_lite.objects.server.host import Host
 from pyraft_lite.objects.server.inspect_service import add_inspect_service
 from pyraft_lite.objects.server.json_service import add_json_service
 from pyraft_lite.objects.server.legacy import to_announcement
@@ -29,7 +31,7 @@ from pyraft_lite.objects.server.service import ObjectService, add_to_server
 from pyraft_lite.objects.server.stuck import relieve_when_stuck
 from pyraft_lite.objects.server.timers import run_timers
 from pyraft_lite.objects.server.watching import MAX_WATCHES
-from pyraft_lite.runtime import State
+from pyraft_lite.runtime import Raft, State
 from pyraft_lite.runtime.api import Application
 from pyraft_lite.runtime.state_loop import StateLoop
 from pyraft_lite.runtime.state_thread import StateThread
@@ -61,49 +63,101 @@ async def serving(
     async with _with_way_out(options), AsyncExitStack() as started:
         thread = started.enter_context(closing(StateThread(state_loop)))
         thread.start()
-        # The constructors of the machine and the comparison run the class's, which may bind objects to its thread.
-        machine = await thread.run(ObjectMachine, kind, ClusterVersion.FIRST, thread)
-        machine.runner.linter = linter or machine.runner.linter
-        node = Node(options, machine)
-        comparison = await thread.run(  # Before the log is replayed.
-            Comparison, machine, options.state_checks, lambda: max(node.raft.last_index, node.raft.leader_commit)
-        )
-        await started.enter_async_context(machine.runner.watching(options.max_command_time))
-        await started.enter_async_context(node)
-        machine.replays_to = node.raft.last_index
-        machine.runner.is_proposer = lambda term: node.raft.state is State.LEADER and node.raft.term == term
-        me = options.raft
-        listed = options.peers or options.join or ((me.local_address,) if options.bootstrap or options.restore else ())
-        others = [server.address for server in node.raft.configuration if server.id != node.raft.id]
-        known = [*others, me.local_address] if node.raft.configuration else []  # This node may have moved.
-        if not (known or listed):
-            raise RaftError(f"{options.directory} has no data: use --peers with all nodes, --bootstrap or --join")
-        guard = node.raft.guard = StateGuard(node, comparison, options)
-        service = ObjectService(node.raft, machine, guard)
+        host = await thread.run(NodeHost, kind, options, thread, linter)
+        yield await started.enter_async_context(host.running())
+
+
+class NodeHost(Host):
+    """Connects the state machine of a class to its state checks, its services and its node.
+
+    Create it on the state thread: it runs the constructor of the class, which may bind objects to its thread.
+    """
+
+    _node: Node  # Exists before the machine applies its first entry.
+
+    def __init__(self, kind: type[Base], options: NodeOptions, thread: StateThread, linter: Linter | None) -> None:
+        super().__init__(thread, linter)
+        self._kind = kind
+        self._options = options
+        self._machine = ObjectMachine(kind, ClusterVersion.FIRST, self)
+        self._comparison = Comparison(self._machine, options.state_checks, self._last_index)
+
+    def is_proposer(self, term: int) -> bool:
+        return self._node.raft.state is State.LEADER and self._node.raft.term == term
+
+    def on_check(self, entry: Entry, check: CheckEntry) -> None:
+        self._comparison.apply(entry, check)
+
+    def on_interrupt(self, index: int, command: str) -> None:
+        self._comparison.note_interruption(index, command)
+
+    def on_restore(self) -> None:
+        self._comparison.reset("replaced by a snapshot from the leader")
+
+    def _last_index(self) -> int:
+        return max(self._node.raft.last_index, self._node.raft.leader_commit)
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[tuple[Node, ObjectService]]:
+        """Starts the node with its services and background tasks. Enter this context on Raft's event loop."""
+        options, machine = self._options, self._machine
+        node = self._node = Node(options, machine)
+        async with machine.runner.watching(options.max_command_time), node:
+            raft = node.raft
+            self.replays_to = raft.last_index
+            addresses = _cluster_addresses(raft, options)
+            guard = StateGuard(node, self._comparison, options)
+            service = self._add_services(guard)
+            versions = service.versions
+            announce = _announce(Routes(service_names(self._kind)), options, self._member(), addresses)
+            announcing = raft.supervise("announcing this node's version", announce)
+            raft.attach(
+                self._application(),
+                guard=guard,
+                notice=lambda: "; ".join(filter(None, (versions.timer_notice(), versions.call_notice()))),
+                # The leader must know the commands of a new member, so that it can reject the others.
+                before_join=partial(asyncio.shield, announcing),
+            )
+            raft.supervise("running timed commands", run_timers(raft, machine, versions, guard.leadership))
+            raft.supervise("watching the state thread", relieve_when_stuck(node, machine))
+            yield node, service
+
+    def _add_services(self, guard: StateGuard) -> ObjectService:
+        node, kind = self._node, self._kind
+        service = ObjectService(node.raft, self._machine, guard)
         name, *aliases = service_names(kind)
         add, internal = partial(add_to_server, kind), ["Announce", "Compare", "State"]
         node.add_service(name, service, add, streams=MAX_WATCHES, peers_only=internal, aliases=aliases)
         add_json_service(node, kind, service)
-        add_inspect_service(node, kind, machine)
-        node.raft.application = Application(
-            kind.__name__,
-            options.version,
+        add_inspect_service(node, kind, self._machine)
+        return service
+
+    def _application(self) -> Application:
+        machine = self._machine
+        return Application(
+            self._kind.__name__,
+            self._options.version,
             machine.runner.calls,
             lambda: (len(machine.keys), machine.keys.limit),
             machine.busy,
         )
-        commands = [each for each in machine.methods.values() if each.is_command]
+
+    def _member(self) -> Member:
+        commands = [each for each in self._machine.methods.values() if each.is_command]
         parameters, shapes = {x.name: x.parameters for x in commands}, {x.name: x.shape for x in commands}
-        member = Member(node.raft.id, max(ClusterVersion), parameters, shapes)
-        announce = _announce(Routes(service_names(kind)), options, member, known or listed)
-        announcing = node.raft.supervise("announcing this node's version", announce)
-        # The leader must know the commands of a new member, so that it can reject the others.
-        node.raft.before_join = partial(asyncio.shield, announcing)
-        versions = service.versions
-        node.raft.notice = lambda: "; ".join(filter(None, (versions.timer_notice(), versions.call_notice())))
-        node.raft.supervise("running timed commands", run_timers(node.raft, machine, versions, guard.leadership))
-        node.raft.supervise("watching the state thread", relieve_when_stuck(node, machine))
-        yield node, service
+        return Member(self._node.raft.id, max(ClusterVersion), parameters, shapes)
+
+
+def _cluster_addresses(raft: Raft, options: NodeOptions) -> Sequence[str]:
+    """Returns the addresses at which this node looks for the leader."""
+    own = options.raft.local_address  # The configuration has a different one if this node has moved.
+    if raft.configuration:
+        return [*(server.address for server in raft.configuration if server.id != raft.id), own]
+    if listed := options.peers or options.join:
+        return listed
+    if options.bootstrap or options.restore:
+        return [own]
+    raise RaftError(f"{options.directory} has no data: use --peers with all nodes, --bootstrap or --join")
 
 
 @asynccontextmanager

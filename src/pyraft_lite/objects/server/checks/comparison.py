@@ -82,7 +82,6 @@ class Comparison:
         history: The latest differences, including the current one.
         entries: The number of entries of checks that this process has applied.
         rests_until: When this node may start its next slice.
-        on_difference: Called when a difference is found.
     """
 
     def __init__(self, machine: ObjectMachine, mode: str, last_index: Callable[[], int]) -> None:
@@ -93,13 +92,15 @@ class Comparison:
         self.history: deque[Difference] = deque(maxlen=20)
         self.count = self.logged_term = self.entries = 0
         self.difference: Difference | None = None
-        self.on_difference: Callable[[], object] = lambda: None
+        self._observers: list[Callable[[], object]] = []
         self.checked_at = system.monotonic()
         self._credit = self.rests_until = 0.0
         self.reset("")
         Round(machine.state)  # The first one may run the constructor, whose failure must not stop a running node.
-        machine.on_check, machine.on_interrupt = self._apply, self._interrupt
-        machine.on_restore = lambda: self.reset("replaced by a snapshot from the leader")
+
+    def observe(self, observer: Callable[[], object]) -> None:
+        """Calls ``observer`` whenever a difference is found, on the thread that found it."""
+        self._observers.append(observer)
 
     def reset(self, resolution: str, index: int = 0) -> None:
         """Forgets what was known about the state, which counts as correct at ``index``."""
@@ -183,15 +184,16 @@ class Comparison:
 
     # -- entries ------------------------------------------------------------------------------------------------------
 
-    def _apply(self, entry: Entry, check: CheckEntry) -> None:
+    def apply(self, entry: Entry, check: CheckEntry) -> None:
+        """Applies an entry that compares the replicas."""
         self.entries += 1
         if isinstance(check, Overrule):
             self.machine.interruptions.overrule(check)
-            self._interrupt(check.index, check.command, "the leader")
+            self.note_interruption(check.index, check.command, "the leader")
         elif isinstance(check, Digests):
             self.machine.interruptions.note_digests(check.check)
             if check.release == self.release:
-                is_member = entry.index <= self.machine.replays_to or self._last_index() - entry.index <= CURRENT
+                is_member = entry.index <= self.machine.host.replays_to or self._last_index() - entry.index <= CURRENT
                 mark_seen(self.machine.filled, check.filled or {}, entry.index, is_member=is_member)
             self._compare(entry, check)
         elif self.mode != "off":
@@ -253,7 +255,8 @@ class Comparison:
             if found and all(self._equal_at.get(name, 0) > found.last for name in self.wrong) and not walk.different:
                 self.resolve("equal again")
 
-    def _interrupt(self, index: int, command: str, node: str = "this node") -> None:
+    def note_interruption(self, index: int, command: str, node: str = "this node") -> None:
+        """Records that ``node`` has interrupted a command, so that the replicas may differ."""
         text = f"{node} has interrupted the command {command} at entry {index}"
         self.wrong.add(INTERRUPTION)
         self._record(Difference(system.unix_time(), (), index, index, (command,), text))
@@ -278,4 +281,5 @@ class Comparison:
             self.history.append(difference)
             self.count += 1
             logger.error("the state of this node has diverged: %s", difference.text)
-        self.on_difference()
+        for observer in self._observers:
+            observer()

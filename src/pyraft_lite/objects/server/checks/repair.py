@@ -71,7 +71,7 @@ class Repair:
         self._kept: Difference | None = None  # No passing error may hide that a repair would erase data.
         self._is_due = asyncio.Event()
         self._skips_backoff = asyncio.Event()
-        comparison.on_difference = partial(asyncio.get_running_loop().call_soon_threadsafe, self._is_due.set)
+        comparison.observe(partial(asyncio.get_running_loop().call_soon_threadsafe, self._is_due.set))
         raft.observe(lambda _: self._is_due.set())
 
     def hurry(self) -> None:
