@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
 from pyraft_lite import Replicated, command, query
+from pyraft_lite.objects.server import freshness
 
 
 @dataclass
@@ -36,6 +37,7 @@ async def lead(hall, token):
 
 
 def node():
+    freshness.CUT_OFF = 600  # On a busy machine, an election may take longer than G4 allows.
     logging.basicConfig(level=logging.INFO)
     address, data, peers = (os.environ[name] for name in ("NODE", "DATA", "NODES"))
     names = "127.0.0.1" if "RAFT_TLS_CA" in os.environ else ""

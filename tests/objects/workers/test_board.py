@@ -28,5 +28,5 @@ def test_the_index_never_decreases_while_processes_come_and_go(tmp_path):
                 each.join()
             assert [each.exitcode for each in processes] == [0] * 4
             assert board.acknowledged() > before
-        board.clear()
-    assert board.acknowledged() == 0
+        board.lower_to(7)
+    assert board.acknowledged() == 7

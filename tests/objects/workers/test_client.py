@@ -196,6 +196,25 @@ def test_local_queries_see_the_commands_of_all_workers_also_while_the_host_is_st
     wait_for(lambda: reader.tally.replica() == own)
 
 
+def test_a_command_stays_visible_after_all_workers_were_recycled_together(follower, start, monkeypatch):
+    host, writer, reader, _ = follower
+    monkeypatch.setattr(client, "TAKEOVER_DELAY", 1000)
+    monkeypatch.setattr(freshness, "CUT_OFF", 1000)
+    reader.close()
+    writer.tally.add()
+    host.close()
+    total = writer.tally.add()
+    writer.close()
+    assert start(int(host.client._options.directory.name), 3).tally.peek() == total
+
+
+def test_an_index_of_a_previous_cluster_is_forgotten(start):
+    worker = start()
+    worker.client._board.acknowledge(1_000_000)
+    assert worker.tally.add() == worker.tally.peek() == 1
+    assert 0 < worker.client._board.acknowledged() <= worker.client._node.raft.applied_index
+
+
 def test_a_query_leaves_a_host_that_is_stuck_in_the_command_of_a_different_machine(follower):
     host, _, reader, others = follower
     machine = host.client._service.machine

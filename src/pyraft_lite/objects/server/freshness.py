@@ -33,6 +33,7 @@ class Freshness:
         raft = self._raft
         if system.monotonic() > self._alone_since + CUT_OFF:
             index = min(index, raft.commit_index)
+        self._missed = min(self._missed, index)  # The workers lower an index that dates from a previous cluster.
         if self._missed <= raft.applied_index < index:
             with suppress(RaftError, TimeoutError):
                 async with asyncio.timeout(MAX_WAIT):

@@ -68,10 +68,9 @@ class Board:
         os.close(self._descriptor)
         self._descriptor = -1
 
-    def clear(self) -> None:
-        """Forgets the workers of a previous run. A recovery or a new cluster may since have lowered the indexes."""
+    def clear_fields(self) -> None:
+        """Forgets the previous workers. Their indexes stay, since a server may recycle all its workers at once."""
         self._write(0, bytes(_USED))
-        self._write(_FIRST_SLOT, bytes(_SIZE - _FIRST_SLOT))
 
     def __getitem__(self, offset: int) -> int:
         number: int = _NUMBER.unpack_from(self._map, offset)[0]
@@ -93,6 +92,12 @@ class Board:
             if self._process != os.getpid():
                 self._slot, self._process = self._claim_slot(), os.getpid()
             self[self._slot] = max(index, self[self._slot])
+
+    def lower_to(self, index: int) -> None:
+        """Replaces the higher indexes, which date from before a recovery or from a previous cluster."""
+        for slot in range(_FIRST_SLOT, _SIZE, _NUMBER.size):
+            if self[slot] > index:
+                self[slot] = index
 
     def _claim_slot(self) -> int:
         """Returns the offset of a slot that no running process writes. Forks do not inherit this kind of lock."""

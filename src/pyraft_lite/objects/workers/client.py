@@ -79,7 +79,7 @@ class WorkerClient(NodeClient):
     def _use_loop(self) -> None:
         super()._use_loop()
         host = LeaderChannel(self._own_node, None, self._tls, own_node=self._own_node)
-        self._reader = LocalReader(self._routes, host, self._channel, self._board.acknowledged)
+        self._reader = LocalReader(self._routes, host, self._channel, self._board)
         self._local_queries = Sender(self._reader.attempt, "Query", "Queries")
 
     async def __aenter__(self) -> Self:

@@ -1,7 +1,6 @@
 """Sends a worker's local queries to a node that has the commands of all workers (G4)."""
 
 import asyncio
-from collections.abc import Callable
 from contextlib import suppress
 
 import grpc
@@ -11,9 +10,10 @@ from grpc_lite.status import CallError
 from pyraft_lite.clients.leader_channel import LeaderChannel, NotSentError
 from pyraft_lite.objects.client.watches import NODE_TIMEOUT
 from pyraft_lite.objects.codec.calls.arguments import NO_ARGUMENTS
-from pyraft_lite.objects.messages import Command
+from pyraft_lite.objects.messages import Command, decode_response
 from pyraft_lite.objects.methods import READ_INDEX
 from pyraft_lite.objects.routes import Routes, unary
+from pyraft_lite.objects.workers.board import Board
 
 RETRY_INTERVAL = 0.05
 """Seconds for which a query waits for a leader, before it tries the host again."""
@@ -26,15 +26,12 @@ class LocalReader:
 
     Args:
         host: An unopened channel to that node. The first query opens it.
-        acknowledged: Returns the index of the latest command that any worker has completed.
     """
 
-    def __init__(
-        self, routes: Routes, host: LeaderChannel, leader: LeaderChannel, acknowledged: Callable[[], int]
-    ) -> None:
+    def __init__(self, routes: Routes, host: LeaderChannel, leader: LeaderChannel, board: Board) -> None:
         self._routes = routes
         self._host, self._leader = host, leader
-        self._acknowledged = acknowledged
+        self._board = board
         self._opening: asyncio.Task[None] | None = None
         self._is_closed = False
 
@@ -48,7 +45,8 @@ class LocalReader:
         """The ``attempt`` of a :class:`Sender` of local queries."""
         clock = asyncio.get_running_loop().time
         deadline = clock() + timeout
-        wrapped = msgspec.msgpack.encode((self._acknowledged(), name == "Queries", request))
+        acknowledged = self._board.acknowledged()
+        wrapped = msgspec.msgpack.encode((acknowledged, name == "Queries", request))
         self._opening = self._opening or asyncio.create_task(self._open())
         if not self._opening.done():
             await asyncio.wait([self._opening], timeout=timeout)
@@ -66,10 +64,13 @@ class LocalReader:
                 if error.code() is not grpc.StatusCode.DEADLINE_EXCEEDED or clock() >= deadline:
                     raise
         try:  # A new leader may not have applied all commands yet.
-            await self._routes.call(leader, "Query", _READ_INDEX, max(deadline - clock(), 0))
+            response = await self._routes.call(leader, "Query", _READ_INDEX, max(deadline - clock(), 0))
         except CallError as error:
             if error.code() is not grpc.StatusCode.FAILED_PRECONDITION:  # A leader of 0.11 lacks this query.
                 raise
+        else:
+            if (index := READ_INDEX.decode_result(decode_response(response))) < acknowledged:
+                self._board.lower_to(index)
         return await self._routes.call(leader, name, request, max(deadline - clock(), 0))
 
     async def _open(self) -> None:

@@ -41,7 +41,7 @@ class Roster:
             self._failure = opened.enter_context(self._open("failure", is_lock=False))
             self.board = opened.enter_context(closing(Board(self._folder / "board")))
             if not self.has_candidates():
-                self.board.clear()
+                self.board.clear_fields()
                 _write(description, node)
             elif (theirs := _read(description)) != node:
                 raise StorageError(f"{directory} is in use by a node of {theirs}, not of {node}; {HOW_TO_SHARE}")
