@@ -15,7 +15,6 @@ from weakref import ref
 
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.base import Base
-from pyraft_lite.objects.codec.hints import hints_of
 from pyraft_lite.objects.codec.records import (
     attributes_of,
     fields_of,
@@ -163,8 +162,7 @@ class Names:
             waiting += get_args(hint)
             if isinstance(hint, type) and hint not in found.values():
                 found[hint.__qualname__] = hint
-                waiting += hints_of(hint).values() if stored_fields(hint) else ()
-                waiting += info_of(hint).hints().values() if info_of(hint).is_model else ()
+                waiting += info_of(hint).stored_hints()
         return found
 
 

@@ -3,7 +3,7 @@
 import copyreg
 import sys
 from collections.abc import Collection, Mapping
-from dataclasses import MISSING
+from dataclasses import MISSING, fields
 from functools import cached_property
 from typing import Any
 
@@ -30,6 +30,8 @@ class AttrsInfo(ClassInfo):
 
     @property
     def parameters(self) -> dict[str, str]:
+        if self._is_dataclass:
+            return {each.name: each.name for each in fields(self.kind) if each.init}
         return {each.name: each.alias for each in self.kind.__attrs_attrs__ if each.init}
 
     @property
@@ -44,9 +46,14 @@ class AttrsInfo(ClassInfo):
     @property
     def post_init_name(self) -> str:
         names = ["__attrs_post_init__", super().post_init_name]
-        if "__dataclass_fields__" in vars(self.kind):  # A dataclass that extends an attrs class.
+        if self._is_dataclass:
             names.reverse()
         return next((name for name in names if hasattr(self.kind, name)), names[0])
+
+    @property
+    def _is_dataclass(self) -> bool:
+        """Whether the class is a dataclass that extends an attrs class, and so has the constructor of a dataclass."""
+        return "__dataclass_fields__" in vars(self.kind)
 
     @cached_property
     def _data_slots(self) -> list[str]:

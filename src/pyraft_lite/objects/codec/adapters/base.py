@@ -122,6 +122,10 @@ class ClassInfo:
         hints = hints_of(self.kind, include_extras=True)
         return {name: hints.get(name, Any) for name in self.fields} if self.is_record or self.fields else hints
 
+    def stored_hints(self) -> list[Any]:
+        """Returns the annotations in which snapshots look for classes. Unlike ``hints``, it never rebuilds a model."""
+        return [*hints_of(self.kind).values()] if self.lists_fields and self.fields else []
+
     def private_hints(self) -> list[Any]:
         """Returns the annotations of the values in the internal attributes."""
         return []

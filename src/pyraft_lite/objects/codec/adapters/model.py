@@ -46,7 +46,11 @@ class ModelInfo(ClassInfo):
 
     def hints(self) -> dict[str, Any]:
         self.kind.model_rebuild(raise_errors=False)  # Resolves the names of classes that are defined below it.
+        vars(self).pop("fields", None)  # Those annotations may have defaults, and the caller has this description.
         return {name: info.annotation for name, info in self.kind.model_fields.items()}
+
+    def stored_hints(self) -> list[Any]:
+        return super().stored_hints() + [info.annotation for info in self.kind.model_fields.values()]
 
     def private_hints(self) -> list[Any]:
         bases, names = self.kind.__mro__, (*self.kind.__private_attributes__, _EXTRA)
