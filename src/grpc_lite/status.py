@@ -13,6 +13,12 @@ from grpc_lite.http2.headers import Headers
 Status: TypeAlias = tuple[grpc.StatusCode, str]
 """The code and the details."""
 
+REASON = "error-reason"
+"""The trailer that says why a call failed. Programs decide by its value, and the details are for people."""
+
+OVERLOADED = "overloaded"
+"""The reason of a call that a limit rejected before its method ran."""
+
 _CODES = {b"%d" % code.value[0]: code for code in grpc.StatusCode}
 
 _HTTP_CODES = {
@@ -50,6 +56,7 @@ class CallError(grpc.aio.AioRpcError):
     Args:
         code: The gRPC status code.
         details: The error message.
+        reason: The value of the trailer ``error-reason``, or an empty string.
 
     Attributes:
         status: The code and the details, as a tuple.
@@ -58,10 +65,12 @@ class CallError(grpc.aio.AioRpcError):
     """
 
     had_no_effect = False
+    reason = ""
 
-    def __init__(self, code: grpc.StatusCode, details: str) -> None:
+    def __init__(self, code: grpc.StatusCode, details: str, reason: str = "") -> None:
         super().__init__(code, grpc.aio.Metadata(), grpc.aio.Metadata(), details, None)
         self.status: Status = (code, details)
+        self.reason = reason
 
     def __str__(self) -> str:
         return f"{self.code().name}: {self.details()}"
@@ -91,6 +100,16 @@ def status_in(headers: Headers) -> Status | None:
     if b":status" in by_name and not by_name.get(b"content-type", b"").startswith(b"application/grpc"):
         return grpc.StatusCode.UNKNOWN, "the response is not gRPC"
     return None
+
+
+def reason_in(headers: Headers) -> str:
+    """Returns the reason in the trailers of a response, or ""."""
+    return printable(dict(headers).get(REASON.encode(), b""))
+
+
+def reason_metadata(reason: str) -> tuple[tuple[str, str], ...]:
+    """Returns the trailing metadata that carries a reason; none for ""."""
+    return ((REASON, str(reason)),) if reason else ()  # grpcio rejects subclasses of str, such as enums.
 
 
 def status_of_reset(code: int | None, reason: str) -> Status:

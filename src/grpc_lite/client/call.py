@@ -15,7 +15,7 @@ from grpc_lite.http2.client_rules import ClientConnection
 from grpc_lite.http2.headers import Headers
 from grpc_lite.http2.protocol import Http2Protocol
 from grpc_lite.messages import EOF, IDENTITY, MessageReader, frame
-from grpc_lite.status import CallError, Status, status_in, status_of_reset
+from grpc_lite.status import CallError, Status, reason_in, status_in, status_of_reset
 
 _CANCELLED: Status = (grpc.StatusCode.CANCELLED, "cancelled by the client")
 _NO_STATUS: Status = (grpc.StatusCode.INTERNAL, "the stream ended without a status")
@@ -38,6 +38,7 @@ class BaseCall(ABC):
         self.is_over = False
         self._connection = connection
         self._headers = headers
+        self._trailers: Headers = ()
         self._reader = MessageReader()
         self._open()
 
@@ -97,6 +98,7 @@ class BaseCall(ABC):
         if status is None and ended:
             status = _NO_STATUS
         if status is not None and (ended or status[0] is not grpc.StatusCode.OK):
+            self._trailers = () if self.is_over else headers
             self.end(*status)
         else:  # Some servers begin with OK, before the responses and the status.
             self._reader.encoding = dict(headers).get(b"grpc-encoding", IDENTITY)
@@ -252,7 +254,7 @@ class ClientCall(BaseCall):
         if self._error is not None:
             raise self._error
         if self._status is not None and self._status[0] is not grpc.StatusCode.OK:
-            raise CallError(*self._status)
+            raise CallError(*self._status, reason_in(self._trailers))
 
     async def _response(self) -> Any:
         """Returns the response of a method that has one. If the waiting task is cancelled, so is the call."""

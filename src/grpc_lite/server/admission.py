@@ -15,8 +15,8 @@ import grpc
 from grpc_lite.http2.headers import encode_literally
 from grpc_lite.http2.protocol import Http2Protocol
 from grpc_lite.http2.server_rules import ServerConnection
-from grpc_lite.metadata import RESPONSE_HEADERS
-from grpc_lite.status import encode_status
+from grpc_lite.metadata import RESPONSE_HEADERS, encode_metadata
+from grpc_lite.status import OVERLOADED, encode_status, reason_metadata
 
 MAX_REFUSED = 512
 """Most calls that one turn of the event loop refuses, in about ten milliseconds. Connections with further calls wait.
@@ -27,9 +27,10 @@ Refusal: TypeAlias = bytes
 """The response to a refused request: a header block, without a body."""
 
 
-def refuse(code: grpc.StatusCode, details: str) -> Refusal:
+def refuse(code: grpc.StatusCode, details: str, reason: str = "") -> Refusal:
     """Returns a refusal with a gRPC status."""
-    return encode_literally(((b":status", b"200"), *RESPONSE_HEADERS, *encode_status(code, details)))
+    trailers = *encode_status(code, details), *encode_metadata(reason_metadata(reason))
+    return encode_literally(((b":status", b"200"), *RESPONSE_HEADERS, *trailers))
 
 
 class CallLimit:
@@ -45,7 +46,7 @@ class CallLimit:
         self.most = most
         self.in_flight = 0
         self.reason = f"overloaded: the limit of {most} {kind} in flight is reached"
-        self.refusal = refuse(grpc.StatusCode.RESOURCE_EXHAUSTED, self.reason)
+        self.refusal = refuse(grpc.StatusCode.RESOURCE_EXHAUSTED, self.reason, OVERLOADED)
 
     @property
     def is_reached(self) -> bool:

@@ -15,8 +15,10 @@ from grpc import StatusCode
 from grpc_lite.status import CallError
 from pyraft_lite.admin.entrance import Target
 from pyraft_lite.admin.status_json import output_option
+from pyraft_lite.clients.compat import reason_of
 from pyraft_lite.clients.leader_channel import RETRIED, LeaderChannel
-from pyraft_lite.core.errors import NotLeaderError, RaftError, TransferInProgressError
+from pyraft_lite.clients.reasons import NO_EFFECT
+from pyraft_lite.core.errors import RaftError
 from pyraft_lite.pb import raft_calls_pb2 as pb
 from pyraft_lite.pb.raft_calls_pb2_grpc import CallsStub
 from pyraft_lite.program.logs import escape_control
@@ -150,10 +152,7 @@ class Caller:
                     return await getattr(stub, rpc)(request, timeout=left)
                 except CallError as error:
                     code, details = error.status
-                    is_refusal = error.had_no_effect or details in (
-                        NotLeaderError.message,
-                        TransferInProgressError.message,
-                    )
+                    is_refusal = error.had_no_effect or reason_of(error) in NO_EFFECT
                     self.may_have_run = earlier or (code.name in _AMBIGUOUS and not is_refusal)
                     if code is StatusCode.UNIMPLEMENTED:
                         raise RaftError(f"cannot call {self._target.nodes}: {_NO_SERVICE}") from None

@@ -1,5 +1,9 @@
 """The errors that clients of replicated objects meet: those of the library, and those that the methods raise."""
 
+from typing import Self
+
+from pyraft_lite.clients.reasons import Reason
+
 
 class OutcomeUnknownError(Exception):
     """The client does not know whether a command ran.
@@ -30,6 +34,16 @@ class UpgradeNeededError(Exception):
 
     Retry the call when the rolling upgrade has finished.
     """
+
+    reason: str = Reason.OTHER
+
+    def because(self, reason: str) -> Self:
+        """Sets the reason code, by which a client decides whether to retry.
+
+        :meta private:
+        """
+        self.reason = reason
+        return self
 
 
 class IdempotencyKeyError(Exception):

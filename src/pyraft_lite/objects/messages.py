@@ -21,12 +21,6 @@ RESPONSE_DROPPED = "response dropped"
 KEY_REUSED, KEYS_FULL = "idempotency key reused", "idempotency keys full"
 """The ``error`` of a command that has not run because of its idempotency key. The only detail is the reason."""
 
-MALFORMED = "malformed request"
-"""Starts the rejection of a request that a node cannot decode, such as one of a later release."""
-
-WAITS = "waiting for a new cluster version"
-"""Starts the rejection of a call that the client retries until its timeout."""
-
 
 class ClusterVersion(IntEnum):
     """What nodes do with entries and snapshots. A version takes effect through the log, once all members know it."""
@@ -173,11 +167,13 @@ class Failure(msgspec.Struct, array_like=True, frozen=True):
 
     Attributes:
         had_no_effect: The command did not reach the log. None from nodes up to 0.11, which do not say.
+        reason: A ``Reason``. Previous releases send none, and ignore it.
     """
 
     code: int
     details: str
     had_no_effect: bool | None = None
+    reason: str = ""
 
 
 Outcome: TypeAlias = bytes | Failure

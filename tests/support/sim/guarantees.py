@@ -13,9 +13,9 @@ import msgspec
 
 from grpc_lite.status import CallError
 from pyraft_lite import LeaderChannel
+from pyraft_lite.objects.compat.legacy import to_announcement
 from pyraft_lite.objects.messages import ClusterVersion, Member
 from pyraft_lite.objects.methods import methods_of
-from pyraft_lite.objects.server.legacy import to_announcement
 from pyraft_lite.sim import Violation
 from pyraft_lite.sim.faults import Fault
 from pyraft_lite.testing.simulation import draw_faults, draw_profile, play

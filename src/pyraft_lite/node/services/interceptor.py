@@ -13,7 +13,7 @@ from google.protobuf.message import DecodeError
 from grpc_lite.client.channel import Channel
 from grpc_lite.logs import LimitedLog
 from grpc_lite.server.interface import CallContext, GenericHandler, MethodHandler
-from grpc_lite.status import CallError
+from grpc_lite.status import CallError, reason_metadata
 from pyraft_lite.core import State
 from pyraft_lite.core.errors import NotLeaderError, RaftError
 from pyraft_lite.program.security import Security
@@ -37,6 +37,7 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
             the stub lacks always runs on this node.
         unrepeatable: See :meth:`~pyraft_lite.node.node.Node.add_service`. A mapping has a function for each unary
             method, which says whether a request that failed with a RaftError or CallError is unrepeatable.
+        reason_for: Returns the reason code that is sent with an error.
     """
 
     follows_leader = True
@@ -48,11 +49,13 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
         security: Security,
         stub: Callable[[Any], Any] | None = None,
         unrepeatable: Collection[str] = (),
+        reason_for: Callable[[Exception], str] | None = None,
     ) -> None:
         self._raft = raft
         self._security = security
         self._stub = stub
         self._unrepeatable = unrepeatable
+        self._reason_for = reason_for
         self._handlers: list[GenericHandler] = []
         self._channels: dict[str, Channel] = {}
         self._log = LimitedLog(logger)
@@ -128,6 +131,8 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
         return before != (State.FOLLOWER, self._raft.term)
 
     async def _abort(self, name: str, error: Exception, context: CallContext, *, retriable: bool) -> NoReturn:
+        if self._reason_for is not None:
+            context.set_trailing_metadata(reason_metadata(self._reason_for(error)))
         if isinstance(error, RaftError):
             await abort_with(context, error, retriable=retriable)
         if isinstance(error, CallError):

@@ -8,7 +8,10 @@ import grpc
 import msgspec
 
 from grpc_lite.status import CallError
-from pyraft_lite.core.errors import NotLeaderError, TransferInProgressError
+from pyraft_lite.clients.compat import reason_of
+from pyraft_lite.clients.leader_channel import NotSentError
+from pyraft_lite.clients.reasons import NO_EFFECT
+from pyraft_lite.core.errors import NotLeaderError
 from pyraft_lite.objects.messages import Outcome
 
 MOST_CALLS = 64
@@ -37,9 +40,6 @@ REJECTIONS = (
     grpc.StatusCode.UNIMPLEMENTED,
 )
 """Statuses of requests that were rejected before they ran, and would be rejected again."""
-
-_NO_EFFECT = (NotLeaderError.message, TransferInProgressError.message, "overloaded: ", "the log's disk is full on ")
-"""How the details of other rejections start. This is all that the gRPC server and nodes up to 0.11 tell."""
 
 _decode = msgspec.msgpack.Decoder(tuple[int, list[Outcome]]).decode
 
@@ -156,7 +156,7 @@ class Sender:
             if error.code() is not grpc.StatusCode.UNIMPLEMENTED:
                 raise _with_effect(error) from None
             self._alone_until = loop.time() + UPGRADE  # A previous release. No call has run.
-            raise _with_effect(CallError(grpc.StatusCode.UNAVAILABLE, NotLeaderError.message)) from None
+            raise NotSentError(grpc.StatusCode.UNAVAILABLE, NotLeaderError.message) from None
         except msgspec.DecodeError as error:
             raise CallError(grpc.StatusCode.INTERNAL, f"malformed response: {error}") from None
         finally:
@@ -180,7 +180,8 @@ def _finish(future: asyncio.Future[bytes], outcome: Outcome | Exception) -> None
     elif isinstance(outcome, Exception):
         future.set_exception(outcome)
     else:
-        future.set_exception(_with_effect(CallError(_CODES[outcome.code], outcome.details), outcome.had_no_effect))
+        error = CallError(_CODES[outcome.code], outcome.details, outcome.reason)
+        future.set_exception(_with_effect(error, outcome.had_no_effect))
 
 
 def _time_out(future: asyncio.Future[bytes]) -> None:
@@ -189,8 +190,7 @@ def _time_out(future: asyncio.Future[bytes]) -> None:
 
 def _with_effect(error: CallError, had_no_effect: bool | None = None) -> CallError:
     """Notes on an error whether the command had no effect: as the node has said, or otherwise as the status implies."""
-    code, details = error.status
     if had_no_effect is None:
-        had_no_effect = error.had_no_effect or code in REJECTIONS or details.startswith(_NO_EFFECT)
+        had_no_effect = error.had_no_effect or error.code() in REJECTIONS or reason_of(error) in NO_EFFECT
     error.had_no_effect = had_no_effect
     return error

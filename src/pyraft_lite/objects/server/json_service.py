@@ -19,6 +19,7 @@ from pyraft_lite.objects.codec.calls.forms import MAX_DEPTH
 from pyraft_lite.objects.codec.calls.json_values import canonical, parse
 from pyraft_lite.objects.messages import KEY_REUSED, KEYS_FULL, KeyedCommand, decode_response
 from pyraft_lite.objects.server.json_methods import JsonMethod
+from pyraft_lite.objects.server.rejections import reason_for
 from pyraft_lite.objects.server.service import ObjectService
 from pyraft_lite.objects.server.watching import MAX_WATCHES
 from pyraft_lite.pb import raft_calls_pb2 as pb
@@ -163,4 +164,5 @@ def add_json_service(node: Node, kind: type[Base], service: ObjectService) -> No
         streams=MAX_WATCHES,
         forward=lambda channel: SimpleNamespace(Call=CallsStub(channel).Call),  # A watch stays on its node.
         unrepeatable={"Call": servicer.is_unrepeatable},
+        reason_for=reason_for,
     )

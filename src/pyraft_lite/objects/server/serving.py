@@ -16,6 +16,7 @@ from pyraft_lite.core.errors import OtherNodeError, RaftError, StorageError
 from pyraft_lite.node.node import Node
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.base import Base
+from pyraft_lite.objects.compat.legacy import to_announcement
 from pyraft_lite.objects.inheritance import service_names
 from pyraft_lite.objects.messages import CheckEntry, ClusterVersion, Member
 from pyraft_lite.objects.routes import Routes, unary
@@ -24,9 +25,9 @@ from pyraft_lite.objects.server.checks.guard import StateGuard
 from pyraft_lite.objects.server.host import Host
 from pyraft_lite.objects.server.inspect_service import add_inspect_service
 from pyraft_lite.objects.server.json_service import add_json_service
-from pyraft_lite.objects.server.legacy import to_announcement
 from pyraft_lite.objects.server.linter import Linter
 from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.server.rejections import reason_for
 from pyraft_lite.objects.server.service import ObjectService, add_to_server
 from pyraft_lite.objects.server.stuck import relieve_when_stuck
 from pyraft_lite.objects.server.timers import run_timers
@@ -127,7 +128,9 @@ class NodeHost(Host):
         service = ObjectService(node.raft, self._machine, guard)
         name, *aliases = service_names(kind)
         add, internal = partial(add_to_server, kind), ["Announce", "Compare", "State"]
-        node.add_service(name, service, add, streams=MAX_WATCHES, peers_only=internal, aliases=aliases)
+        node.add_service(
+            name, service, add, streams=MAX_WATCHES, peers_only=internal, aliases=aliases, reason_for=reason_for
+        )
         add_json_service(node, kind, service)
         add_inspect_service(node, kind, self._machine)
         return service

@@ -13,10 +13,10 @@ from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.codec.classes import Names, lineage_of
 from pyraft_lite.objects.codec.state.codec import StateCodec
 from pyraft_lite.objects.codec.state.decoder import Decoder
+from pyraft_lite.objects.compat import legacy
 from pyraft_lite.objects.inheritance import service_names
 from pyraft_lite.objects.messages import ClusterVersion, Member
 from pyraft_lite.objects.methods import methods_of
-from pyraft_lite.objects.server import legacy
 from pyraft_lite.objects.server.filled import UNSEEN, Filled, join_timers, split_timers
 from pyraft_lite.objects.server.idempotency import StoredKeys
 from pyraft_lite.objects.server.sessions import Session

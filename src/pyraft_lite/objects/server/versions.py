@@ -3,10 +3,11 @@
 import msgspec
 
 from grpc_lite import system
+from pyraft_lite.clients.reasons import Reason
 from pyraft_lite.objects.codec.calls.arguments import is_exact, split
 from pyraft_lite.objects.codec.calls.forms import MismatchError, decode_shape
 from pyraft_lite.objects.errors import UpgradeNeededError
-from pyraft_lite.objects.messages import SWITCHES, WAITS, ClusterVersion, Command, Member
+from pyraft_lite.objects.messages import SWITCHES, ClusterVersion, Command, Member
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.runtime import Raft
@@ -60,7 +61,8 @@ class Versions:
         count, announced = len(split(arguments)), self.announced
         for each in announced:
             if each.commands.get(method.name, -1) < count:
-                raise UpgradeNeededError(f"{method.name} is not available until node {each.node} has a newer version")
+                text = f"{method.name} is not available until node {each.node} has a newer version"
+                raise UpgradeNeededError(text).because(Reason.LACKS_PARAMETER)
             if (shape := each.shapes.get(method.name, method.shape)) != method.shape:
                 try:
                     method.arguments.check_against(decode_shape(shape), arguments)
@@ -84,7 +86,8 @@ class Versions:
         """Raises UpgradeNeededError for a call of a command, unless the cluster has the newest version."""
         if self._machine.version is not ClusterVersion.EXACT_CALLS:
             self._waiting.add(command)
-            raise UpgradeNeededError(f"{WAITS}: {command} needs {self._need()}")
+            text = f"waiting for a new cluster version: {command} needs {self._need()}"
+            raise UpgradeNeededError(text).because(Reason.AWAITS_VERSION)
 
     def call_notice(self) -> str:
         """Returns a sentence that names the members for which calls have waited; "" if there are none."""

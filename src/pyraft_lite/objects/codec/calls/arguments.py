@@ -22,16 +22,17 @@ from pyraft_lite.objects.codec.calls.annotations import Schema
 from pyraft_lite.objects.codec.calls.canonical import encode_canonical
 from pyraft_lite.objects.codec.calls.decoder import CallDecoder, PlainDecoder
 from pyraft_lite.objects.codec.calls.encoder import CallEncoder, PostInitNeededError, encode_scalars
-from pyraft_lite.objects.codec.calls.forms import MAX_DEPTH, MismatchError, Shape
+from pyraft_lite.objects.codec.calls.forms import MAX_DEPTH, MismatchError, MissingError, Shape
 from pyraft_lite.objects.codec.calls.large import decode_briefly
-
-UNDECODABLE = "cannot decode the arguments"
-"""Starts the error for malformed exact arguments. Any other rejection of their format comes from a node up to 0.11."""
 
 _COMPATIBLE, _EXACT = b"\xdd", b"\x81\xa0"
 
 _PLACE = re.compile(r"\$\[(\d+)\]")
 _split = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
+
+
+class _IncompleteError(ValueError):
+    """msgspec lacks a required value."""
 
 
 def is_exact(data: bytes) -> bool:
@@ -119,8 +120,16 @@ class Arguments:
         except (msgspec.DecodeError, RecursionError) as error:
             text = _PLACE.sub(lambda place: self.names[int(place[1])], str(error), count=1)
             if short := re.fullmatch(r"Expected `array` of at least length \d+, got (\d+)", text):
-                text = f"{self.names[int(short[1])]}: this parameter is required"
-            raise ValueError(text) from None
+                raise _IncompleteError(f"{self.names[int(short[1])]}: this parameter is required") from None
+            raise (_IncompleteError if text.startswith("Object missing required") else ValueError)(text) from None
+
+    def is_incomplete(self, data: bytes) -> bool:
+        """Returns whether decoding fails because a parameter or field without a default has no value."""
+        try:
+            self.decode(data)
+        except (MismatchError, ValueError) as error:
+            return isinstance(error, MissingError | _IncompleteError)
+        return False
 
     def complete(self, data: bytes) -> bytes:
         """Returns exact arguments with the defaults that would differ between nodes, such as those of ``uuid4``."""
@@ -181,7 +190,7 @@ def _unpack(decoder: CallDecoder, data: bytes) -> list[Any]:
     except MismatchError:
         raise
     except Exception as error:
-        raise ValueError(f"{UNDECODABLE}: {error!r:.200}") from None
+        raise ValueError(f"cannot decode the arguments: {error!r:.200}") from None
 
 
 def _to_tuples(data: bytes) -> Any:

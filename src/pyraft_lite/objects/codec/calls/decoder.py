@@ -15,7 +15,17 @@ import msgspec
 from msgspec.msgpack import Ext
 
 from pyraft_lite.objects.codec.calls.conversions import convert
-from pyraft_lite.objects.codec.calls.forms import MAX_DEPTH, OPEN, OWN, Form, Layout, MismatchError, Option, Shape
+from pyraft_lite.objects.codec.calls.forms import (
+    MAX_DEPTH,
+    OPEN,
+    OWN,
+    Form,
+    Layout,
+    MismatchError,
+    MissingError,
+    Option,
+    Shape,
+)
 from pyraft_lite.objects.codec.records import MODEL_SLOTS, fill, is_model, post_init_of
 from pyraft_lite.objects.codec.standard import CLASSES, FACTORIES, LEAVES, MAPPINGS, NAMES, SEQUENCES
 
@@ -53,8 +63,10 @@ class CallDecoder:
         try:
             for form, each in zip(self._shape.forms, packed, strict=False):
                 values.append(self._unpack(form, each, 1))  # The error needs the position.
-            if not self._shape.required <= len(packed) <= len(self._shape.forms):
-                raise MismatchError("this parameter is " + ("unknown" if len(values) < len(packed) else "required"))
+            if len(packed) > len(self._shape.forms):
+                raise MismatchError("this parameter is unknown")
+            if len(packed) < self._shape.required:
+                raise MissingError("this parameter is required")
         except MismatchError as error:
             error.position = len(values)
             raise
@@ -168,7 +180,7 @@ class CallDecoder:
             raise MismatchError("this field is missing, and may have been renamed").within(f".{lacking[0]}")
         for name in layout.required:
             if name not in attributes and not (name in unset and name in layout.late):
-                raise MismatchError("this field is required").within(f".{name}")
+                raise MissingError("this field is required").within(f".{name}")
         return attributes
 
 

@@ -177,3 +177,7 @@ class MismatchError(Exception):
         """Returns the reason, after the place; ``names`` are those of the parameters."""
         name = names[self.position] if self.position < len(names) else "arguments"
         return f"{name}{self.path[:200]}: {self}"
+
+
+class MissingError(MismatchError):
+    """A parameter or field without a default has no value."""

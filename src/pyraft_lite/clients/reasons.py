@@ -1,0 +1,24 @@
+"""The reason codes that the services of a replicated class send with their errors."""
+
+from enum import StrEnum
+
+from grpc_lite import status
+
+
+class Reason(StrEnum):
+    """Why a call failed. The values never change, and a client treats an unknown one as ``OTHER``."""
+
+    OVERLOADED = status.OVERLOADED
+    """The gRPC server has too many calls in flight."""
+    NOT_ACCEPTED = "not-accepted"
+    """Raft rejected the call before it reached the log: for example, the node does not lead, or a disk is full."""
+    LACKS_PARAMETER = "lacks-parameter"
+    """A member lacks the method's last parameter, or the whole command."""
+    AWAITS_VERSION = "awaits-version"
+    """The call needs a cluster version that is not in effect yet. The client retries it until its timeout."""
+    OTHER = "other"
+    """The status code says all that is known."""
+
+
+NO_EFFECT = Reason.OVERLOADED, Reason.NOT_ACCEPTED
+"""The reasons that prove that an attempt will never run, whatever its status code (G3)."""

@@ -1,0 +1,18 @@
+"""The outcomes of a batch of commands, as clients up to 0.11 decode them."""
+
+from collections.abc import Sequence
+
+from grpc_lite.server.interface import CallContext
+from pyraft_lite.objects.messages import REPORT_EFFECTS, Failure, Outcome
+
+
+def knows_effects(context: CallContext | None) -> bool:
+    """Returns whether the caller decodes a whole ``Failure``. ``context`` is None for a client in this process."""
+    return context is None or any(name == REPORT_EFFECTS for name, _ in context.invocation_metadata() or ())
+
+
+def for_caller(outcomes: Sequence[Outcome], context: CallContext | None) -> Sequence[Outcome | tuple[int, str]]:
+    """Returns the outcomes in a form that the caller decodes."""
+    if not any(isinstance(each, Failure) for each in outcomes) or knows_effects(context):
+        return outcomes
+    return [(each.code, each.details) if isinstance(each, Failure) else each for each in outcomes]
