@@ -18,6 +18,7 @@ from tests.compat.ledger import Ledger, Payment
 RELEASE = sys.argv[1]
 HAS_TAGS, HAS_VERSION_2, HAS_VERSION_4 = (RELEASES.index(RELEASE) >= each for each in (1, 2, 3))
 HAS_CODEC_PACKAGES = HAS_FILLED = RELEASES.index(RELEASE) >= 4
+HAS_COMPAT = RELEASES.index(RELEASE) >= 5
 
 
 def load(name):
@@ -26,7 +27,7 @@ def load(name):
 
 machines = load("server.machine" if HAS_VERSION_4 else "object_machine" if HAS_VERSION_2 else "machine")
 messages = load("messages") if HAS_VERSION_2 else machines
-legacy = load("server.legacy") if HAS_VERSION_4 else messages
+legacy = load("compat.entries" if HAS_COMPAT else "server.legacy") if HAS_VERSION_4 else messages
 encode = msgspec.msgpack.encode
 
 FORMATS = ("legacy", "compatible", "exact") if HAS_VERSION_4 else ("legacy",)

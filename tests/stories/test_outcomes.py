@@ -14,7 +14,7 @@ from grpc_lite.client.channel import Channel
 from pyraft_lite import OutcomeUnknownError, Replicated, UpgradeNeededError, call_timeout, command, query
 from pyraft_lite.core.errors import DiskFullError, NotLeaderError
 from pyraft_lite.core.leader import Leader
-from pyraft_lite.objects.compat.legacy import to_announcement
+from pyraft_lite.objects.compat.entries import to_announcement
 from pyraft_lite.objects.messages import ClusterVersion, Command, Member
 from pyraft_lite.objects.server import serving
 from pyraft_lite.objects.server.service import ObjectService

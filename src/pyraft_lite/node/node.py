@@ -190,6 +190,7 @@ class Node:
         unrepeatable: Collection[str] = (),
         peers_only: Collection[str] = (),
         aliases: Collection[str] = (),
+        reason_for: Callable[[Exception], str] | None = None,
     ) -> None:
         """Registers a gRPC service of the application. Its health status is SERVING on the leader only.
 
@@ -213,10 +214,12 @@ class Node:
             peers_only: The names of methods that, with TLS, only other nodes may call. Their callers do not count
                 toward the client limit.
             aliases: Additional names under which ``add_to_server`` registers the service. All names share the limits.
+            reason_for: A function that returns an ASCII code for an error of a method. Clients find the code in
+                ``CallError.reason``. It replaces the trailing metadata of the call.
         """
         if attach := getattr(type(servicer), "_attach_to_node", None):  # The hook of deprecated/generators.py.
             attach(servicer, self._security, self._exit)
-        interceptor = Interceptor(self.raft, self._security, forward, unrepeatable)
+        interceptor = Interceptor(self.raft, self._security, forward, unrepeatable, reason_for)
         self._exit.push_async_callback(interceptor.close)
         peers = self._security.callers("RaftTransport")
         limits = {f"/{method}": ServiceLimits(calls, streams, peers, stays=True) for method in peers_only}

@@ -145,6 +145,8 @@ class Overrule(msgspec.Struct, array_like=True, frozen=True, tag=7):
 
 CheckEntry: TypeAlias = Check | Digests | Overrule
 
+LogEntry: TypeAlias = Command | SessionCommand | KeyedCommand | End | Member | CheckEntry
+
 
 class Watch(msgspec.Struct, array_like=True, frozen=True, forbid_unknown_fields=True):
     """A request for the results of a query, now and after each change.

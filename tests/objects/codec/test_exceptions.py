@@ -17,8 +17,8 @@ from fastapi import HTTPException
 from pyraft_lite import CommandError, Replicated, command
 from pyraft_lite.objects.codec.exceptions import unpack_exception
 from pyraft_lite.objects.messages import decode_response
+from pyraft_lite.objects.responses import EXACT
 from pyraft_lite.objects.server.machine import ObjectMachine
-from pyraft_lite.objects.server.running import encode_error
 from tests.objects.codec import http_errors
 from tests.objects.codec.calls.test_encoder import Payment
 from tests.objects.server.test_machine import Log
@@ -85,7 +85,7 @@ def test_an_exception_arrives_with_its_attributes(raised_by, error, names, was_c
 
 def test_a_group_and_a_frozen_exception_arrive():
     for error in (ExceptionGroup("both", [KeyError("a"), SoldOutError("b")]), FrozenError(HTTPStatus.GONE)):
-        response = encode_error(Stage, error, is_legacy=False)
+        response = EXACT.encode_error(Stage, error)
         assert repr(unpack_exception(Stage, decode_response(response))) == repr(error)
 
 

@@ -143,7 +143,7 @@ def queries_see_the_time_of_the_last_command(patch: pytest.MonkeyPatch) -> None:
 
     def query(machine: ObjectMachine, method, arguments, applied=0) -> bytes:
         machine.state.log = Log(max(machine._index, applied), machine.state.log.time)
-        return machine.runner.run(method, machine.state, method.decode_arguments(arguments), is_legacy=False)
+        return machine.runner.run(method, machine.state, method.decode_arguments(arguments))
 
     patch.setattr(ObjectMachine, "query", query)
 
@@ -160,7 +160,7 @@ def queries_see_the_clock_of_the_leader(patch: pytest.MonkeyPatch) -> None:
 
     def query(machine: ObjectMachine, method, arguments, applied=0) -> bytes:
         machine.state.log = Log(max(machine._index, applied), machine.time)
-        return machine.runner.run(method, machine.state, method.decode_arguments(arguments), is_legacy=False)
+        return machine.runner.run(method, machine.state, method.decode_arguments(arguments))
 
     patch.setattr(ObjectMachine, "query", query)
 

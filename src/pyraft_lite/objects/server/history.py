@@ -8,7 +8,7 @@ import msgspec
 
 from pyraft_lite.core.entry import NANOSECONDS, Entry, EntryType
 from pyraft_lite.objects.base import Base
-from pyraft_lite.objects.compat.legacy import add_tag
+from pyraft_lite.objects.compat.entries import add_tag
 from pyraft_lite.objects.messages import SESSION_TIMEOUT, SWITCHES, Command, End, KeyedCommand, Response
 from pyraft_lite.objects.server.idempotency import IdempotencyKeys
 from pyraft_lite.objects.server.machine import ObjectMachine

@@ -3,20 +3,18 @@
 import logging
 from asyncio import CancelledError
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, nullcontext, suppress
+from contextlib import asynccontextmanager, nullcontext
 from dis import opname
 from traceback import format_exception_only
 from typing import Any
 
-import msgspec
-
 from grpc_lite import system
 from grpc_lite.logs import LimitedLog
 from pyraft_lite.objects.base import Base
-from pyraft_lite.objects.codec.exceptions import describe, format_frames, pack_exception
+from pyraft_lite.objects.codec.exceptions import format_frames
 from pyraft_lite.objects.errors import CommandError
-from pyraft_lite.objects.messages import ExactResponse, Response
 from pyraft_lite.objects.methods import Method
+from pyraft_lite.objects.responses import EXACT, ResponseFormat, encode_brief_error
 from pyraft_lite.objects.server.host import Host
 from pyraft_lite.objects.server.impurity import is_application
 from pyraft_lite.objects.server.own_loops import is_loop_conflict, runs_own_loop, without_state_loop
@@ -33,8 +31,6 @@ SUSPENSION = 60
 _TOO_DEEP = "maximum recursion depth exceeded"
 
 logger = logging.getLogger("node")
-
-_encode = msgspec.msgpack.encode
 
 
 class Runner:
@@ -83,7 +79,15 @@ class Runner:
         with self._commands.watching(limit), self._queries.watching(limit):
             yield
 
-    def run(self, method: Method, state: Base, arguments: dict[str, Any], term: int = 0, *, is_legacy: bool) -> bytes:
+    def run(
+        self,
+        method: Method,
+        state: Base,
+        arguments: dict[str, Any],
+        term: int = 0,
+        *,
+        responses: ResponseFormat = EXACT,
+    ) -> bytes:
         """Runs a query, or a command of an entry of ``term``, and returns the encoded response."""
         watchdog = self._commands if method.is_command else self._queries
         began, finish = system.monotonic(), self.linter.begin(method, state)
@@ -98,13 +102,13 @@ class Runner:
             self._count(method, began, errors=1)
             if not isinstance(error, _RAISED):
                 raise
-            return self._fail(method, type(state), error, term, is_legacy=is_legacy)
+            return self._fail(method, type(state), error, term, responses)
         finish(None)
         self._count(method, began)
         try:
-            return method.encode_result(result, is_legacy=is_legacy)
+            return responses.encode_result(method, result)
         except CommandError as failure:
-            return encode_error(type(state), failure, is_legacy=True)
+            return encode_brief_error(type(state), failure)
 
     def run_here(self, method: Method, state: Base, arguments: dict[str, Any]) -> tuple[Any] | bytes:
         """Runs a query on its caller's thread. Returns a copy of the result, or the response with an exception."""
@@ -113,7 +117,7 @@ class Runner:
             result = self._queries.run(method.name, method.function, state, arguments)
         except (Exception, CallInterrupted) as error:  # Not SystemExit, which a signal handler may raise here.
             self._count(method, began, errors=1)
-            return self._fail(method, type(state), error, 0, is_legacy=False)
+            return self._fail(method, type(state), error, 0, EXACT)
         self._count(method, began)
         return (method.copy_result(type(state), result),)
 
@@ -141,7 +145,7 @@ class Runner:
         self._suspended_until[method.name] = system.monotonic() + SUSPENSION * self._limit
         logger.error("the timed command %s is suspended for %g s", method.name, SUSPENSION * self._limit)
 
-    def _fail(self, method: Method, kind: type, error: BaseException, term: int, *, is_legacy: bool) -> bytes:
+    def _fail(self, method: Method, kind: type, error: BaseException, term: int, responses: ResponseFormat) -> bytes:
         if isinstance(error, CallInterrupted):
             text = f"{method.name} was interrupted, since it used more CPU time than --max_command_time allows"
             logger.error("%s", text)
@@ -150,7 +154,7 @@ class Runner:
             if method.is_command:
                 self._on_interrupt(method.name)
                 text += "; a part of it may have taken effect"
-            return encode_error(kind, CommandError(text), is_legacy=True)
+            return encode_brief_error(kind, CommandError(text))
         if method.is_command and isinstance(error, MemoryError):
             raise error  # Other nodes may not run out of memory, so the states would differ.
         if type(error) is RecursionError and str(error).startswith((_TOO_DEEP, "Stack overflow")):
@@ -164,7 +168,7 @@ class Runner:
         if method.is_command and is_news and not _is_deliberate(error, method.function.__module__):
             text = escape_control("".join(format_exception_only(error)).strip()[:500])
             self._bugs.write(f"the command {method.name} raised {text}; its changes remain:\n{format_frames(error)}")
-        return encode_error(kind, error, method.function.__module__, is_legacy=is_legacy)
+        return responses.encode_error(kind, error, method.function.__module__)
 
 
 def _is_deliberate(error: BaseException, module: str) -> bool:
@@ -175,19 +179,3 @@ def _is_deliberate(error: BaseException, module: str) -> bool:
     if last is None or isinstance(error, AssertionError) or not is_application(last.tb_frame, module):
         return False
     return opname[last.tb_frame.f_code.co_code[last.tb_lasti]] == "RAISE_VARARGS"
-
-
-def encode_error(kind: type, error: BaseException, home: str = "", *, is_legacy: bool) -> bytes:
-    """Returns the response with an exception that a method of ``kind``, from the module ``home``, raised."""
-    name = type(error).__name__
-    try:
-        name, details = describe(kind, error)
-        _encode(details)
-    except Exception:  # For example a number of more than 64 bits.
-        details = ()
-    if is_legacy:
-        return _encode(Response(error=name, details=tuple(details)))
-    with suppress(Exception):  # Some classes, such as native ones, keep their text elsewhere.
-        details = details or [*filter(None, [str(error).encode(errors="replace").decode()])]
-    raised, trace = pack_exception(kind, error, home), format_frames(error)
-    return _encode(ExactResponse(error=name, details=tuple(details), raised=raised, trace=trace))

@@ -1,6 +1,7 @@
 """Runs a node of a replicated class."""
 
 import asyncio
+import errno
 import logging
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, closing
@@ -16,7 +17,7 @@ from pyraft_lite.core.errors import OtherNodeError, RaftError, StorageError
 from pyraft_lite.node.node import Node
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.base import Base
-from pyraft_lite.objects.compat.legacy import to_announcement
+from pyraft_lite.objects.compat.entries import to_announcement
 from pyraft_lite.objects.inheritance import service_names
 from pyraft_lite.objects.messages import CheckEntry, ClusterVersion, Member
 from pyraft_lite.objects.routes import Routes, unary
@@ -171,9 +172,14 @@ async def _with_way_out(options: NodeOptions) -> AsyncIterator[None]:
         step = "to continue as that node, correct --id; for a new node, use an empty directory"
         raise RaftError(f"{error}; {step}") from error
     except (ListenError, StorageError) as error:
-        if options.owns_process or "in use" not in str(error):  # The port, or the directory.
+        if options.owns_process or not _is_in_use(error):
             raise
         raise type(error)(f"{error}; {HOW_TO_SHARE}") from error
+
+
+def _is_in_use(error: Exception) -> bool:
+    """Returns whether a different node holds the port, or the lock on the directory."""
+    return isinstance(error.__cause__, OSError) and error.__cause__.errno in (errno.EADDRINUSE, errno.EWOULDBLOCK)
 
 
 async def _announce(routes: Routes, options: NodeOptions, member: Member, nodes: Sequence[str]) -> None:

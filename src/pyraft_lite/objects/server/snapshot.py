@@ -4,26 +4,24 @@ The elements are a head that tells the cluster version; the clock of the log; th
 idempotency keys and the class's name; and the parts of the state, which end with its marks from cluster version 4.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
 import msgspec
 
 from pyraft_lite.core.errors import StorageError
-from pyraft_lite.objects.codec.classes import Names, lineage_of
+from pyraft_lite.objects.codec.classes import Names
 from pyraft_lite.objects.codec.state.codec import StateCodec
 from pyraft_lite.objects.codec.state.decoder import Decoder
-from pyraft_lite.objects.compat import legacy
+from pyraft_lite.objects.compat import snapshots as legacy
 from pyraft_lite.objects.inheritance import service_names
 from pyraft_lite.objects.messages import ClusterVersion, Member
-from pyraft_lite.objects.methods import methods_of
 from pyraft_lite.objects.server.filled import UNSEEN, Filled, join_timers, split_timers
 from pyraft_lite.objects.server.idempotency import StoredKeys
 from pyraft_lite.objects.server.sessions import Session
 from pyraft_lite.runtime.fsm import Sink
 
-_HEADS = {ClusterVersion.EXACT_STATE: "(rules 2)", ClusterVersion.EXACT_CALLS: ["(cluster version 4)"]}
-"""Version 1 has the names of the fields there. So previous releases report a newer head as a field that they lack."""
+_HEAD = ["(cluster version 4)"]
 
 _encode = msgspec.msgpack.encode
 _decode = msgspec.msgpack.decode
@@ -65,13 +63,12 @@ class ObjectSnapshot:
         version, time, sessions, members, timers, keys, state, filled = contents
         timers = join_timers(timers, filled)
         self._unchecked = type(state) if version is ClusterVersion.FIRST else None
-        is_legacy = version < ClusterVersion.EXACT_CALLS
-        if version is ClusterVersion.FIRST:
-            head, *parts = legacy.encode_state(state)
+        if version is ClusterVersion.EXACT_CALLS:
+            head, *parts = _encode(_HEAD), *codec.encode(state, check, marks=True)
+            cluster = _encode(_Cluster(members, timers, keys, (type(state).__module__, type(state).__name__)))
         else:
-            head, *parts = _encode(_HEADS[version]), *codec.encode(state, check, marks=not is_legacy)
-        facts = _Cluster(members, timers, keys, (type(state).__module__, type(state).__name__))
-        cluster = legacy.encode_announcements(members, timers) if is_legacy else _encode(facts)
+            head, *parts = legacy.encode_state(version, state, codec, check)
+            cluster = legacy.encode_announcements(members, timers)
         self.parts = (head, _encode(time), _encode(sessions), cluster, *parts)
 
     def persist(self, sink: Sink) -> None:
@@ -108,15 +105,16 @@ def read_snapshot(snapshot: bytes, kind: type, codec: StateCodec) -> Contents:
     except msgspec.MsgspecError as error:
         text = "the snapshot is not of a replicated class: start the program that wrote it, or use a new directory"
         raise StorageError(text) from error
-    version = next((each for each in _HEADS if _HEADS[each] == _decode(head)), ClusterVersion.FIRST)
-    is_first, is_legacy = version is ClusterVersion.FIRST, version < ClusterVersion.EXACT_CALLS
-    found = _Cluster(*legacy.decode_announcements(cluster)) if is_legacy else _decode(cluster, type=_Cluster)
-    timers, filled = split_timers(found.timers)
-    if is_first:
-        state = legacy.decode_state(kind, _decode(head), parts[0])
+    defaults: Iterable[str]
+    if _decode(head) == _HEAD:
+        version, found = ClusterVersion.EXACT_CALLS, _decode(cluster, type=_Cluster)
+        state = codec.decode(parts, marks=True, writers=_writers(kind, found))
+        defaults = codec.filled
     else:
-        state = codec.decode(parts, marks=not is_legacy, writers=_writers(kind, found))
-        filled |= dict.fromkeys(codec.filled, UNSEEN)
+        version, members, timers, state, defaults = legacy.decode(kind, codec, head, cluster, parts)
+        found = _Cluster(members, timers)
+    timers, filled = split_timers(found.timers)
+    filled |= dict.fromkeys(defaults, UNSEEN)
     clients = _decode(sessions, type=dict[int, Session])
     return Contents(version, _decode(time), clients, found.members, timers, found.keys, state, filled)
 
@@ -127,7 +125,4 @@ def _writers(kind: type, cluster: _Cluster) -> list[type]:
         module, name = cluster.writer
         named = service_names(kind).get(name, [])
         return ([each for each in named if each.__module__ == module] or named)[:1]
-    # A legacy snapshot does not name its class. A base has not written it if the subclass has run a command of its own.
-    methods = methods_of(kind)
-    announced = {name for member in cluster.members.values() for name in member.commands} & methods.keys()
-    return [each for each in lineage_of(kind) if all(methods_of(each).get(x) is methods[x] for x in announced)]
+    return legacy.possible_writers(kind, cluster.members.values())

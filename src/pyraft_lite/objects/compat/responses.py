@@ -1,0 +1,23 @@
+"""The responses for clients up to 0.11, which decode a result by its annotation."""
+
+from typing import Any
+
+from pyraft_lite.objects.codec.calls.arguments import is_legacy
+from pyraft_lite.objects.methods import Method
+from pyraft_lite.objects.responses import EXACT, ResponseFormat, encode_brief_error
+
+
+class _LegacyFormat(ResponseFormat):
+    def encode_result(self, method: Method, result: Any) -> bytes:
+        return method.encode_result(result, is_legacy=True)
+
+    def encode_error(self, kind: type, error: BaseException, home: str = "") -> bytes:
+        return encode_brief_error(kind, error)
+
+
+_LEGACY = _LegacyFormat()
+
+
+def format_for(arguments: bytes) -> ResponseFormat:
+    """Returns the format that a caller decodes, which the format of its arguments shows."""
+    return _LEGACY if is_legacy(arguments) else EXACT

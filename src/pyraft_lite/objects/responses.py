@@ -1,0 +1,47 @@
+"""Encodes the outcome of a call for its caller."""
+
+from contextlib import suppress
+from typing import Any
+
+import msgspec
+
+from pyraft_lite.objects.codec.exceptions import describe, format_frames, pack_exception
+from pyraft_lite.objects.messages import ExactResponse, Response
+from pyraft_lite.objects.methods import Method
+
+_encode = msgspec.msgpack.encode
+
+
+class ResponseFormat:
+    """Encodes results and exceptions with their classes."""
+
+    def encode_result(self, method: Method, result: Any) -> bytes:
+        """Returns the response with a result, or raises CommandError if it would not arrive as it is."""
+        return method.encode_result(result, is_legacy=False)
+
+    def encode_error(self, kind: type, error: BaseException, home: str = "") -> bytes:
+        """Returns the response with an exception that a method of ``kind``, from the module ``home``, raised."""
+        brief = _summarize(kind, error)
+        details = brief.details
+        with suppress(Exception):  # Some classes do not keep their text in ``args``.
+            details = details or (*filter(None, [str(error).encode(errors="replace").decode()]),)
+        raised, trace = pack_exception(kind, error, home), format_frames(error)
+        return _encode(ExactResponse(error=brief.error, details=details, raised=raised, trace=trace))
+
+
+EXACT = ResponseFormat()
+
+
+def encode_brief_error(kind: type, error: BaseException) -> bytes:
+    """Returns the response with only the name and the arguments of an exception, which every client decodes."""
+    return _encode(_summarize(kind, error))
+
+
+def _summarize(kind: type, error: BaseException) -> Response:
+    name = type(error).__name__
+    try:
+        name, details = describe(kind, error)
+        _encode(details)
+    except Exception:  # For example a number of more than 64 bits.
+        details = ()
+    return Response(error=name, details=tuple(details))
