@@ -18,7 +18,6 @@ import re
 from collections import defaultdict, deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Sized
 from contextlib import closing
-from dataclasses import is_dataclass
 from enum import Enum
 from functools import partial
 from heapq import merge
@@ -31,14 +30,14 @@ from zoneinfo import ZoneInfo
 
 import msgspec
 
+from pyraft_lite.objects.codec.adapters.base import ClassInfo
 from pyraft_lite.objects.codec.classes import Names
 from pyraft_lite.objects.codec.records import (
-    HASH,
     attributes_of,
     fields_of,
     fixed_defaults,
     has_only_attributes,
-    is_model,
+    info_of,
     stored_fields,
 )
 from pyraft_lite.objects.codec.standard import LEAVES, SCALARS, STANDARD
@@ -180,10 +179,12 @@ class Encoder:
         if not has_only_attributes(value):
             return self._reduced
         self._names.add_factories(kind)
-        if issubclass(kind, msgspec.Struct):
-            return self._struct
-        has_extras = hasattr(kind, "__slots__") or hasattr(kind, "__class_getitem__") or HASH in attributes_of(value)
-        read: Callable[[Any], Any] = attributes_of if has_extras else vars  # The second is faster.
+        info = info_of(kind)
+        if not info.is_fillable:
+            return partial(self._unfillable, info)
+        caches_hash = info.hash_cache in info.attributes(value)
+        has_extras = hasattr(kind, "__slots__") or hasattr(kind, "__class_getitem__") or caches_hash
+        read: Callable[[Any], Any] = info.attributes if has_extras else vars  # The second is faster.
         if _is_mutable(kind):  # Else a set or dictionary needs the contents at once.
             self._contents[kind] = lambda value: self._shaped(kind, read(value))
         return lambda value: self._reference(value) or self._shaped(kind, read(value))
@@ -276,11 +277,12 @@ class Encoder:
             encoded.append(value if type(value) in _PLAIN else self._encode(value))  # noqa: PERF401
         return encoded
 
-    def _struct(self, value: msgspec.Struct) -> list[Any]:
+    def _unfillable(self, info: ClassInfo, value: object) -> list[Any]:
+        """Encodes a record that is constructed from its attributes, so they cannot refer to it."""
         if reference := self._reference(value):
             return reference
         self._unfinished.add(id(value))
-        encoded = self._shaped(type(value), attributes_of(value))
+        encoded = self._shaped(type(value), info.attributes(value))
         self._unfinished.remove(id(value))
         return encoded
 
@@ -362,7 +364,7 @@ class Encoder:
             if kind is root:
                 self._valued.update({*attributes} - {*names})
             else:
-                declared = getattr(kind, "_fields", ()) if issubclass(kind, tuple) else fields_of(kind)
+                declared = info_of(kind).fields
                 self._valued.update(f"{kind.__qualname__}.{name}" for name in declared if name not in names)
         return _pack(marks)
 
@@ -401,7 +403,7 @@ def _parts_of(value: Any) -> Any:
         return value.items() if kind is dict else value
     if kind in (set, frozenset):
         return in_order(value)
-    if is_model(kind) or has_only_attributes(value):
+    if info_of(kind).is_model or has_only_attributes(value):
         return attributes_of(value).items()
     return [tuple(each) if isinstance(each, Iterator) else each for each in value.__reduce_ex__(4)]
 
@@ -496,12 +498,19 @@ def _text_of(value: Any, levels: int = 3) -> str:
     parts: Iterable[Any]
     if isinstance(value, tuple | frozenset):
         parts = value
-    elif is_dataclass(value) or issubclass(kind, msgspec.Struct) or kind.__repr__ is object.__repr__:
+    elif _sorts_by_attributes(value):
         parts = attributes_of(value).values()
     else:
         return kind.__name__ if isinstance(value, _CONTAINERS) else repr(value)
     texts = [_text_of(each, levels - 1) for each in parts] if levels else []
     return f"{kind.__name__}{sorted(texts) if isinstance(value, frozenset) else texts}"
+
+
+def _sorts_by_attributes(value: object) -> bool:
+    """The choice is part of the format, including that for elements that are classes themselves."""
+    if isinstance(value, type):
+        return info_of(value).lists_fields and info_of(value).is_fillable
+    return info_of(type(value)).lists_fields or type(value).__repr__ is object.__repr__
 
 
 def _with_counts(values: Iterable[Any]) -> Iterator[tuple[int, Any]]:
