@@ -200,7 +200,9 @@ def test_a_type_without_a_json_form_is_described_as_unsupported(hint):
 
 
 @pytest.mark.parametrize(
-    ("hint", "value"), [(Any, {1: "a", "1": "b"}), (int, 10**5000), (str, "\0" * 10**6)], ids=range(3)
+    ("hint", "value"),
+    [(Any, {1: "a", "1": "b"}), (int, 10**5000), (str, "\0" * 10**6), (msgspec.Raw, msgspec.Raw(b"1"))],
+    ids=range(4),
 )
 def test_a_result_that_json_cannot_hold_says_that_the_method_ran(hint, value):
     raised = outcome_of(echo_of(hint), value).raised

@@ -3,11 +3,14 @@
 import copyreg
 import sys
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from dataclasses import MISSING, fields
+from enum import Enum
 from functools import cached_property
 from typing import Any
 
 from pyraft_lite.objects.codec.adapters.base import ClassInfo, Field, make_field
+from pyraft_lite.objects.codec.hints import hints_of
 
 _HASH = "_attrs_cached_hash"
 """With ``cache_hash``, attrs needs this attribute. It is None until the hash is computed."""
@@ -66,6 +69,37 @@ class AttrsInfo(ClassInfo):
         slots = {name: getattr(value, name) for name in self._data_slots if hasattr(value, name)}
         state = (vars(value) if type(value).__dictoffset__ else {}) | slots
         return state | {_HASH: None} if _HASH in state else state
+
+    def input_hints(self) -> dict[str, Any]:
+        annotated = hints_of(self.kind)
+        return self.hints() | {name: x.type for name, x in self._declared.items() if x.type and name not in annotated}
+
+    @cached_property
+    def _declared(self) -> dict[str, Any]:
+        return {each.name: each for each in self.kind.__attrs_attrs__}
+
+    def _initialize(self, target: Any, values: Mapping[str, Any]) -> None:
+        if pre_init := getattr(target, "__attrs_pre_init__", None):
+            pre_init()
+        super()._initialize(target, values)
+        for name, field in self._declared.items():
+            if field.validator is not None and hasattr(target, name):
+                field.validator(target, field, getattr(target, name))
+        if (code := getattr(self.kind.__hash__, "__code__", None)) and _HASH in code.co_names:
+            object.__setattr__(target, _HASH, None)
+
+    def _convert(self, target: Any, name: str, value: Any) -> Any:
+        field = self._declared.get(name)
+        if field is None or field.converter is None:
+            return value
+        convert, context = field.converter, []
+        if hasattr(convert, "takes_field"):  # attrs.Converter.
+            convert, context = convert.converter, [target] * convert.takes_self + [field] * convert.takes_field
+        # The value has the annotated type already, which a parser such as ``date.fromisoformat`` does not accept.
+        unfit = (TypeError, AttributeError, KeyError) if isinstance(value, Enum) else (TypeError, AttributeError)
+        with suppress(*unfit):
+            return convert(value, *context)
+        return value
 
     def fill(self, target: Any, attributes: Mapping[str, Any], unset: Collection[str] = ()) -> None:
         super().fill(target, attributes, unset)

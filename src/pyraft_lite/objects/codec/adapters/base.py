@@ -126,6 +126,10 @@ class ClassInfo:
         """Returns the annotations in which snapshots look for classes. Unlike ``hints``, it never rebuilds a model."""
         return [*hints_of(self.kind).values()] if self.lists_fields and self.fields else []
 
+    def input_hints(self) -> dict[str, Any]:
+        """Returns ``hints``, with the types that fields declare in other ways. Only JSON input is read by those."""
+        return self.hints()
+
     def private_hints(self) -> list[Any]:
         """Returns the annotations of the values in the internal attributes."""
         return []
@@ -194,6 +198,30 @@ class ClassInfo:
         kind: Any = self._kind()
         self.fill(new := kind.__new__(kind), attributes, unset)
         return new
+
+    def construct(self, values: Mapping[str, Any]) -> Any:
+        """Returns a new instance, with the defaults, conversions and checks of the generated constructor.
+
+        Unlike that constructor, this accepts a value for any field. A hand-written one may not take fields at all.
+        """
+        if not self.is_record:
+            return self.build(values)
+        if not self.is_fillable:
+            return self.kind(**values)
+        self._initialize(new := self.kind.__new__(self.kind), values)
+        if post_init := getattr(new, self.post_init_name, None):
+            post_init()
+        return new
+
+    def _initialize(self, target: Any, values: Mapping[str, Any]) -> None:
+        for name, field in self.fields.items():
+            if name in values:
+                object.__setattr__(target, name, self._convert(target, name, values[name]))
+            elif field.default is not None:
+                object.__setattr__(target, name, self._convert(target, name, field.default(target)))
+
+    def _convert(self, target: Any, name: str, value: Any) -> Any:
+        return value
 
     def fill(self, target: Any, attributes: Mapping[str, Any], unset: Collection[str] = ()) -> None:
         """Sets the attributes of an empty instance. Other fields get their defaults, except those in ``unset``."""

@@ -19,7 +19,7 @@ from pyraft_lite.objects.codec.hints import hints_of
 from pyraft_lite.objects.codec.records import changes_of, fields_of, is_model, is_record
 from pyraft_lite.objects.codec.standard import MAPPINGS, NAMES, SCALARS, SEQUENCES, TEXTS, unfrozen
 
-_CONCRETE: dict[Any, type] = {
+CONCRETE: dict[Any, type] = {
     **dict.fromkeys((abc.Collection, abc.Sequence, abc.MutableSequence), list),
     **dict.fromkeys((abc.Set, abc.MutableSet), set),
     **dict.fromkeys((abc.Mapping, abc.MutableMapping), dict),
@@ -34,7 +34,7 @@ _CONCRETE: dict[Any, type] = {
 _SIMILAR: dict[type, list[type]] = {list: [list, tuple, deque], set: [set, frozenset], dict: [*MAPPINGS]}
 """The classes that pydantic leaves in a field with an abstract annotation."""
 
-_WRAPPERS = (typing.Annotated, typing.Final, typing.Required, typing.NotRequired)
+WRAPPERS = (typing.Annotated, typing.Final, typing.Required, typing.NotRequired)
 
 
 class _Scope(typing.NamedTuple):
@@ -83,7 +83,7 @@ class Schema:
         origin, arguments = get_origin(hint) or hint, get_args(hint)
         if origin in (Any, object, typing.Final):
             return self._options(arguments[0], scope) if arguments else [Option(DATA if scope.is_in_model else ANY)]
-        if origin in _WRAPPERS or getattr(origin, "_name", "") == "ReadOnly":
+        if origin in WRAPPERS or getattr(origin, "_name", "") == "ReadOnly":
             return self._options(arguments[0], scope)
         if origin in (typing.Union, UnionType):
             scope = scope._replace(has_alternative=True)
@@ -103,8 +103,8 @@ class Schema:
             return self._options(
                 origin.__value__, scope._replace(variables={**scope.variables, **variables, origin: None})
             )
-        kind = unfrozen(_CONCRETE.get(origin, origin))
-        kinds = _SIMILAR.get(kind, [kind]) if scope.is_in_model and origin in _CONCRETE else [kind]
+        kind = unfrozen(CONCRETE.get(origin, origin))
+        kinds = _SIMILAR.get(kind, [kind]) if scope.is_in_model and origin in CONCRETE else [kind]
         items = [(*arguments, ...) if each is tuple and each is not kind else arguments for each in kinds]
         options = [
             x for pair in zip(kinds, items, strict=True) if isinstance(kind, type) for x in self._class(*pair, scope)

@@ -1,0 +1,249 @@
+"""A JSON call gives what the same Python call gives, and a rejection says what to write."""
+
+import json
+from collections import Counter, OrderedDict, defaultdict, deque
+from dataclasses import dataclass, field, make_dataclass
+from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
+from random import Random
+from typing import Annotated, Any, Generic, Literal, NamedTuple, NotRequired, TypedDict, TypeVar
+
+import attrs
+import msgspec
+import pydantic
+import pytest
+from jsonschema import Draft202012Validator
+
+from pyraft_lite.objects.codec.calls.json_scalars import EXAMPLES, write
+from pyraft_lite.objects.codec.calls.json_values import JsonType, parse
+from tests.objects.codec.calls.test_json_values import (
+    VALUES,
+    Colour,
+    Email,
+    Order,
+    Point,
+    Refund,
+    Sms,
+    Tree,
+    User,
+    echo_of,
+    outcome_of,
+    received,
+)
+from tests.support.sizes import size
+
+T = TypeVar("T")
+
+
+@attrs.frozen(cache_hash=True)
+class Contact:
+    email: str = attrs.field(converter=str.lower, validator=attrs.validators.matches_re("[a-z@]+"))
+    country: str = attrs.field(default="fr", converter=str.upper)
+
+
+@attrs.define
+class Visit:
+    day: date = attrs.field(converter=date.fromisoformat)
+    _guest: str = attrs.field(converter=str.title)
+    length: int = attrs.field(init=False)
+
+    def __attrs_post_init__(self):
+        self.length = len(self._guest)
+
+
+@attrs.define
+class Post:
+    tags: list[str] = attrs.field(converter=lambda text: text.split(","))
+
+
+@dataclass
+class Line:
+    count: int
+    total: int = field(init=False)
+
+    def __post_init__(self):
+        self.total = self.count * 2
+
+
+@dataclass
+class Price:
+    cents: int
+
+    def __init__(self, euros):
+        self.cents = euros * 100
+
+
+@dataclass
+class Box(Generic[T]):
+    item: T
+
+
+@dataclass
+class Crate(Box[list[T]], Generic[T]):
+    spare: T | None = None
+
+
+@attrs.define
+class Untyped:
+    count = attrs.field(type=int)
+
+
+class Bill(pydantic.BaseModel):
+    due: datetime | None = pydantic.Field(None, alias="dueAt")
+    amount: Decimal = Decimal(0)
+    number: int = 0
+
+
+class Case(NamedTuple):
+    """A value, its JSON as an argument, and its JSON as a result."""
+
+    hint: Any
+    value: Any
+    sent: Any
+    returned: Any
+
+
+LEAVES = [
+    Case(Contact, Contact("ADA@X"), {"email": "ADA@X"}, {"email": "ada@x", "country": "FR"}),
+    Case(
+        Visit,
+        Visit("2026-03-01", "ada"),
+        {"day": "2026-03-01", "_guest": "ada"},
+        {"day": "2026-03-01", "_guest": "Ada", "length": 3},
+    ),
+    Case(Line, Line(1), {"count": 1}, {"count": 1, "total": 2}),
+    Case(Line, Line(1), {"count": 1, "total": 2}, {"count": 1, "total": 2}),
+    Case(Post, Post("a,b"), {"tags": ["a", "b"]}, {"tags": ["a", "b"]}),
+    Case(Price, Price(2), {"cents": 200}, {"cents": 200}),
+    Case(Decimal, Decimal("12345678901234567.89"), Decimal("12345678901234567.89"), "12345678901234567.89"),
+]
+STANDARD = [
+    Case(hint, value, json.loads(text), json.loads(text))
+    for hint, text, value in VALUES
+    if hint not in (None, Any, object, Order, dict[int, User])
+]
+
+
+def wrap(case, random, name):
+    """Puts a case into a random container or record."""
+    hint, value = case.hint, case.value
+    plain = make_dataclass(name, [("_item", hint)])
+    private = attrs.define(type(name, (), {"__annotations__": {"_item": hint}}), slots=random.random() < 0.5)
+    renamed = msgspec.defstruct(name, [("an_item", hint)], rename="camel", tag="t")
+    array = msgspec.defstruct(name, [("item", hint)], array_like=True, tag=1)
+    named = NamedTuple(name, [("item", hint)])  # noqa: UP014
+    hint, value, to_json = random.choice(
+        [
+            (list[hint] | None, [value], lambda x: [x]),
+            (Annotated[list[hint], msgspec.Meta(min_length=2)] | str, [value, value], lambda x: [x, x]),
+            (tuple[int, hint], (1, value), lambda x: [1, x]),
+            (tuple[hint, ...], (value,), lambda x: [x]),
+            (deque[hint], deque([value]), lambda x: [x]),
+            (dict[int, hint], {1: value}, lambda x: {"1": x}),
+            (defaultdict[str, hint], defaultdict(None, a=value), lambda x: {"a": x}),
+            (OrderedDict[Colour, hint], OrderedDict({Colour.RED: value}), lambda x: {"red": x}),
+            (TypedDict(name, {"item": NotRequired[hint]}), {"item": value}, lambda x: {"item": x}),
+            (Box[hint], Box(value), lambda x: {"item": x}),
+            (plain, plain(value), lambda x: {"_item": x}),
+            (private, private(value), lambda x: {"_item": x}),
+            (renamed | Email, renamed(value), lambda x: {"type": "t", "anItem": x}),
+            (array, array(value), lambda x: [1, x]),
+            (named, named(value), lambda x: [x]),
+        ]
+    )
+    return Case(hint, value, to_json(case.sent), to_json(case.returned))
+
+
+def nest(case, random):
+    for level in range(random.randrange(4)):
+        case = wrap(case, random, f"Level{level}")
+    return case
+
+
+def fits(schema, data):
+    return Draft202012Validator(json.loads(schema)).is_valid(msgspec.to_builtins(data))
+
+
+def test_json_and_python_calls_send_the_same_bytes_and_match_the_schemas():
+    for seed in range(size(300, 10_000)):
+        random = Random(seed)
+        case = nest(random.choice(random.choice([LEAVES, STANDARD])), random)
+        method, arguments = echo_of(case.hint), {"value": case.sent}
+        assert method.description.unsupported == "", seed
+        assert method.encode_arguments(write(arguments).decode()) == method.method.encode_arguments(
+            (case.value,), {}
+        ), seed
+        assert json.loads(outcome_of(method, case.value).result) == case.returned, seed
+        assert fits(method.description.arguments_schema, arguments), seed
+        assert fits(method.description.result_schema, case.returned), seed
+
+
+@pytest.mark.parametrize(
+    ("hint", "sent", "reason"),
+    [
+        (datetime, 20260301, "20260301 would be a Unix time"),
+        (Colour, "RED", 'write one of "red", "12"'),
+        (Line, {}, "'count' is missing"),
+        (frozenset[Tree], [{"name": "a", "typo": 1}], "'typo' would be lost"),
+        (Annotated[list[Line], msgspec.Meta(max_length=0)], [{"count": 1}], "length <= 0"),
+        (Point, [1, 2, 3], r"write \[x, y\]"),
+        (tuple[int, int], [1], "an array of 2 items"),
+        (Email | Sms, {"to": "a"}, 'the tag is missing: write {"type": "(Email|Sms)"'),
+    ],
+)
+def test_call_and_schema_reject_an_invalid_value_at_any_depth(hint, sent, reason):
+    for seed in range(size(20, 500)):
+        case = nest(Case(hint, None, sent, None), Random(seed))
+        method = echo_of(case.hint)
+        with pytest.raises(ValueError, match=reason):
+            method.encode_arguments(json.dumps({"value": case.sent}))
+        assert not fits(method.description.arguments_schema, {"value": case.sent}), seed
+
+
+@pytest.mark.parametrize(
+    ("hint", "text", "reason"),
+    [
+        (dict[str, list[Box[timedelta]]], '{"a": [{"item": "90s"}]}', r"value\['a'\]\[0\].item: .*PT90S"),
+        (Counter[date], '{"1 March": 1}', "value: the key '1 March' is invalid: .*2026-03-01"),
+        (dict[datetime, int], '{"20260301": 1}', "would be a Unix time"),
+        (dict[int, int], '{"1": 1, "01": 2}', "'01' equals a previous key"),
+        (Literal["a", 1] | None, '"b"', 'one of "a", 1, or null'),
+        (Email | Sms, '{"type": "Fax"}', '"type": "Sms", "to"'),
+        (list[Contact], '[{"email": "1"}]', r"value\[0\]: .*must match"),
+        (list[Bill], '[{"dueAt": 20260301}]', "value.0.dueAt: 20260301 would be a Unix time"),
+        (Bill, '{"dueAt": "noon"}', "value.dueAt: .*2026-03-01T19:00:00Z"),
+        (Bill, '{"amount": 12345678901234567.89}', "value.amount: .* write it as a string"),
+    ],
+)
+def test_a_rejection_names_the_key_and_an_accepted_form(hint, text, reason):
+    with pytest.raises(ValueError, match=reason):
+        received(echo_of(hint), f'"value": {text}')
+
+
+@pytest.mark.parametrize("kind", [kind for kind, text in EXAMPLES.items() if "such as" in text])
+def test_the_example_in_a_rejection_is_accepted(kind):
+    method = echo_of(kind)
+    with pytest.raises(ValueError, match="such as") as raised:
+        received(method, '"value": {}')
+    assert isinstance(received(method, '"value":' + str(raised.value).rpartition("such as")[2]), kind)
+
+
+@pytest.mark.parametrize(
+    ("hint", "text", "value"),
+    [
+        (list[datetime], '[86400, "86400"]', [datetime(1970, 1, 2, tzinfo=UTC)] * 2),
+        (Bill, '{"number": 20260301, "amount": 0.1}', Bill(number=20260301, amount="0.1")),
+        (Counter[int], '{"08": 1}', Counter({8: 1})),
+        (Email, '{"to": "a"}', Email("a")),
+        (deque[Tree | Refund], "[]", deque()),
+        (Crate[date], '{"item": ["2026-03-01"], "spare": "2026-03-02"}', Crate([date(2026, 3, 1)], date(2026, 3, 2))),
+        (Untyped, '{"count": "1"}', Untyped(1)),
+    ],
+)
+def test_other_forms_of_a_value_are_accepted(hint, text, value):
+    assert JsonType(hint, "value").load(parse(text)) == value
+
+
+def test_a_result_has_a_default_that_only_its_class_holds():
+    kind = make_dataclass("Job", [("attempts", int, field(default=0, init=False))])
+    assert outcome_of(echo_of(kind), kind()).result == '{"attempts": 0}'
