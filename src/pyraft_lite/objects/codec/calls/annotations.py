@@ -8,12 +8,13 @@ from collections import Counter, abc, deque
 from collections.abc import Iterable, Mapping
 from enum import Enum, Flag
 from fractions import Fraction
-from functools import reduce
+from functools import cached_property, reduce
 from operator import or_
 from pathlib import Path, PosixPath, PurePath, PurePosixPath
 from types import UnionType
 from typing import Any, get_args, get_origin
 
+from pyraft_lite.objects.codec.calls.compiler import CompiledShape
 from pyraft_lite.objects.codec.calls.forms import ANY, DATA, OWN, Form, Layout, Option, Shape
 from pyraft_lite.objects.codec.hints import hints_of
 from pyraft_lite.objects.codec.records import changes_of, fields_of, is_model, is_record
@@ -68,6 +69,11 @@ class Schema:
         self._keys: dict[tuple[type, str], str] = {}
         self.shape.forms += [self._form(hint, _Scope()) for hint in hints]
         self.scalars = [form.scalars for form in self.shape.forms]
+
+    @cached_property
+    def compiled(self) -> CompiledShape:
+        """The columns, which only containers with several items need."""
+        return CompiledShape(self.shape, self.classes)
 
     def _form(self, hint: Any, scope: _Scope) -> Form:
         if isinstance(hint, typing.TypeVar) and (bound := scope.variables.get(hint)):

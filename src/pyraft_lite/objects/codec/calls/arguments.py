@@ -112,7 +112,7 @@ class Arguments:
         if not self.names and data == self._head:
             return {}
         if is_exact(data) or self._legacy is None or self._has_renames:
-            decoder = (CallDecoder if is_exact(data) else PlainDecoder)(self.schema.shape, self.schema.classes)
+            decoder = (CallDecoder if is_exact(data) else PlainDecoder)(self.schema)
             found = dict(zip(self.names, _unpack(decoder, data), strict=False))
             return found | {name: deepcopy(self._defaults[name]) for name in self.names[len(found) :]}
         try:
@@ -135,7 +135,7 @@ class Arguments:
         """Returns exact arguments with the defaults that would differ between nodes, such as those of ``uuid4``."""
         if not self.schema.classes:
             return data
-        decoder = CallDecoder(self.schema.shape, self.schema.classes)
+        decoder = CallDecoder(self.schema)
         values = _unpack(decoder, data)
         if not decoder.has_defaults:
             return data
@@ -158,7 +158,7 @@ class Arguments:
         if self._legacy is None:
             return None
         with suppress(Exception):  # Decoding runs the program's ``__post_init__``.
-            values = _unpack(CallDecoder(self.schema.shape, self.schema.classes), data)
+            values = _unpack(CallDecoder(self.schema), data)
             compatible = _to_compatible(values)
             encoder = CallEncoder(self.schema, details=False)
             if encoder.encode([*self.decode(compatible).values()][: len(values)]) == encoder.encode(values):

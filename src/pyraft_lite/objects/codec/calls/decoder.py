@@ -4,16 +4,19 @@ It constructs only classes that the annotations name, and runs none of their val
 """
 
 from collections import defaultdict, deque
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 from contextlib import suppress
 from copy import deepcopy
 from dataclasses import is_dataclass
+from functools import partial
 from itertools import cycle
 from typing import Any
 
 import msgspec
 from msgspec.msgpack import Ext
 
+from pyraft_lite.objects.codec.calls import compiler
+from pyraft_lite.objects.codec.calls.annotations import Schema
 from pyraft_lite.objects.codec.calls.conversions import convert
 from pyraft_lite.objects.codec.calls.forms import (
     MAX_DEPTH,
@@ -34,7 +37,7 @@ class CallDecoder:
     """Checks values against a shape, and constructs them.
 
     Args:
-        classes: Those of the shape's layouts. Without them, it only checks whether a member could decode the values.
+        schema: With a member's shape in its place, it only checks whether that member could decode the values.
         is_result: Ignore new fields and names of classes, since clients are upgraded after the nodes.
 
     Attributes:
@@ -42,10 +45,11 @@ class CallDecoder:
     """
 
     has_defaults = False
+    _has_tags = True
 
-    def __init__(self, shape: Shape, classes: Mapping[str, Any] | None = None, *, is_result: bool = False) -> None:
-        self._shape = shape
-        self._classes = classes
+    def __init__(self, schema: Schema | Shape, *, is_result: bool = False) -> None:
+        self._schema = schema
+        self._shape, self._classes = (schema.shape, schema.classes) if isinstance(schema, Schema) else (schema, None)
         self._is_result = is_result
 
     def decode(self, data: bytes) -> list[Any]:
@@ -88,7 +92,7 @@ class CallDecoder:
             raise MismatchError(f"expected {form}, got {name.removeprefix(OWN):.100}")
         if self._is_result and len(options) > 1:  # Prefers an option that has all of the keys.
             with suppress(MismatchError):
-                return CallDecoder(self._shape, self._classes)._unpack(form, packed, depth)
+                return CallDecoder(self._schema)._unpack(form, packed, depth)
         parts = packed[1:] if is_tagged else packed
         for option in options[:-1]:
             with suppress(MismatchError):
@@ -117,6 +121,12 @@ class CallDecoder:
         step = len(option.items)
         if all(form.scalars.issuperset(map(type, parts[at::step])) for at, form in enumerate(option.items)):
             return parts
+        if len(parts) >= compiler.FEWEST * step and self._has_tags and isinstance(self._schema, Schema):
+            unpack = partial(self._schema.compiled.unpack, option.items, parts, depth)
+            return compiler.convert_or_walk(unpack, partial(self._walk_items, option, parts, depth))
+        return self._walk_items(option, parts, depth)
+
+    def _walk_items(self, option: Option, parts: list[Any], depth: int) -> list[Any]:
         items: list[Any] = []
         try:
             for form, each in zip(cycle(option.items), parts):
@@ -189,6 +199,8 @@ class PlainDecoder(CallDecoder):
 
     The first option of a union that fits is taken. As with msgspec, ``__post_init__`` runs.
     """
+
+    _has_tags = False
 
     def _unpack(self, form: Form, packed: Any, depth: int) -> Any:
         if form.is_open:

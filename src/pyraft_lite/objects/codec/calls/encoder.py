@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from datetime import UTC
 from enum import Enum, Flag
+from functools import partial
 from itertools import chain, repeat
 from operator import contains
 from typing import Any, cast
@@ -18,7 +19,9 @@ from typing import Any, cast
 import msgspec
 from msgspec.msgpack import Ext
 
+from pyraft_lite.objects.codec.calls import compiler
 from pyraft_lite.objects.codec.calls.annotations import Schema
+from pyraft_lite.objects.codec.calls.columns import Column
 from pyraft_lite.objects.codec.calls.conversions import convert, reject_key, to_base, to_portable
 from pyraft_lite.objects.codec.calls.forms import ANY, MAX_DEPTH, OPEN, Form, Layout, MismatchError, Option
 from pyraft_lite.objects.codec.calls.large import MANY, without_collections
@@ -37,6 +40,7 @@ from pyraft_lite.objects.codec.state.encoder import are_scalars, can_pack, in_or
 
 _encode = msgspec.msgpack.Encoder().encode
 _CONTAINERS = list, tuple, dict, set, frozenset, deque
+_PLAIN = frozenset((*SCALARS, list, dict))
 
 
 class PostInitNeededError(MismatchError):
@@ -194,11 +198,24 @@ class CallEncoder:
         return packed
 
     def _column(self, form: Form, values: Any, steps: Iterable[Any], depth: int, *, are_keys: bool) -> list[Any]:
-        if not self._is_careful and form.scalars.issuperset(map(type, values)):
+        if self._need_no_packing(form, values):
             return [*values]
         if are_keys and ANY in form.by_name and self._may_convert:
             return [self._any(each, depth, is_key=True) for each in values]
+        may_compile = len(values) >= compiler.FEWEST and self._details and self._attributes and not self._is_careful
+        if may_compile and (column := self._schema.compiled.find(form, depth)):
+            walk = partial(self._all, repeat(form), values, steps, depth)
+            return compiler.convert_or_walk(partial(self._pack_column, column, values), walk)
         return self._all(repeat(form), values, steps, depth)
+
+    def _pack_column(self, column: Column, values: Iterable[Any]) -> list[Any]:
+        seen: set[type] = set()
+        packed = column.pack(values, seen)
+        self.is_plain &= seen <= _PLAIN
+        return packed
+
+    def _need_no_packing(self, form: Form, values: Iterable[Any]) -> bool:
+        return not self._is_careful and form.scalars.issuperset(map(type, values))
 
     def _sequence(self, kind: Any, option: Option, value: Any, depth: int) -> list[Any]:
         values = in_order(value) if isinstance(value, set | frozenset) else value  # The same on all nodes.
@@ -226,6 +243,8 @@ class CallEncoder:
             return dict(
                 zip(value, self._all(map(layout.fields.__getitem__, value), value.values(), value, depth), strict=True)
             )
+        if kind is type(value) is dict and all(map(self._need_no_packing, option.items, (value, value.values()))):
+            return value
         keys = self._column(option.items[0], value.keys(), value, depth, are_keys=True)
         pairs = zip(keys, self._column(option.items[1], value.values(), value, depth, are_keys=False), strict=True)
         if kind is dict and are_scalars(map(type, keys)):
