@@ -1,6 +1,7 @@
 """Columns give the same bytes, values and rejections as the walkers."""
 
 import dataclasses
+import re
 import sys
 from collections import deque
 from dataclasses import dataclass, field
@@ -127,7 +128,8 @@ def on_both_paths(convert, *arguments):
                 outcomes.append(convert(*arguments))
             except Exception as error:
                 outcomes.append((None, repr(error), vars(error)))
-    assert outcomes[0] == outcomes[1], arguments
+    by_columns, by_walker = (re.sub(r" at 0x\w*", "", repr(each)) for each in outcomes)
+    assert by_columns == by_walker, arguments
     return outcomes[0]
 
 

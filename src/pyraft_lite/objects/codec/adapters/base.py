@@ -1,10 +1,12 @@
 """The description of a class, which the adapters specialize."""
 
 import logging
+from collections import deque
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import MISSING
 from functools import cached_property
+from itertools import repeat
 from typing import Any, NamedTuple
 from weakref import ref
 
@@ -222,6 +224,22 @@ class ClassInfo:
 
     def _convert(self, target: Any, name: str, value: Any) -> Any:
         return value
+
+    def build_all(self, columns: Mapping[str, list[Any]]) -> list[Any]:
+        """The same as ``build`` for many instances, given a column for each field and for ``given_slot``."""
+        if not self.is_fillable:
+            return self._build_each(columns)
+        # Python sizes instances by the first ones of their class, so one must be complete before the others exist.
+        first = self.build({name: column[0] for name, column in columns.items()})
+        kind, count = self.kind, max(map(len, columns.values()))
+        others = [*map(kind.__new__, [kind] * (count - 1))]
+        assign = setattr if kind.__setattr__ is object.__setattr__ else object.__setattr__  # The first is faster.
+        for name in (*self.fields, *self.internals):
+            deque(map(assign, others, repeat(name), columns[name][1:] if name in columns else repeat(None)), maxlen=0)
+        return [first, *others]
+
+    def _build_each(self, columns: Mapping[str, list[Any]]) -> list[Any]:
+        return [self.build(dict(zip(columns, row, strict=True))) for row in zip(*columns.values(), strict=True)]
 
     def fill(self, target: Any, attributes: Mapping[str, Any], unset: Collection[str] = ()) -> None:
         """Sets the attributes of an empty instance. Other fields get their defaults, except those in ``unset``."""

@@ -67,6 +67,12 @@ class ModelInfo(ClassInfo):
         _, extra, private = (attributes.pop(name, None) or {} for name in self.internals)
         return attributes | extra | private
 
+    def build_all(self, columns: Mapping[str, list[Any]]) -> list[Any]:
+        kind = self.kind
+        if kind.__private_attributes__ or kind.__pydantic_root_model__ or kind.model_config.get("extra") == "allow":
+            return self._build_each(columns)
+        return super().build_all(columns)
+
     def fill(self, target: Any, attributes: Mapping[str, Any], unset: Collection[str] = ()) -> None:
         super().fill(target, attributes, unset)
         kind = type(target)

@@ -1,7 +1,5 @@
 """Turns the annotations of a method into forms."""
 
-import dataclasses
-import inspect
 import sys
 import typing
 from collections import Counter, abc, deque
@@ -14,10 +12,10 @@ from pathlib import Path, PosixPath, PurePath, PurePosixPath
 from types import UnionType
 from typing import Any, get_args, get_origin
 
+from pyraft_lite.objects.codec.adapters import model
 from pyraft_lite.objects.codec.calls.compiler import CompiledShape
 from pyraft_lite.objects.codec.calls.forms import ANY, DATA, OWN, Form, Layout, Option, Shape
-from pyraft_lite.objects.codec.hints import hints_of
-from pyraft_lite.objects.codec.records import changes_of, fields_of, is_model, is_record
+from pyraft_lite.objects.codec.records import info_of
 from pyraft_lite.objects.codec.standard import MAPPINGS, NAMES, SCALARS, SEQUENCES, TEXTS, unfrozen
 
 CONCRETE: dict[Any, type] = {
@@ -33,7 +31,7 @@ CONCRETE: dict[Any, type] = {
 """The classes of the values for some annotations."""
 
 _SIMILAR: dict[type, list[type]] = {list: [list, tuple, deque], set: [set, frozenset], dict: [*MAPPINGS]}
-"""The classes that pydantic leaves in a field with an abstract annotation."""
+"""The classes that a model's validator leaves in a field with an abstract annotation."""
 
 WRAPPERS = (typing.Annotated, typing.Final, typing.Required, typing.NotRequired)
 
@@ -43,7 +41,7 @@ class _Scope(typing.NamedTuple):
 
     Attributes:
         variables: The values of type variables. Type aliases that enclose the annotation have None.
-        is_in_model: It is a field of pydantic, for which there are no conversions of 0.11 to keep.
+        is_in_model: It is a field of a model, for which there are no conversions of 0.11 to keep.
         has_alternative: A union allows other values in its place.
     """
 
@@ -119,7 +117,7 @@ class Schema:
             return [Option("tuple", is_fixed=True)]
         if not options:
             name = getattr(kind, "__qualname__", repr(kind))
-            problem = f"{name} cannot be sent: use a dataclass, a pydantic model or a standard type"
+            problem = f"{name} cannot be sent: use a dataclass, {model.MODEL} or a standard type"
             self.problems[problem] = self.problems.get(problem, False) or not scope.has_alternative
         return options
 
@@ -141,7 +139,7 @@ class Schema:
             return [Option(NAMES[kind], tuple(self._form(each, scope) for each in hints))]
         if issubclass(kind, dict) and hasattr(kind, "__total__"):
             return [Option("dict", layout=self._register(kind, arguments, scope))]
-        if is_record(kind) or issubclass(kind, Enum) or hasattr(kind, "_make") or _is_wrapper(kind):
+        if info_of(kind).is_record or issubclass(kind, Enum) or hasattr(kind, "_make") or _is_wrapper(kind):
             key = self._register(kind, arguments, scope)
             module = vars(sys.modules.get(kind.__module__, sys))
             names = dict.fromkeys([kind.__name__, *(name for name, each in [*module.items()] if each is kind)])
@@ -149,7 +147,7 @@ class Schema:
             if issubclass(kind, Enum) and scope.is_in_model:  # For ``use_enum_values``.
                 options += [self._literal(each.value, scope) for each in kind if type(each.value) in SCALARS]
             return options
-        if hasattr(kind, "__get_pydantic_core_schema__"):  # Such as EmailStr, whose values have a different class.
+        if model.has_validator(kind):
             return [Option(DATA)]
         return [
             x
@@ -169,7 +167,7 @@ class Schema:
             self.names[kind] = name = OWN + kind.__name__
             self._keys[identity] = key = f"{name} {len(self.classes)}" if name in self.classes else name
             self.classes[key] = kind
-            inside = _Scope(variables, is_model(kind), scope.has_alternative)
+            inside = _Scope(variables, info_of(kind).is_model, scope.has_alternative)
             for base in (x for each in kind.__mro__ for x in vars(each).get("__orig_bases__", ())):
                 variables |= self._bind(getattr(get_origin(base), "__parameters__", ()), get_args(base), inside)
             self.shape.layouts[key] = self._layout(kind, inside)
@@ -180,51 +178,29 @@ class Schema:
             bits = reduce(or_, (each.value for each in kind.__members__.values()), 0) if issubclass(kind, Flag) else 0
             return Layout(members=[*kind.__members__], bits=bits)
         if _is_wrapper(kind):
-            return Layout(is_text=not hasattr(kind, "get_secret_value") and kind.__name__ != "NameEmail")
-        hints = _field_hints(kind)
-        fields, optional = fields_of(kind), scope._replace(has_alternative=True)
+            return Layout(is_text=model.is_text(kind))
+        hints = info_of(kind).hints()
+        info = info_of(kind)  # Evaluating the annotations may have completed the class.
+        fields, optional = info.fields if info.is_record else {}, scope._replace(has_alternative=True)
         with_default = {name for name, field in fields.items() if field.default is not None}
         forms = {name: self._form(hint, optional if name in with_default else scope) for name, hint in hints.items()}
-        for each in (
-            kind.__mro__[: kind.__mro__.index(sys.modules["pydantic.main"].BaseModel)] if is_model(kind) else ()
-        ):
-            for name, hint in inspect.get_annotations(each).items():  # Registers the classes of its other attributes.
-                if name in (*kind.__private_attributes__, "__pydantic_extra__"):
-                    self._form(hint, optional)
+        for hint in info.private_hints():  # Registers the classes of its other attributes.
+            self._form(hint, optional)
         if issubclass(kind, dict) and hasattr(kind, "__total__"):
             return Layout(forms, [name for name, hint in hints.items() if _is_required(kind, name, hint)])
         if issubclass(kind, tuple):
-            return Layout(forms, [name for name in forms if name not in kind._field_defaults])
+            return Layout(forms, [name for name, field in info.fields.items() if field.default is None])
         for name, field in fields.items():
-            if scope.is_in_model and type(field.constant) in SCALARS:  # pydantic does not validate ``id: int = None``.
+            if scope.is_in_model and type(field.constant) in SCALARS:  # A model does not validate ``id: int = None``.
                 forms[name] = Form((*forms[name].options, self._literal(field.constant, scope)))
                 forms[name].hint = hints[name]
-        renamed, removed = changes_of(kind)
-        late = (
-            [each.name for each in dataclasses.fields(kind) if not each.init] if dataclasses.is_dataclass(kind) else []
-        )
-        return Layout(forms, [name for name in fields if name not in with_default], renamed, sorted(removed), late)
-
-
-def _field_hints(kind: Any) -> dict[str, Any]:
-    """Returns the annotations of the fields of a class."""
-    if is_model(kind):
-        kind.model_rebuild(raise_errors=False)  # Resolves the names of classes that are defined below it.
-        return {name: info.annotation for name, info in kind.model_fields.items()}
-    hints = hints_of(kind, include_extras=True)
-    names = fields_of(kind) if is_record(kind) else getattr(kind, "_fields", hints)
-    return {name: hints.get(name, Any) for name in names}
+        renamed, removed = info.changes
+        return Layout(forms, [name for name in fields if name not in with_default], renamed, sorted(removed), info.late)
 
 
 def _is_wrapper(kind: type) -> bool:
-    """Returns whether a class is one of pydantic's secrets, or travels as its text, as pydantic's URLs do."""
-    is_pydantic = any(each.__module__.startswith(("pydantic.", "pydantic_core.")) for each in kind.__mro__)
-    marks = (
-        hasattr(kind, "get_secret_value")
-        or hasattr(kind, "unicode_string")
-        or kind.__name__ in ("ByteSize", "Color", "NameEmail")
-    )
-    return not is_record(kind) and ((is_pydantic and marks) or issubclass(kind, (*TEXTS, Fraction, PurePath)))
+    """Returns whether a class is a secret, or travels as its text, as a URL does."""
+    return not info_of(kind).is_record and (model.is_wrapper(kind) or issubclass(kind, (*TEXTS, Fraction, PurePath)))
 
 
 def _is_required(kind: Any, name: str, hint: Any) -> bool:

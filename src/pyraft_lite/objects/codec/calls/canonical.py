@@ -9,10 +9,10 @@ from typing import Any
 
 from msgspec.msgpack import encode
 
+from pyraft_lite.objects.codec.adapters.base import ClassInfo
 from pyraft_lite.objects.codec.calls.annotations import Schema
 from pyraft_lite.objects.codec.calls.encoder import CallEncoder
 from pyraft_lite.objects.codec.calls.forms import OPEN, Layout, Option
-from pyraft_lite.objects.codec.records import MODEL_SLOTS, attributes_of, fields_of
 
 
 def encode_canonical(schema: Schema, values: list[Any], defaults: list[Any], *, attributes: bool) -> bytes:
@@ -43,11 +43,16 @@ class _CanonicalEncoder(CallEncoder):
         pairs = packed.items() if isinstance(packed, dict) else zip(packed[2::2], packed[3::2], strict=True)
         return {"": [*pairs] if kind is OrderedDict else sorted(pairs, key=lambda pair: encode(pair[0]))}
 
-    def _record(self, layout: Layout, value: Any, depth: int) -> list[Any]:
-        parts: list[Any] = [*super()._record(layout, value, depth), {}, {}, {}]  # Empty ones at the end are omitted.
+    def _record(self, info: ClassInfo, layout: Layout, value: Any, depth: int) -> list[Any]:
+        parts: list[Any] = [
+            *super()._record(info, layout, value, depth),
+            {},
+            {},
+            {},
+        ]  # It omits empty last parts.
         given, _, others = parts[:3]
-        attributes = attributes_of(value)
-        for name, field in fields_of(type(value)).items():
+        attributes = info.attributes(value)
+        for name, field in info.fields.items() if info.is_record else ():
             if name in given and _is_default(attributes[name], field.constant):  # A model has set it explicitly.
                 del given[name]
-        return sorted(pair for pair in (given | others).items() if pair[0] != MODEL_SLOTS[0])
+        return sorted(pair for pair in (given | others).items() if pair[0] != info.given_slot)

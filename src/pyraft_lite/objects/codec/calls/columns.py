@@ -69,7 +69,7 @@ class Column:
 
     def add(self, kind: type, tag: Ext, converter: Converter) -> None:
         """Registers the converter for a class. The classes of MessagePack travel without their tags."""
-        self._by_class[kind] = self._by_tag[kind if kind in (*SCALARS, list, dict) else tag.data] = converter
+        self._by_class[kind] = self._by_tag[kind if kind in (*SCALARS, list, dict) else bytes(tag.data)] = converter
         self.height = max(self.height, converter.height)
 
     def pack(self, values: Iterable[Any], seen: set[type]) -> list[Any]:
@@ -157,7 +157,7 @@ class Members:
     height = 1
 
     def __init__(self, kind: Any, tag: Ext, names: Iterable[str]) -> None:
-        self._members = {name: kind[name] for name in names if kind[name].name == name}
+        self._members = {name: kind[name] for name in names if name in kind.__members__ and kind[name].name == name}
         self._packed = {id(each): [tag, name] for name, each in self._members.items()}  # Their hash is slow.
 
     def pack(self, values: list[Any], seen: set[type]) -> Iterable[Any]:
@@ -166,9 +166,9 @@ class Members:
         return packed
 
     def unpack(self, packed: list[Any]) -> Iterable[Any]:
-        names = [each[1] if len(each) == 2 else None for each in packed]
+        names: list[Any] = [each[1] if len(each) == 2 else None for each in packed]
         require(are_all(str, names) and self._members.keys() >= {*names})
-        return map(self._members.get, names)  # type: ignore[arg-type]
+        return map(self._members.get, names)
 
 
 class Sequences:

@@ -58,7 +58,7 @@ class CompiledShape:
             return columns.Literals(allowed) if allowed else None
         option, *alternatives = options
         items = [*map(self._column, option.items)]
-        if alternatives:
+        if alternatives or (option.only and not option.layout):
             return None
         if option.layout:
             return self._own(kind, tag, option) if option.name == OWN + kind.__name__ else None

@@ -6,8 +6,6 @@ It constructs only classes that the annotations name, and runs none of their val
 from collections import defaultdict, deque
 from collections.abc import Collection
 from contextlib import suppress
-from copy import deepcopy
-from dataclasses import is_dataclass
 from functools import partial
 from itertools import cycle
 from typing import Any
@@ -15,6 +13,7 @@ from typing import Any
 import msgspec
 from msgspec.msgpack import Ext
 
+from pyraft_lite.objects.codec.adapters.model import ModelInfo
 from pyraft_lite.objects.codec.calls import compiler
 from pyraft_lite.objects.codec.calls.annotations import Schema
 from pyraft_lite.objects.codec.calls.conversions import convert
@@ -29,7 +28,7 @@ from pyraft_lite.objects.codec.calls.forms import (
     Option,
     Shape,
 )
-from pyraft_lite.objects.codec.records import MODEL_SLOTS, fill, is_model, post_init_of
+from pyraft_lite.objects.codec.records import info_of, post_init_of
 from pyraft_lite.objects.codec.standard import CLASSES, FACTORIES, LEAVES, MAPPINGS, NAMES, SEQUENCES
 
 
@@ -49,7 +48,8 @@ class CallDecoder:
 
     def __init__(self, schema: Schema | Shape, *, is_result: bool = False) -> None:
         self._schema = schema
-        self._shape, self._classes = (schema.shape, schema.classes) if isinstance(schema, Schema) else (schema, None)
+        self._shape = schema.shape if isinstance(schema, Schema) else schema
+        self._classes = schema.classes if isinstance(schema, Schema) else None
         self._is_result = is_result
 
     def decode(self, data: bytes) -> list[Any]:
@@ -163,7 +163,7 @@ class CallDecoder:
         unset = parts[3] if parts[3:] else ()
         attributes = self._attributes(layout, depth, *parts[:3], unset=unset)
         self.has_defaults |= len(attributes.keys() & layout.fields.keys()) + len(unset) < len(layout.fields)
-        return _build(kind, layout, attributes, unset) if kind else object()
+        return info_of(kind).build(attributes, unset) if kind else object()
 
     def _attributes(
         self, layout: Layout, depth: int, *parts: dict[str, Any], unset: Collection[str] = ()
@@ -177,7 +177,7 @@ class CallDecoder:
             if form is None and (sent not in others or sent in layout.removed):
                 unknown += [sent] if sent in given and sent not in layout.removed else []
                 continue
-            if form is None and name.startswith("__") and name not in MODEL_SLOTS:
+            if form is None and name.startswith("__") and name not in ModelInfo.internals:
                 raise ValueError(f"{name:.100} cannot be set")
             try:
                 attributes[name] = self._unpack(form or OPEN, each, depth)
@@ -216,10 +216,10 @@ class PlainDecoder(CallDecoder):
             return kind(self._items(option, packed, depth))
         if kind in MAPPINGS and type(packed) is dict:
             return self._mapping(kind, option, packed, depth)
-        if type(packed) is dict and (is_dataclass(kind) or hasattr(kind, "__attrs_attrs__") or is_model(kind)):
+        if type(packed) is dict and (info := info_of(kind)).is_record and info.is_fillable:
             layout = self._shape.layouts[option.layout]
             parts = ({}, packed) if is_only else (packed,)  # Unknown keys were ignored, but here they tell the class.
-            new = _build(kind, layout, self._attributes(layout, depth, *parts, unset=layout.late), ())
+            new = info.build(self._attributes(layout, depth, *parts, unset=layout.late))
             if complete := post_init_of(kind):
                 complete(new)
             return new
@@ -227,16 +227,3 @@ class PlainDecoder(CallDecoder):
         if option.only is not None and (value.name if option.layout else value) not in option.only:
             raise MismatchError(f"{value!r:.100} is unknown")
         return value
-
-
-def _build(kind: Any, layout: Layout, attributes: dict[str, Any], unset: Collection[str]) -> Any:
-    if issubclass(kind, tuple):
-        return tuple.__new__(kind, map((kind._field_defaults | attributes).__getitem__, layout.fields))
-    if not issubclass(kind, msgspec.Struct):
-        fill(new := kind.__new__(kind), attributes, unset)
-        return new
-    fields = {name: each for name, each in attributes.items() if name in layout.fields}
-    new = kind(**(deepcopy(fields) if post_init_of(kind) else fields))  # It runs that method, which may change them.
-    for name, each in attributes.items():
-        (msgspec.structs.force_setattr if name in fields else setattr)(new, name, each)
-    return new

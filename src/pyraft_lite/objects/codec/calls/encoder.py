@@ -19,22 +19,14 @@ from typing import Any, cast
 import msgspec
 from msgspec.msgpack import Ext
 
+from pyraft_lite.objects.codec.adapters.base import ClassInfo
 from pyraft_lite.objects.codec.calls import compiler
 from pyraft_lite.objects.codec.calls.annotations import Schema
 from pyraft_lite.objects.codec.calls.columns import Column
 from pyraft_lite.objects.codec.calls.conversions import convert, reject_key, to_base, to_portable
 from pyraft_lite.objects.codec.calls.forms import ANY, MAX_DEPTH, OPEN, Form, Layout, MismatchError, Option
 from pyraft_lite.objects.codec.calls.large import MANY, without_collections
-from pyraft_lite.objects.codec.records import (
-    MODEL_SLOTS,
-    attributes_of,
-    fields_of,
-    generic_of,
-    is_cache,
-    is_model,
-    post_init_name,
-    post_init_of,
-)
+from pyraft_lite.objects.codec.records import info_of, is_cache, post_init_of
 from pyraft_lite.objects.codec.standard import CLASSES, FACTORIES, LEAVES, MAPPINGS, NAMES, SCALARS, SEQUENCES
 from pyraft_lite.objects.codec.state.encoder import are_scalars, can_pack, in_order
 
@@ -48,7 +40,7 @@ class PostInitNeededError(MismatchError):
 
     def __init__(self, kind: type, reason: str) -> None:
         super().__init__(reason)
-        self._method = post_init_name(kind)
+        self._method = info_of(kind).post_init_name
 
     def warning(self, names: list[str]) -> str:
         return f"only the fields are sent, and {self._method} runs again, because of {self.describe(names)}"
@@ -170,10 +162,10 @@ class CallEncoder:
             raise MismatchError(f"{value!r:.100} cannot be rebuilt from its name or text: send a plain value")
         if layout.is_text:
             return self._tagged(option.name, [str(value)])
-        allowed = self._may_convert
-        self._may_convert = allowed and not is_model(type(value))  # A validator has chosen the classes.
+        allowed, info = self._may_convert, info_of(type(value))
+        self._may_convert = allowed and not info.is_model  # A validator has chosen the classes.
         try:
-            return self._tagged(option.name, self._record(layout, value, depth + 1))
+            return self._tagged(option.name, self._record(info, layout, value, depth + 1))
         finally:
             self._may_convert = allowed
 
@@ -254,13 +246,14 @@ class CallEncoder:
         factory = next((x for x in FACTORIES if FACTORIES[x] is getattr(value, "default_factory", None)), None)
         return self._tagged(option.name, [factory if self._details else None, *chain(*pairs)])
 
-    def _record(self, layout: Layout, value: Any, depth: int) -> list[Any]:
+    def _record(self, info: ClassInfo, layout: Layout, value: Any, depth: int) -> list[Any]:
         kind = type(value)
-        fields = fields_of(kind)
-        attributes = dict(zip(layout.fields, value, strict=True)) if isinstance(value, tuple) else attributes_of(value)
+        attributes = (
+            dict(zip(layout.fields, value, strict=True)) if isinstance(value, tuple) else info.attributes(value)
+        )
         given, defaults, others = dict[str, Any](), dict[str, Any](), dict[str, Any]()
         unset = [name for name in layout.fields if name not in attributes]
-        conversions, chosen = self._conversions, attributes.get(MODEL_SLOTS[0], ())
+        conversions, chosen = self._conversions, attributes.get(info.given_slot, ())
         for name, each in attributes.items():
             form = layout.fields.get(name)
             try:
@@ -268,12 +261,12 @@ class CallEncoder:
                     packed = self._pack(form, each, depth)
                     if form.is_constrained:
                         _check_constraints(form, each)
-                    constant = fields[name].constant if fields else kind._field_defaults.get(name, self)
+                    constant = info.fields[name].constant
                     is_default = name not in chosen and type(each) is type(constant) and each == constant
                     (defaults if is_default else given)[name] = packed
                     if self._attributes and self._conversions > conversions and post_init_of(kind):
                         raise PostInitNeededError(kind, "its class is not the annotated one: correct the annotation")
-                elif self._attributes and not (each is None and name in MODEL_SLOTS) and not is_cache(kind, name):
+                elif self._attributes and not (each is None and name in info.internals) and not is_cache(kind, name):
                     others[name] = self._attribute(kind, each, depth)
             except MismatchError as error:
                 raise error.within(f".{name}") from None
@@ -301,9 +294,9 @@ class CallEncoder:
             return float(value) if self._may_convert else self._scalar(value)
         targets = [(each, CLASSES.get(each.name) or self._schema.classes.get(each.layout)) for each in form.options]
         for option, target in targets:
-            if target is not None and is_model(target) and generic_of(target) is generic_of(kind):
+            if target is not None and (info := info_of(target)).is_model and info.origin is info_of(kind).origin:
                 return self._option(option, value, depth)
-            narrows = self._may_narrow and not is_model(kind)  # msgspec does that below.
+            narrows = self._may_narrow and not info_of(kind).is_model  # msgspec does that below.
             if target is not None and option.name not in CLASSES and isinstance(value, target) and not narrows:
                 text = f"{kind.__name__} would arrive as its base class {target.__name__}"
                 raise MismatchError(f"{text}: annotate it as {target.__name__} | {kind.__name__}")
