@@ -4,7 +4,7 @@ A record is an instance of a class that declares fields. Only ``adapters`` knows
 """
 
 import builtins
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import MISSING
 from enum import Enum
@@ -21,9 +21,6 @@ from pyraft_lite.objects.codec.adapters.dataclass import DataclassInfo
 from pyraft_lite.objects.codec.adapters.model import ModelInfo
 from pyraft_lite.objects.codec.adapters.named_tuple import NamedTupleInfo
 from pyraft_lite.objects.codec.adapters.struct import StructInfo
-
-HASH = AttrsInfo.hash_cache
-MODEL_SLOTS = ModelInfo.internals
 
 _ADAPTERS = (AttrsInfo, ModelInfo, DataclassInfo, StructInfo, NamedTupleInfo)
 
@@ -45,21 +42,6 @@ def info_of(kind: type) -> ClassInfo:
 def _combine(first: type[ClassInfo] = ClassInfo, *others: type[ClassInfo]) -> type[ClassInfo]:
     """Returns one adapter for a class whose bases may come from several libraries."""
     return type("MixedInfo", (first, *others), {}) if others else first
-
-
-def is_model(kind: type) -> bool:
-    """Returns whether a class is a model."""
-    return info_of(kind).is_model
-
-
-def is_record(kind: type) -> bool:
-    """Returns whether a class declares fields."""
-    return info_of(kind).is_record
-
-
-def post_init_name(kind: type) -> str:
-    """Returns the name of the method that completes a new record. The class need not have it."""
-    return info_of(kind).post_init_name
 
 
 def post_init_of(kind: type) -> Callable[[Any], object] | None:
@@ -118,16 +100,6 @@ def _is_deterministic(factory: Any, callers: tuple[object, ...] = ()) -> bool:
     else:
         return False
     return all(each is not None and _is_deterministic(each, (*callers, factory)) for each in used)
-
-
-def changes_of(kind: type) -> tuple[dict[str, str], set[str]]:
-    """Returns ``ClassInfo.changes``."""
-    return info_of(kind).changes
-
-
-def fill(target: Any, attributes: Mapping[str, Any], unset: Collection[str] = ()) -> None:
-    """Calls ``ClassInfo.fill``."""
-    info_of(type(target)).fill(target, attributes, unset)
 
 
 def attributes_of(value: Any) -> dict[str, Any]:

@@ -47,7 +47,7 @@ _DATE_LIKE_TEXT = re.compile(r"(19|20)\d\d|\d{6}|\d{8}")
 
 def decoder_for(hint: Any) -> msgspec.json.Decoder[Any]:
     """Returns msgspec's decoder for an annotation."""
-    # As in pydantic, a number may be text. JSON has no other form for NaN, nor JavaScript for a large integer.
+    # As in a model, a number may be text. JSON has no other form for NaN, nor JavaScript for a large integer.
     return msgspec.json.Decoder(hint, strict=False, dec_hook=_load_other)
 
 

@@ -11,7 +11,7 @@ import msgspec
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.codec.classes import Lost, Names, home_of
-from pyraft_lite.objects.codec.records import attributes_of, fields_of, post_init_name, post_init_of
+from pyraft_lite.objects.codec.records import attributes_of, fields_of, info_of, post_init_of
 from pyraft_lite.objects.codec.state.decoder import Decoder
 from pyraft_lite.objects.codec.state.encoder import Encoder, find_path
 
@@ -77,7 +77,7 @@ class StateCodec:
             del self._sizes[name]
             if _sizes_of(getattr(restored, name, None)) != now[name]:
                 text = "%s.%s loses its elements when a node restarts: make it a field, or fill it in %s"
-                logger.warning(text, self._kind.__name__, name, post_init_name(self._kind))
+                logger.warning(text, self._kind.__name__, name, info_of(self._kind).post_init_name)
 
     def encode_value(self, value: Any) -> tuple[bytes, ...]:
         return Encoder(self._names).encode(value)
@@ -134,7 +134,7 @@ class StateCodec:
         """Runs ``__post_init__``, which may make an index of the fields, but must change nothing that is stored."""
         stored = {name: value for name, value in _state_of(state).items() if name not in missing}
         before = Encoder(self._names).encode_root(state, stored)
-        getattr(state, post_init_name(self._kind))()
+        getattr(state, info_of(self._kind).post_init_name)()
         self._made = {name: getattr(state, name) for name in self._made}
         for name, value in stored.items():
             object.__setattr__(state, name, value)
