@@ -22,7 +22,6 @@ from pyraft_lite import Replicated, call_timeout, command, query
 from pyraft_lite.objects.codec.calls.encoder import CallEncoder
 from pyraft_lite.objects.codec.calls.large import LARGE, decode_briefly
 from pyraft_lite.objects.methods import Method
-from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.pb.raft_calls_pb2 import CallRequest
 from pyraft_lite.pb.raft_calls_pb2_grpc import CallsStub
 from pyraft_lite.runtime import state_thread
@@ -216,9 +215,9 @@ def test_no_collection_runs_while_a_large_call_is_encoded_or_checked(tmp_path, m
 
     with running(tmp_path) as (till, _, _):
         spy(CallEncoder, "_encode")
-        spy(ObjectMachine, "check")
+        spy(Method, "check_arguments")
         till.book([0.5] * LARGE)
-    assert collects == {"_encode": False, "check": False}
+    assert collects == {"_encode": False, "check_arguments": False}
     assert gc.isenabled()
 
 

@@ -57,7 +57,6 @@ class Versions:
         Raises:
             UpgradeNeededError: There is none. The member would change the call, or stop.
         """
-        arguments = method.arguments.complete(arguments) if is_exact(arguments) else arguments
         count, announced = len(split(arguments)), self.announced
         for each in announced:
             if each.commands.get(method.name, -1) < count:

@@ -12,7 +12,7 @@ from contextlib import suppress
 from copy import deepcopy
 from inspect import Parameter
 from itertools import chain
-from typing import Any
+from typing import Any, get_args, get_origin
 
 import msgpack
 import msgspec
@@ -24,6 +24,7 @@ from pyraft_lite.objects.codec.calls.decoder import CallDecoder, PlainDecoder
 from pyraft_lite.objects.codec.calls.encoder import CallEncoder, PostInitNeededError, encode_scalars
 from pyraft_lite.objects.codec.calls.forms import MAX_DEPTH, MismatchError, MissingError, Shape
 from pyraft_lite.objects.codec.calls.large import decode_briefly
+from pyraft_lite.objects.codec.standard import SCALARS
 
 _COMPATIBLE, _EXACT = b"\xdd", b"\x81\xa0"
 
@@ -66,6 +67,9 @@ class Arguments:
 
     Args:
         is_new: Nodes up to 0.11 cannot answer the method, so its arguments are always exact.
+
+    Attributes:
+        is_shallow: The annotations allow only a few levels of nesting, so decoding rejects deeper arguments.
     """
 
     def __init__(self, name: str, parameters: Sequence[Parameter], hints: dict[str, Any], *, is_new: bool) -> None:
@@ -81,6 +85,7 @@ class Arguments:
             struct = msgspec.defstruct(name, fields, array_like=True, forbid_unknown_fields=True)
             self._legacy = conversions.decoder_for(struct)
         self.is_new = is_new or self._legacy is None
+        self.is_shallow = all(_is_shallow(hints.get(name, Any)) for name in self.names)
         self._has_renames = any(each.renamed for each in self.schema.shape.layouts.values())
         self._head = _join([b""] * len(self.names), exact=self.is_new or self._has_renames)
 
@@ -102,8 +107,8 @@ class Arguments:
             return _to_compatible(values), error.warning(self.names)
         return _join(items, exact=self.is_new or self._has_renames or not encoder.is_plain), encoder.warning
 
-    def decode(self, data: bytes) -> dict[str, Any]:
-        """Returns the arguments by name.
+    def decode(self, data: bytes, decoder: CallDecoder | None = None) -> dict[str, Any]:
+        """Returns the arguments by name. For exact ones, the caller may pass a decoder that it inspects afterwards.
 
         Raises:
             MismatchError: They are exact, and do not fit this version of the method.
@@ -112,7 +117,7 @@ class Arguments:
         if not self.names and data == self._head:
             return {}
         if is_exact(data) or self._legacy is None or self._has_renames:
-            decoder = (CallDecoder if is_exact(data) else PlainDecoder)(self.schema)
+            decoder = decoder or (CallDecoder if is_exact(data) else PlainDecoder)(self.schema)
             found = dict(zip(self.names, _unpack(decoder, data), strict=False))
             return found | {name: deepcopy(self._defaults[name]) for name in self.names[len(found) :]}
         try:
@@ -133,12 +138,8 @@ class Arguments:
 
     def complete(self, data: bytes) -> bytes:
         """Returns exact arguments with the defaults that would differ between nodes, such as those of ``uuid4``."""
-        if not self.schema.classes:
-            return data
         decoder = CallDecoder(self.schema)
         values = _unpack(decoder, data)
-        if not decoder.has_defaults:
-            return data
         first, second = (CallEncoder(self.schema).encode(each) for each in (values, _unpack(decoder, data)))
         return data if first == second else _join(first, exact=True)
 
@@ -191,6 +192,12 @@ def _unpack(decoder: CallDecoder, data: bytes) -> list[Any]:
         raise
     except Exception as error:
         raise ValueError(f"cannot decode the arguments: {error!r:.200}") from None
+
+
+def _is_shallow(hint: Any, levels: int = 5) -> bool:
+    if get_origin(hint) in (list, dict) and get_args(hint) and levels:
+        return all(_is_shallow(each, levels - 1) for each in get_args(hint))
+    return hint in SCALARS
 
 
 def _to_tuples(data: bytes) -> Any:
