@@ -143,7 +143,10 @@ def test_the_leader_chooses_a_random_default_for_all_nodes(caplog):
         for fields in ({}, {"id": (UUID, Field(default_factory=uuid4))})
     )
     (key,) = old.arguments.schema.classes.values()
-    entry = new.arguments.complete(old.encode_arguments([key()], {}))
+    data = old.encode_arguments([key()], {})
+    assert new.check_arguments(data)
+    entry = new.arguments.complete(data)
+    assert not new.check_arguments(entry)
     assert new.decode_arguments(entry) == new.decode_arguments(entry)
     assert "Key.id is new, and its default differs each time" in caplog.text
 

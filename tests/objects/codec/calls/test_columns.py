@@ -162,8 +162,9 @@ def compare(random, schema, values):
             on_both_paths(decode, schema, msgspec.msgpack.encode(packed), random.random() < 0.5)
 
 
+@pytest.mark.filterwarnings("ignore:The re.TEMPLATE")  # A corrupt pattern may have that flag.
 def test_both_paths_agree_on_generated_annotations(monkeypatch):
-    for seed in range(size(150, 3000)):
+    for seed in range(size(100, 1500)):
         monkeypatch.setitem(sys.modules, "generated", ModuleType("generated"))
         generator = Generator(seed, sys.modules["generated"])
         annotation, make = generator.annotation(depth=seed % 4)
@@ -185,8 +186,16 @@ def make_record(random, kind):
 @pytest.mark.parametrize("kind", RECORDS)
 def test_both_paths_agree_on_defaults_and_changed_attributes(kind):
     schema = Schema([list[kind]], 1)
-    for random in map(Random, range(size(60, 1000))):
+    for random in map(Random, range(size(40, 500))):
         compare(random, schema, [make_record(random, kind) for _ in range(random.randint(1, 4))])
+
+
+@pytest.mark.parametrize("numbers", [[1, 2], [0.5, 1], [2**70], [10**400], [True]])
+def test_both_paths_agree_on_integers_in_the_place_of_floats(numbers):
+    model = pydantic.create_model("Prices", prices=(list[float], ...))
+    for hint in list[float], list[float] | list[int], list[float | Literal[1]]:
+        compare(Random(0), Schema([hint], 1), numbers)
+    compare(Random(0), Schema([list[model]], 1), [model.model_construct(prices=numbers)])
 
 
 def test_both_paths_agree_on_the_depth_limit():

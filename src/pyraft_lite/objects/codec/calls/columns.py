@@ -133,6 +133,19 @@ class Literals:
         return packed
 
 
+class Widened:
+    """Integers in the place of floats. It adds itself to ``seen``, since not every place allows the conversion."""
+
+    height = 1
+
+    def pack(self, values: list[Any], seen: set[type]) -> Iterable[Any]:
+        seen.add(Widened)
+        return map(float, values)
+
+    def unpack(self, packed: list[Any]) -> Iterable[Any]:
+        return packed
+
+
 class Leaves:
     """A standard class without items, such as ``datetime``."""
 

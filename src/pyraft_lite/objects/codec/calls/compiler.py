@@ -9,7 +9,7 @@ from pyraft_lite.objects.codec.calls import columns
 from pyraft_lite.objects.codec.calls.columns import Column, Converter, UnusualError
 from pyraft_lite.objects.codec.calls.forms import MAX_DEPTH, OWN, Form, Option, Shape
 from pyraft_lite.objects.codec.calls.record_columns import Records
-from pyraft_lite.objects.codec.standard import CLASSES, LEAVES, SCALARS
+from pyraft_lite.objects.codec.standard import CLASSES, LEAVES, NAMES, SCALARS
 from pyraft_lite.objects.codec.state.encoder import can_pack
 
 FEWEST = 6
@@ -48,6 +48,8 @@ class CompiledShape:
                 kind, tag = CLASSES.get(name) or self._classes[options[0].layout], Ext(0, name.encode())
                 if converter := self._converter(kind, tag, options):
                     column.add(kind, tag, converter)
+            if float in form.scalars and not form.is_open and NAMES[int] not in form.by_name:
+                column.add(int, Ext(0, b"int"), columns.Widened())
             self._columns[id(form)] = column
         return self._columns[id(form)]
 

@@ -22,7 +22,7 @@ from msgspec.msgpack import Ext
 from pyraft_lite.objects.codec.adapters.base import ClassInfo
 from pyraft_lite.objects.codec.calls import compiler
 from pyraft_lite.objects.codec.calls.annotations import Schema
-from pyraft_lite.objects.codec.calls.columns import Column
+from pyraft_lite.objects.codec.calls.columns import Column, Widened, require
 from pyraft_lite.objects.codec.calls.conversions import convert, reject_key, to_base, to_portable
 from pyraft_lite.objects.codec.calls.forms import ANY, MAX_DEPTH, OPEN, Form, Layout, MismatchError, Option
 from pyraft_lite.objects.codec.calls.large import MANY, without_collections
@@ -32,7 +32,7 @@ from pyraft_lite.objects.codec.state.encoder import are_scalars, can_pack, in_or
 
 _encode = msgspec.msgpack.Encoder().encode
 _CONTAINERS = list, tuple, dict, set, frozenset, deque
-_PLAIN = frozenset((*SCALARS, list, dict))
+_PLAIN = frozenset((*SCALARS, list, dict, Widened))
 
 
 class PostInitNeededError(MismatchError):
@@ -203,6 +203,7 @@ class CallEncoder:
     def _pack_column(self, column: Column, values: Iterable[Any]) -> list[Any]:
         seen: set[type] = set()
         packed = column.pack(values, seen)
+        require(self._may_convert or Widened not in seen)
         self.is_plain &= seen <= _PLAIN
         return packed
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from msgspec.msgpack import Ext
 
-from pyraft_lite.objects.codec.calls.columns import Column, UnusualError, are_all, by_group, require
+from pyraft_lite.objects.codec.calls.columns import Column, UnusualError, Widened, are_all, by_group, require
 from pyraft_lite.objects.codec.records import info_of
 from pyraft_lite.objects.codec.standard import NAMES
 
@@ -39,6 +39,7 @@ class Records:
             if not self._fields[name].scalars.issuperset(map(type, column)):
                 for row, packed in zip(rows, self._fields[name].pack(column, seen), strict=True):
                     row[name] = packed
+        require(not (self._info.is_model and Widened in seen))  # A validator has chosen the classes.
         tags = [self._tag] * len(rows)
         if not self._constants and not self._info.given_slot:
             return zip(tags, rows, strict=True)
