@@ -76,6 +76,7 @@ async def test_a_leader_whose_disk_stalls_gives_up_its_leadership_and_another_co
 async def test_a_node_whose_disk_fails_stops_and_says_why(tmp_path: Path) -> None:
     async with cluster(tmp_path, 1, make_store=WatchedStore) as members:
         node = members["node1"]
+        await node.raft.read_index()  # Otherwise the failure could hit the first entry of the term.
         disk(node).fails = True
         with pytest.raises(LeadershipLostError):
             await node.raft.apply(b"x")
