@@ -252,6 +252,18 @@ async def test_a_node_that_keeps_diverging_keeps_three_backups(world, depot):
 
 
 @story()
+async def test_the_status_hides_the_exception_of_a_leader_that_cannot_send_its_state(world, depot):
+    follower = world.followers[0]
+    with patch.object(world.leader.fsm, "snapshot", side_effect=ValueError("secret")):
+        await known_damage(world, follower)
+        await world.wait_for(lambda: follower.differences[0].obstacle)
+        found = await status(world)
+        assert "could not send its state" in found.verdict
+        assert "secret" not in str(found)
+    await converge(world)
+
+
+@story()
 async def test_a_node_whose_repair_fails_keeps_its_state_and_stores_no_snapshot(world, depot):
     follower = world.followers[0]
     with unable_to_load(follower):

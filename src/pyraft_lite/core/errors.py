@@ -12,6 +12,7 @@ class RaftError(Exception):
 
     message = ""
     had_no_effect = False
+    redacted = ""  # Replaces a message that may quote the state; see ``runtime.fsm.redact``.
 
     def __init__(self, message: str = "") -> None:
         super().__init__(message or self.message)

@@ -123,6 +123,58 @@ Global___Milestone: _TypeAlias = Milestone  # noqa: Y015
 class Member(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class Fault(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        class _Cause:
+            ValueType = _typing.NewType("ValueType", _builtins.int)
+            V: _TypeAlias = ValueType  # noqa: Y015
+
+        class _CauseEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[Member.Fault._Cause.ValueType], _builtins.type):
+            DESCRIPTOR: _descriptor.EnumDescriptor
+            UNKNOWN: Member.Fault._Cause.ValueType  # 0
+            TLS: Member.Fault._Cause.ValueType  # 1
+            """The TLS handshake failed."""
+            REFUSED: Member.Fault._Cause.ValueType  # 2
+            """Nothing listens at the address."""
+            NO_ANSWER: Member.Fault._Cause.ValueType  # 3
+            """The attempt to connect timed out, as it does behind a firewall."""
+            NO_CONNECTION: Member.Fault._Cause.ValueType  # 4
+            """The attempt to connect failed in a different way."""
+            TIMEOUT: Member.Fault._Cause.ValueType  # 5
+            """The status request timed out."""
+
+        class Cause(_Cause, metaclass=_CauseEnumTypeWrapper): ...
+        UNKNOWN: Member.Fault.Cause.ValueType  # 0
+        TLS: Member.Fault.Cause.ValueType  # 1
+        """The TLS handshake failed."""
+        REFUSED: Member.Fault.Cause.ValueType  # 2
+        """Nothing listens at the address."""
+        NO_ANSWER: Member.Fault.Cause.ValueType  # 3
+        """The attempt to connect timed out, as it does behind a firewall."""
+        NO_CONNECTION: Member.Fault.Cause.ValueType  # 4
+        """The attempt to connect failed in a different way."""
+        TIMEOUT: Member.Fault.Cause.ValueType  # 5
+        """The status request timed out."""
+
+        CAUSE_FIELD_NUMBER: _builtins.int
+        DETAIL_FIELD_NUMBER: _builtins.int
+        cause: Global___Member.Fault.Cause.ValueType
+        detail: _builtins.str
+        """Why the attempt to connect failed, for people."""
+        def __init__(
+            self,
+            *,
+            cause: Global___Member.Fault.Cause.ValueType = ...,
+            detail: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "detail", b"detail"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     ID_FIELD_NUMBER: _builtins.int
     ADDRESS_FIELD_NUMBER: _builtins.int
     SUFFRAGE_FIELD_NUMBER: _builtins.int
@@ -133,6 +185,7 @@ class Member(_message.Message):
     NODE_FIELD_NUMBER: _builtins.int
     CERTIFICATE_START_FIELD_NUMBER: _builtins.int
     COMPARISON_FIELD_NUMBER: _builtins.int
+    FAULT_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     address: _builtins.str
     suffrage: _builtins.str
@@ -155,6 +208,10 @@ class Member(_message.Message):
     def comparison(self) -> Global___Comparison:
         """Absent if no member reports findings."""
 
+    @_builtins.property
+    def fault(self) -> Global___Member.Fault:
+        """Classifies the error. Absent without one, if no cause applies, and in the answers of previous releases."""
+
     def __init__(
         self,
         *,
@@ -168,10 +225,11 @@ class Member(_message.Message):
         node: Global___NodeResponse | None = ...,
         certificate_start: _builtins.int = ...,
         comparison: Global___Comparison | None = ...,
+        fault: Global___Member.Fault | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["comparison", b"comparison", "node", b"node"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["comparison", b"comparison", "fault", b"fault", "node", b"node"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "certificate_expiry", b"certificate_expiry", "certificate_start", b"certificate_start", "comparison", b"comparison", "error", b"error", "id", b"id", "lag", b"lag", "node", b"node", "silence", b"silence", "suffrage", b"suffrage"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "certificate_expiry", b"certificate_expiry", "certificate_start", b"certificate_start", "comparison", b"comparison", "error", b"error", "fault", b"fault", "id", b"id", "lag", b"lag", "node", b"node", "silence", b"silence", "suffrage", b"suffrage"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

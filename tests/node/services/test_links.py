@@ -12,7 +12,8 @@ from tests.node.services.test_verdict import member
 
 WORKS = {"rounds": 3}
 FAILS = {"rounds": 3, "failures": 3, "error": "no route"}
-NO_ANSWER = "UNAVAILABLE: failed to connect: no answer for 1 s"
+NO_ANSWER = {"error": "failed", "fault": {"cause": "NO_ANSWER"}}
+LATE = {"error": "late", "fault": {"cause": "TIMEOUT"}}
 
 
 def probing(name: str, **probes) -> Member:
@@ -41,22 +42,22 @@ def test_a_link_between_followers_is_judged_once_both_have_probed_it(b, c, verdi
     ("error", "probes", "source", "is_cut"),
     [
         pytest.param(NO_ANSWER, WORKS, "a", True, id="reached since"),
-        pytest.param("", WORKS, "b", True, id="reports on itself"),
+        pytest.param({}, WORKS, "b", True, id="reports on itself"),
         pytest.param(NO_ANSWER, WORKS | {"age": 4.9}, "a", False, id="reached just before it failed"),
         pytest.param(NO_ANSWER, FAILS, "a", False, id="not reached"),
         pytest.param(NO_ANSWER, {}, "a", False, id="not probed"),
-        pytest.param("DEADLINE_EXCEEDED: late", WORKS, "a", False, id="accepts connections but hangs"),
+        pytest.param(LATE, WORKS, "a", False, id="accepts connections but hangs"),
     ],
 )
 def test_a_silent_member_is_cut_off_only_if_a_follower_still_reaches_it(error, probes, source, is_cut):
-    _, verdict = judge([member("a", "Leader"), member("b", error=error, silence=5), probing("c", b=probes)], source)
+    _, verdict = judge([member("a", "Leader"), member("b", **error, silence=5), probing("c", b=probes)], source)
     assert ("b has been cut off from the leader a" in verdict) == is_cut
     assert ("restart" in verdict) != is_cut
 
 
 def test_beside_a_cut_link_the_advice_names_the_node_to_restart():
     members = [member("a", "Leader"), probing("b", c=FAILS), probing("c", b=FAILS), member("d")]
-    dead = member("e", error=NO_ANSWER, silence=5)
+    dead = member("e", **NO_ANSWER, silence=5)
     assert "; restart or replace e; check the network" in judge([*members, dead])[1]
 
 

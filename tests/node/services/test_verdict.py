@@ -11,11 +11,8 @@ from pyraft_lite.pb.raft_status_pb2 import ClusterResponse, Member, NodeResponse
 """What the status of a cluster advises."""
 
 
-def member(name: str, role: str = "Follower", suffrage: str = "Voter", **fields: object) -> Member:
-    found = Member(id=name, suffrage=suffrage, node=NodeResponse(role=role))
-    for field, value in fields.items():
-        setattr(found, field, value)
-    return found
+def member(name: str, role: str = "Follower", suffrage: str = "Voter", **fields: Any) -> Member:
+    return Member(id=name, suffrage=suffrage, node=NodeResponse(role=role), **fields)
 
 
 def full(name: str, role: str = "Follower") -> Member:
@@ -42,7 +39,7 @@ def candidate(name: str, last_index: int) -> Member:
     return Member(id=name, suffrage="Voter", node=NodeResponse(role="Candidate", last_index=last_index))
 
 
-REFUSED = "UNAVAILABLE: TLS failed: certificate has expired"
+EXPIRED = Member.Fault(cause=Member.Fault.TLS, detail="certificate has expired")
 
 DEAD: dict[str, Any] = {"error": "UNAVAILABLE", "silence": 12.2}
 
@@ -56,7 +53,7 @@ def with_certificate(name: str, lifetime: int, rest: int) -> Member:
 @pytest.mark.parametrize(
     ("members", "health", "verdict"),
     [
-        ([member("a"), member("b", error="DEADLINE_EXCEEDED: late")], "UNAVAILABLE", "a restart may not help"),
+        ([member("a"), member("b", error="late", fault={"cause": "TIMEOUT"})], "UNAVAILABLE", "a restart may not help"),
         ([member("a", "Leader")], "HEALTHY", "healthy, tolerates no failures: add voters"),
         ([member("a", "Leader"), member("b"), member("c")], "HEALTHY", "healthy, tolerates 1 failure"),
         (
@@ -167,12 +164,12 @@ def with_certificate(name: str, lifetime: int, rest: int) -> Member:
             "tolerates 1 failure: b cannot receive the snapshot that it needs: refused; remove the cause",
         ),
         (
-            [member("a", "Leader"), member("b", "", error=REFUSED, silence=0.1), member("c")],
+            [member("a", "Leader"), member("b", "", error="failed", fault=EXPIRED, silence=0.1), member("c")],
             "DEGRADED",
             "tolerates 1 failure: b accepts no new connections: certificate has expired",
         ),
         (
-            [member("a", "Leader"), member("b", "", error=REFUSED, silence=12.2), member("c")],
+            [member("a", "Leader"), member("b", "", error="failed", fault=EXPIRED, silence=12.2), member("c")],
             "DEGRADED",
             "quorum at risk, tolerates no more failures: b is unreachable: certificate has expired",
         ),

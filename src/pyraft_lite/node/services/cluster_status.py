@@ -1,9 +1,6 @@
 """The service RaftStatus: the state of the whole cluster."""
 
 import asyncio
-import errno
-import os
-import re
 from collections.abc import AsyncIterator, Iterable
 from contextlib import suppress
 from importlib.metadata import PackageNotFoundError, version
@@ -13,7 +10,7 @@ import grpc
 from grpc_lite import system
 from grpc_lite.addresses import WILDCARDS, split_address
 from grpc_lite.client.channel import Channel
-from grpc_lite.client.connection import GrpcConnection
+from grpc_lite.client.connection import Cause, ConnectFailure, GrpcConnection
 from grpc_lite.server.interface import CallContext, GrpcServer
 from grpc_lite.status import CallError
 from grpc_lite.tls import Tls
@@ -70,7 +67,12 @@ MAX_NAMES = 10
 ROUND_GRACE = 0.15
 """Seconds that a follower has to finish a round of checks after the leader: it learns of commits later."""
 
-_REFUSED = os.strerror(errno.ECONNREFUSED)
+_CAUSES = {
+    Cause.TLS: Member.Fault.TLS,
+    Cause.REFUSED: Member.Fault.REFUSED,
+    Cause.NO_ANSWER: Member.Fault.NO_ANSWER,
+    Cause.OTHER: Member.Fault.NO_CONNECTION,
+}
 
 
 class StatusService(RaftStatusServicer):
@@ -127,7 +129,7 @@ class StatusService(RaftStatusServicer):
             disk_full=raft.disk_full,
             disk_hangs=raft.disk_hangs,
             snapshot_time=raft.snapshot_time or 0,
-            snapshot_error=_shorten(raft.snapshot_error),
+            snapshot_error=_shorten(raft.redacted_snapshot_error),
             snapshot_transfer_errors={id: _shorten(error) for id, error in raft.snapshot_transfer_errors.items()},
             stalls={id: _shorten(error) for id, error in raft.stalls.items()},
             leader_error=_shorten(raft.leader_error),
@@ -210,8 +212,9 @@ class StatusService(RaftStatusServicer):
         for member in members:
             member.silence = silences.get(member.id, -1)
             answers = 0 <= member.silence < LONGEST_SILENCE
-            if answers and _REFUSED not in member.error and not is_blocked(member):
+            if answers and member.fault.cause != Member.Fault.REFUSED and not is_blocked(member):
                 member.error = ""  # It works: only this question failed, perhaps for want of a name server.
+                member.ClearField("fault")
             if member.node.role:
                 member.lag = max(committed - member.node.applied_index, 0)
             elif not member.error:
@@ -255,8 +258,14 @@ class StatusService(RaftStatusServicer):
             if server.id == self._raft.id:  # Behind a NAT, a node may not reach its own address.
                 member.node.CopyFrom(self.node())
             else:
-                member.error = str(error)
+                member.MergeFrom(Member(error=str(error), fault=_fault_of(error, connection.connect_failure)))
         return member
+
+
+def _fault_of(error: CallError, failure: ConnectFailure | None) -> Member.Fault | None:
+    if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
+        return Member.Fault(cause=Member.Fault.TIMEOUT)
+    return None if failure is None else Member.Fault(cause=_CAUSES[failure.cause], detail=failure.detail)
 
 
 def findings_of(raft: Raft) -> Findings | None:
@@ -299,8 +308,7 @@ def _probes_of(raft: Raft) -> list[NodeResponse.Probes]:
 
 
 def _shorten(reason: str) -> str:
-    """Returns one line of UTF-8, without the text of an exception of the state machine, which may quote the state."""
-    reason = re.sub(r"(?s)(state machine failed to [^:]+: \w+): .*", r"\1; see the node's log", reason)
+    """Returns one short line of UTF-8."""
     return " ".join(reason.split())[:MAX_REASON].encode(errors="replace").decode()
 
 

@@ -25,7 +25,6 @@ EXPIRING_PART = 1 / 6
 """The verdict mentions a certificate that expires within this many seconds, and within this part of its lifetime: one
 that is valid for a day is renewed every day."""
 
-_TLS_FAILED = "TLS failed: "
 _FOREIGN = "belongs to another cluster"
 _SEPARATED = "was separated from this cluster by a recovery or a restored backup"
 _EMPTY = "has no data"
@@ -38,7 +37,7 @@ _IF_STUCK = 'if the call does not finish, see the runbook "Stuck node"'
 
 def is_blocked(member: Member) -> bool:
     """Returns whether a bad certificate or a firewall stops new connections. A member works while its old ones last."""
-    return _TLS_FAILED in member.error or "failed to connect: no answer" in member.error
+    return member.fault.cause in (Member.Fault.TLS, Member.Fault.NO_ANSWER)
 
 
 def judge_outsider(me: Peer, waits_for: str, *, has_data: bool) -> str:
@@ -68,7 +67,11 @@ def judge_cut_off(me: str, members: Sequence[Member]) -> str:
 
 def _is_unreachable(member: Member) -> bool:
     """Returns whether the network may be the cause of a member's error, unlike a bad certificate or a late answer."""
-    return "failed to connect" in member.error
+    return member.fault.cause in (Member.Fault.REFUSED, Member.Fault.NO_ANSWER, Member.Fault.NO_CONNECTION)
+
+
+def _tls_error(member: Member) -> str:
+    return member.fault.detail if member.fault.cause == Member.Fault.TLS else ""
 
 
 def judge(members: Sequence[Member], source: str = "") -> "tuple[ClusterResponse.Health.ValueType, str]":
@@ -97,7 +100,7 @@ def judge(members: Sequence[Member], source: str = "") -> "tuple[ClusterResponse
         cures.append(_CHECK_LINK)
     cure = "; ".join(dict.fromkeys(cures))
     defects |= {name: stall.defect for name, stall in stalls.items()}
-    if any(member.id in defects and "DEADLINE_EXCEEDED" in member.error for member in members):
+    if any(member.id in defects and member.fault.cause == Member.Fault.TIMEOUT for member in members):
         cure += f"; {IF_BLOCKED}"
     problem = ", ".join([*(f"{name} {defect}" for name, defect in defects.items()), *map(str, cuts)])
     if spare < 0:
@@ -182,7 +185,7 @@ def _defect(member: Member, last_index: int) -> str:
     longest log, else 0."""
     if is_blocked(member) and 0 <= member.silence <= LONGEST_SILENCE:
         return ""
-    if reason := member.error.partition(_TLS_FAILED)[2]:
+    if reason := _tls_error(member):
         return f"is unreachable: {reason}"
     if member.error:
         return f"has been unreachable for {member.silence:.0f} s" if member.silence >= 1 else "is unreachable"
@@ -235,7 +238,7 @@ def _snapshot_cure(reasons: Sequence[str]) -> str:
 def _worry(member: Member, lacks_snapshot: Mapping[str, str]) -> str:
     """Returns a warning about a member that still works, or "". ``lacks_snapshot`` has the reasons by id."""
     if member.error:
-        return f"accepts no new connections: {member.error.partition(_TLS_FAILED)[2] or 'check its firewall'}"
+        return f"accepts no new connections: {_tls_error(member) or 'check its firewall'}"
     if member.node.snapshot_error:
         return f"cannot take a snapshot, so its log grows: {member.node.snapshot_error}"
     if member.id in lacks_snapshot:

@@ -10,6 +10,7 @@ from io import BytesIO
 from math import inf
 from pathlib import Path
 
+import grpc
 import msgspec
 
 from grpc_lite import system
@@ -22,7 +23,7 @@ from pyraft_lite.objects.server.checks.comparison import Comparison
 from pyraft_lite.objects.server.checks.peers import Fetch, Peers
 from pyraft_lite.objects.server.filled import Filled, find_guarded
 from pyraft_lite.runtime import Raft, State
-from pyraft_lite.runtime.fsm import FSMSnapshot, Sink, failure
+from pyraft_lite.runtime.fsm import FSMSnapshot, Sink, failure, redact
 from pyraft_lite.runtime.guard import Difference, Replacement
 from pyraft_lite.storage.backups import write_backup
 from pyraft_lite.storage.files import CHUNK_BYTES, make_directory
@@ -111,7 +112,7 @@ class Repair:
             self._failed_at = system.monotonic()
             logger.warning("could not repair the state of this node: %s", error)
             if not difference.resolution and difference is not self._kept:
-                difference.obstacle = f"its repair failed, and will be retried: {error}"
+                difference.obstacle = f"its repair failed, and will be retried: {_describe(error)}"
 
     async def _save_own_state(self) -> bool:
         """Returns whether it succeeded. The repair continues anyway: the state may be corrupt, or the disk full."""
@@ -141,7 +142,7 @@ class Repair:
         try:
             contents, codec = await asyncio.to_thread(machine.load, data)
         except Exception as error:  # The application's code runs, such as ``__post_init__``.
-            raise RaftError(f"cannot restore the state of {name}: {failure('restore it', error)}") from error
+            raise RaftError(f"cannot restore the state of {name}: {redact(failure('restore it', error))}") from error
         await self._check_loss(contents.filled, codec.filled)
 
         def install() -> None:
@@ -183,6 +184,13 @@ async def send_state(meta: SnapshotMeta, frozen: FSMSnapshot) -> AsyncIterator[b
     state.seek(0)
     while part := state.read(CHUNK_BYTES):
         yield part
+
+
+def _describe(error: RaftError | CallError) -> str:
+    """Returns why a repair failed, for the status. The error of the leader's state machine may quote the state."""
+    if isinstance(error, CallError) and error.code() is grpc.StatusCode.UNKNOWN:
+        return "the leader could not send its state; see the node's log"
+    return redact(error)
 
 
 def _save(directory: Path, meta: SnapshotMeta, frozen: FSMSnapshot) -> Path:
