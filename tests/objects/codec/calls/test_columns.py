@@ -86,7 +86,7 @@ class Order:
 
 @dataclass
 class Tree:
-    children: "list[Tree]"
+    children: "list[Tree] | tuple[list[list[Frozen]], ...]"
 
 
 RECORDS = Item, Frozen, Hashed, Pair, Struct, Model, Private, Extra, Positive
@@ -199,8 +199,8 @@ def test_both_paths_agree_on_integers_in_the_place_of_floats(numbers):
 
 
 def test_both_paths_agree_on_the_depth_limit():
-    schema, trees, accepted = Schema([list[Tree]], 1), [], []
-    packed = []
+    schema, trees, accepted = Schema([list[Tree]], 1), ([[Frozen()]],), []
+    packed = [Ext(0, b"tuple"), [[[Ext(0, b":Frozen"), {"name": "", "count": None}]]]]
     for _ in range(MAX_DEPTH // 2 + 2):
         trees, packed = [Tree(trees)], [[Ext(0, b":Tree"), {"children": packed}]]
         accepted.append(on_both_paths(encode, schema, trees)[0] is not None)
