@@ -2,14 +2,12 @@
 
 from enum import StrEnum
 
-from grpc_lite import status
-
 
 class Reason(StrEnum):
     """Why a call failed. The values never change, and a client treats an unknown one as ``OTHER``."""
 
-    OVERLOADED = status.OVERLOADED
-    """The gRPC server has too many calls in flight."""
+    OVERLOADED = "overloaded"
+    """The gRPC server has too many calls in flight. Importing the value from ``grpc_lite`` would load gRPC."""
     NOT_ACCEPTED = "not-accepted"
     """Raft rejected the call before it reached the log: for example, the node does not lead, or a disk is full."""
     LACKS_PARAMETER = "lacks-parameter"
