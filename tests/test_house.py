@@ -1,5 +1,6 @@
 """What applications import."""
 
+import ast
 import subprocess
 import sys
 from pathlib import Path
@@ -74,6 +75,20 @@ def test_applications_import_everything_from_one_module_which_loads_no_grpc() ->
     assert all(hasattr(pyraft_lite, name) for name in pyraft_lite.__all__)
     result = run(sys.executable, "-c", "import sys; from pyraft_lite import Replicated; print('grpc' in sys.modules)")
     assert result.stdout == "False\n"
+
+
+def test_star_imports_provide_no_new_names() -> None:
+    stub = Path(pyraft_lite.__file__).with_suffix(".pyi").read_text()
+    assert ast.literal_eval(stub.partition("__all__ = ")[2]) == pyraft_lite.__all__
+    program: dict[str, object] = {}
+    exec("from pyraft_lite import *; from pyraft_lite.testing import *", {}, program)
+    assert program.keys() == {
+        *pyraft_lite.__all__,
+        "LocalCluster",
+        "check_determinism",
+        "check_linearizability",
+        "simulate",
+    }
 
 
 def test_the_library_does_not_load_deprecated_code() -> None:

@@ -10,6 +10,7 @@ import pytest
 
 from tests.docs.walk_through import ROOT
 
+MODULES = ["pyraft_lite", "pyraft_lite.locks", "pyraft_lite.store", "pyraft_lite.testing"]
 REFERENCE = (ROOT / "docs/api.md").read_text()
 ENTRIES = {
     name: set(re.findall(r"`(\w+)`", hidden))
@@ -25,10 +26,13 @@ IGNORED = {
 
 
 def public_names(module_name: str) -> list[str]:
-    """Returns a module's ``__all__``, or otherwise the classes and functions that it defines."""
+    """Returns the names that a package exports, or the classes and functions that a module defines."""
     module = import_module(module_name)
-    defined = [name for name, value in vars(module).items() if getattr(value, "__module__", "") == module_name]
-    return [f"{module_name}.{name}" for name in getattr(module, "__all__", defined) if not name.startswith("_")]
+    if hasattr(module, "__path__"):
+        names = [name for name in dir(module) if not inspect.ismodule(vars(module).get(name))]
+    else:
+        names = [name for name, value in vars(module).items() if getattr(value, "__module__", "") == module_name]
+    return [f"{module_name}.{name}" for name in names if not name.startswith("_")]
 
 
 def result_types(value: object, hidden: set[str]) -> Iterator[object]:
@@ -45,9 +49,13 @@ def result_types(value: object, hidden: set[str]) -> Iterator[object]:
         yield inspect.get_annotations(value).get("return")
 
 
-@pytest.mark.parametrize("module", ["pyraft_lite", "pyraft_lite.locks", "pyraft_lite.store", "pyraft_lite.testing"])
+@pytest.mark.parametrize("module", MODULES)
 def test_the_reference_lists_every_public_name(module: str) -> None:
     assert set(public_names(module)) - ENTRIES.keys() - DEPRECATED == set()
+
+
+def test_the_reference_names_no_internal_module() -> None:
+    assert {name.rpartition(".")[0] for name in ENTRIES} == set(MODULES)
 
 
 def test_the_reference_lists_the_types_that_public_names_return() -> None:

@@ -6,7 +6,8 @@ from contextlib import contextmanager
 from ipaddress import ip_address
 from socket import gaierror
 
-from grpc_lite.addresses import UNUSABLE_FAMILY, WILDCARDS, ListenError, resolve, split_address
+from grpc_lite.addresses import UNUSABLE_FAMILY, WILDCARDS, resolve, split_address
+from grpc_lite.addresses import ListenError as ListenError
 
 logger = logging.getLogger("node")
 
