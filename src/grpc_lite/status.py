@@ -70,7 +70,8 @@ class CallError(grpc.aio.AioRpcError):
     def __init__(self, code: grpc.StatusCode, details: str, reason: str = "") -> None:
         super().__init__(code, grpc.aio.Metadata(), grpc.aio.Metadata(), details, None)
         self.status: Status = (code, details)
-        self.reason = reason
+        if reason:  # A subclass may have its own attribute of this name.
+            self.reason = reason
 
     def __str__(self) -> str:
         return f"{self.code().name}: {self.details()}"

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from functools import partial
 from unittest.mock import patch
 
+import grpc
 import msgspec
 import pytest
 
@@ -199,3 +200,12 @@ def test_undecodable_requests_keep_the_texts_that_released_clients_match():
                     await channel.unary_unary("/Tally/Command")(request)
 
     with_tally(story)
+
+
+def test_a_subclass_of_call_error_keeps_its_own_reason():
+    class DeniedError(CallError):
+        def __init__(self, reason):
+            self.reason = reason
+            super().__init__(grpc.StatusCode.PERMISSION_DENIED, "denied")
+
+    assert DeniedError("expired").reason == "expired"
