@@ -34,6 +34,14 @@ def test_a_node_does_not_open_above_a_helper_of_its_commands(tmp_path):
     assert "sold for 107" in output
 
 
+def test_an_import_below_open_is_rejected_only_if_it_changes_a_name(tmp_path):
+    imports, helper = "import math; from math import ceil", "def with_tax(cents): return ceil(cents + math.tau)"
+    _, output = run_forked(*program(tmp_path, CLASS, "import math; ceil = int", helper, OPEN, imports))
+    assert "the command sell uses ceil" in output
+    _, output = run_forked(*program(tmp_path, CLASS, imports, helper, OPEN, imports))
+    assert "sold for 107" in output
+
+
 def test_gevent_gets_a_warning_or_an_error_with_the_alternative(tmp_path):
     arguments = program(tmp_path, "from gevent import monkey; monkey.patch_all()", CLASS, HELPER, OPEN)
     result = subprocess.run([sys.executable, *arguments], capture_output=True, text=True, timeout=3 * WAIT_TIMEOUT)

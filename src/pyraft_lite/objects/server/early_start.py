@@ -6,6 +6,9 @@ notice. The first start has no log, so only a later crash would reveal the mista
 
 import dis
 import inspect
+import sys
+from collections.abc import Iterator
+from itertools import pairwise
 from traceback import walk_stack
 from types import FrameType
 
@@ -27,7 +30,17 @@ def check_definitions(kind: type) -> None:
                     )
 
 
-def _defined_later(module: FrameType) -> set[str]:
-    steps = dis.get_instructions(module.f_code)
-    stores = (each for each in steps if each.opname in ("STORE_NAME", "STORE_GLOBAL"))
-    return {each.argval for each in stores if each.offset > module.f_lasti}
+def _defined_later(module: FrameType) -> Iterator[str]:
+    """Yields the globals that the rest of a module assigns, except by importing the same object again."""
+    steps = (each for each in dis.get_instructions(module.f_code) if each.opname != "EXTENDED_ARG")
+    source = None
+    for previous, step in pairwise(steps):
+        imported = None
+        if previous.opname == "IMPORT_NAME":
+            source = sys.modules.get(previous.argval)
+            imported = source and sys.modules.get(previous.argval.partition(".")[0])
+        elif previous.opname == "IMPORT_FROM":
+            imported = inspect.getattr_static(source, previous.argval, None)
+        is_pending = step.opname in ("STORE_NAME", "STORE_GLOBAL") and step.offset > module.f_lasti
+        if is_pending and (imported is None or imported is not module.f_globals.get(step.argval)):
+            yield step.argval
