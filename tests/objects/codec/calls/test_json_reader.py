@@ -247,3 +247,11 @@ def test_other_forms_of_a_value_are_accepted(hint, text, value):
 def test_a_result_has_a_default_that_only_its_class_holds():
     kind = make_dataclass("Job", [("attempts", int, field(default=0, init=False))])
     assert outcome_of(echo_of(kind), kind()).result == '{"attempts": 0}'
+
+
+def test_a_constrained_field_holds_records_with_private_fields():
+    kind = make_dataclass("Diary", [("visits", Annotated[list[Visit], msgspec.Meta(max_length=1)])])
+    method, visit = echo_of(kind), Visit("2026-03-01", "ada")
+    assert received(method, '"value": {"visits": [{"day": "2026-03-01", "_guest": "ada"}]}') == kind([visit])
+    with pytest.raises(TypeError, match="length <= 1"):
+        method.method.encode_arguments((kind([visit, visit]),), {})

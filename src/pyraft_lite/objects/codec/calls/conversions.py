@@ -66,7 +66,7 @@ def _encode_other(value: Any) -> Any:
     raise TypeError(f"a value of the class {type(value).__qualname__} cannot be sent")
 
 
-def _decode_other(kind: Any, value: Any) -> Any:
+def _decode_other(kind: Any, value: Any, item_hook: Callable[[Any, Any], Any] | None = None) -> Any:
     """Decodes a value for whose type msgspec has no decoding."""
     origin, types = get_origin(kind) or kind, get_args(kind)
     if issubclass(origin, _TEXTS):
@@ -78,7 +78,7 @@ def _decode_other(kind: Any, value: Any) -> Any:
     if plain is not None:
         if types:
             plain = plain[(*types, int) if origin is Counter else types]
-        found = msgspec.convert(value, plain, dec_hook=_decode_other)
+        found = msgspec.convert(value, plain, dec_hook=item_hook or _decode_other)
         return defaultdict(None, found) if origin is defaultdict else origin(found)
     if isinstance(value, origin):
         return value
@@ -114,6 +114,21 @@ def convert(value: Any, hint: Any, on_loss: Callable[[object], None] = reject_ke
     if hint not in (Any, msgspec.Raw) and not isinstance(value, str):
         check_keys(msgspec.msgpack.decode(data), converted, on_loss)
     return converted
+
+
+def is_valid(value: Any, hint: Any) -> bool:
+    """Returns whether a value meets an annotation and its constraints. The fields of records are not checked."""
+    try:
+        msgspec.convert(value, hint, dec_hook=_check_other)
+    except msgspec.ValidationError:
+        return False
+    return True
+
+
+def _check_other(kind: Any, value: Any) -> Any:
+    if (get_origin(kind) or kind) not in _COLLECTIONS:
+        return value  # msgspec checks its class.
+    return _decode_other(kind, [*value] if isinstance(value, deque) else value, _check_other)
 
 
 def check_keys(before: Any, after: Any, on_loss: Callable[[object], None] = reject_key) -> None:

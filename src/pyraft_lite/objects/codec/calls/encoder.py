@@ -23,7 +23,7 @@ from pyraft_lite.objects.codec.adapters.base import ClassInfo
 from pyraft_lite.objects.codec.calls import compiler
 from pyraft_lite.objects.codec.calls.annotations import Schema
 from pyraft_lite.objects.codec.calls.columns import Column, Widened, require
-from pyraft_lite.objects.codec.calls.conversions import convert, reject_key, to_base, to_portable
+from pyraft_lite.objects.codec.calls.conversions import convert, is_valid, reject_key, to_base, to_portable
 from pyraft_lite.objects.codec.calls.forms import ANY, MAX_DEPTH, OPEN, Form, Layout, MismatchError, Option
 from pyraft_lite.objects.codec.calls.large import MANY, without_collections
 from pyraft_lite.objects.codec.records import info_of, is_cache, post_init_of
@@ -371,8 +371,9 @@ def _unexpected(form: Form, value: Any, error: Exception | None = None) -> Misma
 def _check_constraints(form: Form, value: Any) -> None:
     try:
         convert(value, form.hint)
-    except msgspec.ValidationError as error:
-        raise MismatchError(f"{error}: correct the value") from None
+    except (msgspec.ValidationError, TypeError, OverflowError, UnicodeEncodeError) as error:
+        if not is_valid(value, form.hint):  # A conversion cannot carry private fields, patterns or large integers.
+            raise MismatchError(f"{error}: correct the value") from None
 
 
 def _annotation_for(value: Any, levels: int = 5) -> str:
