@@ -36,5 +36,7 @@ def test_a_state_is_described_with_each_object_once() -> None:
     commands = [Command(1), *(Command(1, number, 0, "join", name) for number, name in enumerate(names, 1))]
     log = [Entry(n, 1, EntryType.COMMAND, msgspec.msgpack.encode(each)) for n, each in enumerate(commands, 1)]
     _, second, *_, last = replay(Party, log)
-    assert second.text.startswith("""join(name='2'): 2; state: {"guests": {"1": {"$class": "Guest", "name": "1", """)
-    assert last.text.count('"$class": "Guest"') == 7
+    assert second.describe(Party).startswith(
+        """join(name='2'): 2; state: {"guests": {"1": {"$class": "Guest", "name": "1", """
+    )
+    assert last.describe(Party).count('"$class": "Guest"') == 7
