@@ -1,5 +1,7 @@
 """The errors that clients of replicated objects meet: those of the library, and those that the methods raise."""
 
+from dis import opname
+from types import FrameType
 from typing import Self
 
 from pyraft_lite.clients.reasons import Reason
@@ -56,3 +58,13 @@ class IdempotencyKeyError(Exception):
 
 class RemoteTraceback(Exception):
     """The node's traceback of an exception from a command or query, attached to that exception as ``__cause__``."""
+
+
+def raising_frame(error: BaseException) -> FrameType | None:
+    """Returns the frame whose ``raise`` statement raised an exception; None if an operation failed instead."""
+    last = error.__traceback__
+    while last is not None and last.tb_next is not None:
+        last = last.tb_next
+    if last is None or opname[last.tb_frame.f_code.co_code[last.tb_lasti]] != "RAISE_VARARGS":
+        return None
+    return last.tb_frame

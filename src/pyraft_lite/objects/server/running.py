@@ -4,7 +4,6 @@ import logging
 from asyncio import CancelledError
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, nullcontext
-from dis import opname
 from traceback import format_exception_only
 from typing import Any
 
@@ -12,7 +11,7 @@ from grpc_lite import system
 from grpc_lite.logs import LimitedLog
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.codec.exceptions import format_frames
-from pyraft_lite.objects.errors import CommandError
+from pyraft_lite.objects.errors import CommandError, raising_frame
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.responses import EXACT, ResponseFormat, encode_brief_error
 from pyraft_lite.objects.server.host import Host
@@ -173,9 +172,5 @@ class Runner:
 
 def _is_deliberate(error: BaseException, module: str) -> bool:
     """Returns whether a ``raise`` statement of the application raised an exception."""
-    last = error.__traceback__
-    while last is not None and last.tb_next is not None:
-        last = last.tb_next
-    if last is None or isinstance(error, AssertionError) or not is_application(last.tb_frame, module):
-        return False
-    return opname[last.tb_frame.f_code.co_code[last.tb_lasti]] == "RAISE_VARARGS"
+    frame = raising_frame(error)
+    return frame is not None and not isinstance(error, AssertionError) and is_application(frame, module)

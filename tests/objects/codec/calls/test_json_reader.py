@@ -255,3 +255,18 @@ def test_a_constrained_field_holds_records_with_private_fields():
     assert received(method, '"value": {"visits": [{"day": "2026-03-01", "_guest": "ada"}]}') == kind([visit])
     with pytest.raises(TypeError, match="length <= 1"):
         method.method.encode_arguments((kind([visit, visit]),), {})
+
+
+def test_a_converter_that_raises_type_error_on_purpose_rejects_the_call():
+    def natural(number):
+        if number < 0:
+            raise TypeError("not a natural number")
+        return number
+
+    @attrs.define
+    class Stock:
+        count: int = attrs.field(converter=natural)
+
+    assert received(echo_of(Stock), '"value": {"count": 1}') == Stock(1)
+    with pytest.raises(ValueError, match="not a natural number"):
+        received(echo_of(Stock), '"value": {"count": -1}')

@@ -3,7 +3,6 @@
 import copyreg
 import sys
 from collections.abc import Collection, Mapping
-from contextlib import suppress
 from dataclasses import MISSING, fields
 from enum import Enum
 from functools import cached_property
@@ -11,6 +10,7 @@ from typing import Any
 
 from pyraft_lite.objects.codec.adapters.base import ClassInfo, Field, make_field
 from pyraft_lite.objects.codec.hints import hints_of
+from pyraft_lite.objects.errors import raising_frame
 
 _HASH = "_attrs_cached_hash"
 """With ``cache_hash``, attrs needs this attribute. It is None until the hash is computed."""
@@ -97,8 +97,11 @@ class AttrsInfo(ClassInfo):
             convert, context = convert.converter, [target] * convert.takes_self + [field] * convert.takes_field
         # The value has the annotated type already, which a parser such as ``date.fromisoformat`` does not accept.
         unfit = (TypeError, AttributeError, KeyError) if isinstance(value, Enum) else (TypeError, AttributeError)
-        with suppress(*unfit):
+        try:
             return convert(value, *context)
+        except unfit as error:
+            if type(value) in (bool, int, float, str) and raising_frame(error):  # It rejects just what the caller sent.
+                raise
         return value
 
     def fill(self, target: Any, attributes: Mapping[str, Any], unset: Collection[str] = ()) -> None:
