@@ -249,6 +249,12 @@ def test_a_result_has_a_default_that_only_its_class_holds():
     assert outcome_of(echo_of(kind), kind()).result == '{"attempts": 0}'
 
 
+def test_a_result_has_a_default_that_no_constructor_has_assigned():
+    kind = make_dataclass("Job", [("attempts", int, 0)], init=False)
+    for job in kind(), msgspec.convert({}, kind):
+        assert outcome_of(echo_of(kind), job).result == '{"attempts": 0}'
+
+
 def test_a_constrained_field_holds_records_with_private_fields():
     kind = make_dataclass("Diary", [("visits", Annotated[list[Visit], msgspec.Meta(max_length=1)])])
     method, visit = echo_of(kind), Visit("2026-03-01", "ada")

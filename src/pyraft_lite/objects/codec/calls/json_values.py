@@ -61,7 +61,11 @@ class JsonType:
         if any(is_pydantic(form.hint) for form in forms):
             self._mapping = PydanticMapping(hint, parameter)
         else:
-            omits = any(name.startswith("_") or name in x.late for x in shape.layouts.values() for name in x.fields)
+            omits = any(
+                name.startswith("_") or name in layout.late or name not in layout.required
+                for layout in shape.layouts.values()
+                for name in layout.fields
+            )
             self._mapping = _MsgspecMapping(hint, parameter, omits_fields=omits)
         flags = {key.removeprefix(OWN) for key, each in shape.layouts.items() if each.bits}
         self.schema = _to_json(widen(self._mapping.schema(defs), flags))
@@ -103,7 +107,7 @@ def _nested(forms: Iterable[Form]) -> Iterator[Form]:
 
 
 def _add_omitted_fields(value: Any, data: Any) -> None:
-    """Completes ``data``, msgspec's form of a value, which may lack private fields and those with ``init=False``."""
+    """Completes ``data``, msgspec's form of a value, which may lack private fields and class-level defaults."""
     pairs: Iterable[tuple[Any, Any]]
     if not isinstance(data, dict | list | tuple):
         return
