@@ -25,11 +25,11 @@ TIMEOUT = 120.0
 RECYCLING = 50
 """Requests after which a worker exits."""
 
-GUNICORN = f"gunicorn web_app:wsgi() --bind=127.0.0.1:PORT --no-control-socket --timeout=120 --max-requests={RECYCLING}"
-GUNICORN += " --graceful-timeout=20"
+GUNICORN = "-m gunicorn web_app:wsgi() --bind=127.0.0.1:PORT --no-control-socket --timeout=120"
+GUNICORN += f" --max-requests={RECYCLING} --graceful-timeout=20"
 SERVERS = {
-    "uvicorn": "uvicorn web_app:asgi --factory --port=PORT --no-access-log --timeout-worker-healthcheck=120"
-    f" --limit-max-requests={RECYCLING}",
+    "uvicorn": "uvicorn_without_pings.py web_app:asgi --factory --port=PORT --no-access-log"
+    f" --limit-max-requests={RECYCLING} --timeout-worker-healthcheck=120",  # A reload waits that long for a new worker.
     "sync": GUNICORN,
     "sync-preload": f"{GUNICORN} --preload",
     "gthread": f"{GUNICORN} --threads=4",
@@ -49,7 +49,7 @@ class Server:
     def __init__(self, kind, port, log):
         self.port, self.log = port, log
         self.booked, self.cut, self.killed = [], [], set()
-        command = [sys.executable, "-m", *SERVERS[kind].replace("PORT", str(port)).split(), "--workers=3"]
+        command = [sys.executable, *SERVERS[kind].replace("PORT", str(port)).split(), "--workers=3"]
         with log.open("ab") as file:
             self.process = forks.start(command, file, Path(__file__).parent)
 
@@ -102,7 +102,7 @@ def is_gone(pid):
 def test_no_booking_is_lost_or_doubled(kind, nodes, has_tls, tmp_path, monkeypatch):
     ports = free_ports(2 * nodes)
     addresses = [f"127.0.0.1:{port}" for port in ports[nodes:]]
-    shared = {"NODES": ",".join(addresses)} | (Authority(tmp_path).variables("127.0.0.1") if has_tls else {})
+    shared = {"NODES": ",".join(addresses)} | (Authority(tmp_path).variables("127.0.0.1", "hall") if has_tls else {})
     servers, loads, seats, done = [], [], itertools.count(), threading.Event()
 
     def wait_for(condition):

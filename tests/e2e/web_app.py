@@ -40,7 +40,7 @@ def node():
     freshness.CUT_OFF = 600  # On a busy machine, an election may take longer than G4 allows.
     logging.basicConfig(level=logging.INFO)
     address, data, peers = (os.environ[name] for name in ("NODE", "DATA", "NODES"))
-    names = "127.0.0.1" if "RAFT_TLS_CA" in os.environ else ""
+    names = "hall" if "RAFT_TLS_CA" in os.environ else ""
     return Hall.node(address, data=data, peers=peers, on_leader=lead, timeout=60, tls_peer_names=names)
 
 
