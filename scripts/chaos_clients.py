@@ -4,7 +4,10 @@ import asyncio
 import time
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from functools import partial
 from itertools import count
 from math import inf
 from pathlib import Path
@@ -26,9 +29,15 @@ from scripts.chaos_bank import Bank
 from scripts.chaos_locks import Contenders
 from scripts.chaos_machines import RECOVERY, Cluster
 
+AccountCall = Callable[[str], Awaitable[object]]
+
 ACCOUNTS = ("ada", "bob", "cleo")
 CLIENTS = 8
 CONTENDERS = 3
+QUERY_SHARE = 0.25
+
+BLOCKING_THREADS = (1, 3)
+"""The threads of each blocking client. They count among the CLIENTS, since each concurrent call slows the check."""
 
 PAUSE = 0.03
 """Seconds between two calls of a client, since all calls are checked at the end."""
@@ -119,14 +128,17 @@ class Payments(Load):
         super().__init__()
         self._sent, self._paid, self._unknown = Counter[str](), Counter[str](), Counter[str]()
         self._contenders = Contenders()
-        self._backups = self._failed_backups = 0
+        self._backups = self._failed_backups = self._blocking_calls = 0
 
     def clients(self, cluster: Cluster, random: Random) -> list[Coroutine[Any, Any, None]]:
         contenders = [self._contend(cluster.target, Random(random.random())) for _ in range(CONTENDERS)]
-        return [*super().clients(cluster, random), *contenders, self._take_backups(cluster, Random(random.random()))]
+        tasks = [self.use(cluster.target, Random(random.random())) for _ in range(CLIENTS - sum(BLOCKING_THREADS))]
+        blocking = [self._use_blocking(cluster.target, each, Random(random.random())) for each in BLOCKING_THREADS]
+        return [*tasks, *blocking, *contenders, self._take_backups(cluster, Random(random.random()))]
 
     def counts(self) -> dict[str, int]:
         return super().counts() | {
+            "blocking calls": self._blocking_calls,
             "backups": self._backups,
             "failed backups": self._failed_backups,
             "locks": len(self._contenders.tokens),
@@ -140,21 +152,43 @@ class Payments(Load):
 
     async def use(self, target: str, random: Random) -> None:
         async with Bank.connect(target, timeout=2 * RECOVERY) as bank:
-            while not self.has_ended:
-                await asyncio.sleep(PAUSE)
-                name = random.choice(ACCOUNTS)
-                if random.random() < 0.1:
-                    await bank.total(name)
-                    continue
-                self._sent[name] += 1
-                try:
-                    await bank.pay(name)
-                except OutcomeUnknownError:
-                    self._unknown[name] += 1
-                    self.unknown += 1
-                else:
-                    self._paid[name] += 1
-                    self.acknowledge()
+            await self._pay_and_read(bank.pay, bank.total, random)
+
+    async def _use_blocking(self, target: str, threads: int, random: Random) -> None:
+        """Calls one blocking client from threads. The bookkeeping stays on the event loop, so it needs no lock."""
+        pool, stack = ThreadPoolExecutor(threads), ExitStack()
+        in_thread = partial(asyncio.get_running_loop().run_in_executor, pool)
+
+        async def call(method: Callable[[str], int], name: str) -> None:
+            await in_thread(method, name)
+            self._blocking_calls += 1
+
+        try:
+            bank = await in_thread(stack.enter_context, Bank.connect(target, timeout=2 * RECOVERY))
+            pay, total = partial(call, bank.pay), partial(call, bank.total)
+            async with asyncio.TaskGroup() as callers:
+                for _ in range(threads):
+                    callers.create_task(self._pay_and_read(pay, total, Random(random.random())))
+        finally:
+            await in_thread(stack.close)
+            pool.shutdown(wait=False)
+
+    async def _pay_and_read(self, pay: AccountCall, total: AccountCall, random: Random) -> None:
+        while not self.has_ended:
+            await asyncio.sleep(PAUSE)
+            name = random.choice(ACCOUNTS)
+            if random.random() < QUERY_SHARE:
+                await total(name)
+                continue
+            self._sent[name] += 1
+            try:
+                await pay(name)
+            except OutcomeUnknownError:
+                self._unknown[name] += 1
+                self.unknown += 1
+            else:
+                self._paid[name] += 1
+                self.acknowledge()
 
     async def _contend(self, target: str, random: Random) -> None:
         async with self._contenders.connect(target) as bank:
