@@ -8,6 +8,7 @@ line of JSON. It uses only the public API, so that it also runs on the sources o
 
 import asyncio
 import json
+import os
 import sys
 import threading
 import time
@@ -147,7 +148,8 @@ def answer_requests(calls: Calls, error: type[Exception]) -> None:
 def connection_to(peers: str, address: str = "", directory: str = "") -> Any:
     """Returns a connection with a node inside if there is an address, and otherwise that of a client."""
     if address:
-        return Counter.node(address, data=directory, peers=peers, timeout=TIMEOUT)
+        names = {"tls_peer_names": ["node"]} if "RAFT_TLS_CERT" in os.environ else {}
+        return Counter.node(address, data=directory, peers=peers, timeout=TIMEOUT, **names)
     return Counter.connect(peers, timeout=TIMEOUT)
 
 
