@@ -28,19 +28,23 @@ from bench.network import SYSTEMS as NETWORK_SYSTEMS
 from bench.network import network
 from bench.objects import ObjectCluster, records
 from bench.overload import overload
+from bench.peers import Etcd, install_peers, peer_versions
 from bench.results import Measurement, Samples, table
 from bench.simulated_network import why_unavailable
 from bench.snapshot import LargeStateCluster, snapshot
 from bench.takeover import Workers, takeover
 from bench.values import MSGSPEC, PICKLE, ValueCluster, values
+from bench.workers import TableCluster, workers
 from pyraft_lite.testing.processes import LocalClusterError
 
 BUILD = ROOT / "build" / "bench"
 """On the repository's disk, because a temporary directory may be in memory."""
 
-Workload = Callable[[Any, Path, float], Iterator[Measurement]]
+Workload = Callable[[Any, Path, float], Iterator[Measurement] | Iterator[tuple[str, Measurement]]]
+"""Measures one system. Only ``workers`` takes all systems at once, and yields their titles too."""
 
 WORKLOADS: dict[str, tuple[Workload, Sequence[Any]]] = {
+    "workers": (workers, [TableCluster]),
     "unary": (unary, [BenchCluster, GoCluster, EtcdCluster]),
     "streamed": (streamed, [BenchCluster]),
     "reads": (reads, [BenchCluster, GoCluster, EtcdCluster]),
@@ -58,7 +62,7 @@ WORKLOADS: dict[str, tuple[Workload, Sequence[Any]]] = {
     "busy": (busy, [ServedCluster, EmbeddedCluster]),
 }
 
-COMPARABLE = ("unary", "streamed", "reads", "failover", "classes", "values")
+COMPARABLE = ("workers", "unary", "streamed", "reads", "failover", "classes", "class-failover", "values")
 """The workloads that ``--base`` supports."""
 
 
@@ -69,11 +73,13 @@ COMPARABLE = ("unary", "streamed", "reads", "failover", "classes", "values")
 @click.option("--output", type=click.Path(path_type=Path), default=BUILD / "results", help="Directory of the results.")
 @click.option("--base", metavar="COMMIT", help="Compare with this commit instead of other systems, and print ratios.")
 def main(only: tuple[str, ...], rounds: int, seconds: float, output: Path, base: str | None) -> None:
-    """Measures raft-example beside hashicorp/raft and etcd, and a replicated class beside PySyncObj.
+    """Measures raft-example beside hashicorp/raft and etcd, and a replicated class beside PySyncObj, etcd,
+    PostgreSQL and Redis.
 
     Prints tables in Markdown. Writes results.json and, if unary writes were measured, unary.svg.
     """
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # As an exception, it ends the nodes as well.
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # Otherwise every process would compile the sources again.
     BUILD.mkdir(parents=True, exist_ok=True)
     output.mkdir(parents=True, exist_ok=True)
     samples = Samples()
@@ -81,6 +87,8 @@ def main(only: tuple[str, ...], rounds: int, seconds: float, output: Path, base:
     with tempfile.TemporaryDirectory(dir=BUILD) as directory:
         if base is None:
             plan = {name: WORKLOADS[name][1] for name in only or WORKLOADS}
+            if "workers" in plan:
+                plan["workers"] = [TableCluster, *install_peers(BUILD)]
         else:
             plan = plan_comparison(only or COMPARABLE, base, Path(directory))
         if "network" in plan and (reason := why_unavailable()):
@@ -95,13 +103,15 @@ def main(only: tuple[str, ...], rounds: int, seconds: float, output: Path, base:
                 ordered = systems[::-1] if base and number % 2 == 0 else systems
                 succeeded &= measure(name, ordered, seconds, samples)
     results = samples.summary()
-    (output / "results.json").write_text(
-        json.dumps({"run": describe_run(), **results}, indent=1, ensure_ascii=False) + "\n"
-    )
+    has_peers = Etcd in plan.get("workers", ())
+    run = describe_run() | ({"peers of workers": peer_versions()} if has_peers else {})
+    (output / "results.json").write_text(json.dumps({"run": run, **results}, indent=1, ensure_ascii=False) + "\n")
     for name, cases in results.items():
         print(f"## {name}\n\n{table(cases)}\n")
         if base and succeeded:  # After a failure, the rounds no longer pair up.
             print(f"Ratios to {base}:\n\n{samples.ratios(name, *(system.title for system in plan[name]))}\n")
+        if name == "workers" and has_peers and succeeded:
+            print(f"Ratios to etcd:\n\n{samples.ratios(name, TableCluster.title, Etcd.title)}\n")
     if "unary" in results:
         chart.draw(results["unary"], output / "unary.svg")
     sys.exit(not succeeded)
@@ -124,14 +134,18 @@ def measure(name: str, systems: Sequence[Any], seconds: float, samples: Samples)
     """Runs a workload once on each system; returns False if one of them failed."""
     workload, _ = WORKLOADS[name]
     succeeded = True
-    for system in systems:
+    for group in [systems] if workload is workers else [[system] for system in systems]:
         try:
             with tempfile.TemporaryDirectory(dir=BUILD) as directory:
-                for measurement in workload(system, Path(directory), seconds):
-                    samples.add(name, system.title, measurement)
+                if workload is workers:
+                    measured = workers(group, Path(directory), seconds)
+                else:
+                    measured = ((group[0].title, each) for each in workload(group[0], Path(directory), seconds))
+                for title, measurement in measured:
+                    samples.add(name, title, measurement)
         except (LocalClusterError, OSError, subprocess.SubprocessError) as error:
             succeeded = False
-            print(f"{name} on {system.title} failed: {error}", file=sys.stderr)
+            print(f"{name} on {', '.join(system.title for system in group)} failed: {error}", file=sys.stderr)
     return succeeded
 
 

@@ -33,4 +33,5 @@ def on_sources(system: Any, sources: Path, name: str) -> Any:
         def command(self, node: LocalNode) -> list[str]:
             return ["env", f"PYTHONPATH={sources}", *super().command(node)]
 
+    Variant.sources = sources
     return Variant

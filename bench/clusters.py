@@ -63,6 +63,7 @@ class EtcdCluster(BenchCluster):
     """Members of etcd with default settings."""
 
     title = "etcd"
+    program = ("etcd",)
     write = "etcd_put"
     read = "etcd_range_serial"
     linearizable_read = None
@@ -76,7 +77,8 @@ class EtcdCluster(BenchCluster):
     def command(self, node: LocalNode) -> list[str]:
         peer_url, client_url = self._peer_urls[node.name], f"http://{node.address}"
         return [
-            *("etcd", "--name", node.name, "--data-dir", str(self.directory / node.name)),
+            *self.program,
+            *("--name", node.name, "--data-dir", str(self.directory / node.name)),
             *("--logger", "zap", "--log-level", "warn"),
             *("--listen-peer-urls", peer_url, "--initial-advertise-peer-urls", peer_url),
             *("--listen-client-urls", client_url, "--advertise-client-urls", client_url),

@@ -35,10 +35,11 @@ class Samples:
         """Returns a table of the ratios of ``system`` to ``base``: their median and range over the rounds.
 
         Each ratio is of two measurements in the same round, so a machine whose speed drifts affects both alike.
+        Cases that ``base`` lacks are left out.
         """
         cases: defaultdict[str, dict[str, str]] = defaultdict(dict)
         for (name, case, title, metric), values in self._values.items():
-            if (name, title) == (workload, system):
+            if (name, title) == (workload, system) and (name, case, base, metric) in self._values:
                 pairs = zip(values, self._values[name, case, base, metric], strict=True)
                 ratios = sorted(value / divisor for value, divisor in pairs if divisor)
                 cases[case][metric] = (

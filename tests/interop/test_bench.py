@@ -1,6 +1,8 @@
 import json
+import os
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import pytest
@@ -9,8 +11,10 @@ from bench.base import on_sources
 from bench.calls import unary
 from bench.classes import CounterCluster, SyncObjCluster, classes
 from bench.clusters import BenchCluster, GoCluster
+from bench.processes import tree_cpu_seconds
 from bench.results import Samples
 from bench.values import MSGSPEC, PICKLE, ValueCluster, values
+from bench.workers import TableCluster, workers
 from pyraft_lite.testing.processes import LocalClusterError
 from tests.interop.mixed_cluster import ROOT
 
@@ -61,6 +65,30 @@ def test_the_base_runs_its_own_sources(workload, system, tmp_path):
         list(workload(on_sources(system, package.parent, "base"), tmp_path / "data", 0.1))
 
 
+def test_workers_and_nodes_run_the_sources_of_their_system(tmp_path):
+    programs = tmp_path / "programs"
+    (tmp_path / "sitecustomize.py").write_text(f"import sys; print(sys.orig_argv[2], file=open('{programs}', 'a'))")
+    systems = [TableCluster, on_sources(TableCluster, tmp_path, "base")]
+    measured = list(workers(systems, tmp_path / "data", seconds=0.02))
+    assert programs.read_text().split() == ["bench.table_clients"] * 3 + ["bench.worker_pool"]
+    # These sources have no package for shared nodes, so the base skips the last two cases.
+    assert [title for title, _ in measured] == ["Replicated", "base"] * 8 + ["Replicated"] * 2
+    for _, (case, metrics) in measured:
+        assert all(value > 0 for name, value in metrics.items() if "other follower" not in name), case
+
+
+def test_cpu_time_includes_running_and_exited_children():
+    def used_by_children():
+        return tree_cpu_seconds({"test": [os.getpid()]})["test"] - time.process_time()
+
+    before = used_by_children()
+    program = "import sys, time\nwhile time.process_time() < 0.2: pass\nprint(flush=True)\nsys.stdin.read()"
+    with subprocess.Popen([sys.executable, "-c", program], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as child:
+        child.stdout.readline()
+        assert used_by_children() - before > 0.1
+    assert used_by_children() - before > 0.1
+
+
 def test_an_unknown_base_is_rejected(tmp_path):
     command = [sys.executable, "-m", "bench", "--base", "no-such-commit", "--output", tmp_path]
     result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
@@ -73,4 +101,5 @@ def test_ratios_pair_the_measurements_of_a_round():
     for new, old in [(30, 10), (40, 40), (200, 50)]:
         samples.add("classes", "new", ("case", {"calls/s": new}))
         samples.add("classes", "old", ("case", {"calls/s": old}))
+        samples.add("classes", "new", ("case that the base lacks", {"calls/s": new}))
     assert samples.ratios("classes", "new", "old").endswith("| case | 3.00 × (1.00–4.00) |")
