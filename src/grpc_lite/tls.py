@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 from grpc_lite import system
 from grpc_lite.addresses import is_ip
+from grpc_lite.fork_guard import delays_forks
 from grpc_lite.logs import LimitedLog
 from grpc_lite.tls_files import find_defect
 
@@ -22,6 +23,15 @@ RETRY_INTERVAL = 1.0
 """Seconds between two attempts to use refused files."""
 
 logger = logging.getLogger(__name__)
+
+
+class _GuardedSslObject(ssl.SSLObject):
+    """Guards the methods that release the GIL, since a different thread can fork meanwhile."""
+
+    do_handshake = delays_forks(ssl.SSLObject.do_handshake)
+    read = delays_forks(ssl.SSLObject.read)
+    write = delays_forks(ssl.SSLObject.write)
+    unwrap = delays_forks(ssl.SSLObject.unwrap)
 
 
 class _Contexts(NamedTuple):
@@ -119,6 +129,7 @@ class Tls:
                 versions.append(None)
         return versions
 
+    @delays_forks
     def _load(self) -> _Contexts:
         server, client = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         server.num_tickets = 0  # Tickets take a third of a handshake's time, and gRPC clients resume no sessions.
@@ -127,6 +138,9 @@ class Tls:
             for path in self.files:
                 _reject_pipe(path)
             for context in (server, client):
+                context.sslobject_class = _GuardedSslObject
+                # A subclass of SSLContext would break if gevent patches ssl later.
+                context.wrap_bio = delays_forks(context.wrap_bio)  # type: ignore[method-assign]
                 context.minimum_version = ssl.TLSVersion.TLSv1_2
                 context.verify_mode = ssl.CERT_REQUIRED
                 # An authority need not be a root: the secrets of cert-manager and step often have only the issuer.
@@ -179,6 +193,7 @@ def _verify(server: ssl.SSLContext, certificate: Path, key: Path) -> tuple[int, 
     return *dates_of(found), names_of(found), accepting.getpeercert(binary_form=True) or b""
 
 
+@delays_forks  # strptime has a global lock too.
 def dates_of(certificate: Mapping[str, Any]) -> tuple[int, int]:
     """Returns the Unix times between which a verified certificate is valid."""
     return ssl.cert_time_to_seconds(certificate["notBefore"]), ssl.cert_time_to_seconds(certificate["notAfter"])
