@@ -65,9 +65,11 @@ class Connection(Generic[S]):
             raise RuntimeError("`async with` needs asyncio: in trio, use `with`, and call the proxy from threads")
         async with AsyncExitStack() as stack:
             client = self._open(self._new_async_client, stack)
-            if self._thread is not None:
+            if self._thread is None:
+                await client.__aenter__()
+            else:
                 stack.push_async_callback(self._thread.aclose)
-            await self._wait(client.__aenter__())
+                await _enter_on(self._thread, client)
             stack.push_async_callback(lambda: self._wait(client.__aexit__()))
             self._is_async = True
             stack.callback(setattr, self, "_is_async", False)
@@ -182,6 +184,29 @@ class Connection(Generic[S]):
         stack.callback(self._is_open.release)
         client = self._client = new_client()
         return client
+
+
+async def _enter_on(thread: LoopThread, client: Client) -> None:
+    """Enters a client on a different thread. A cancellation leaves it closed, however far that thread has come."""
+    entering: asyncio.Task[Any] | None = None
+
+    async def enter() -> None:
+        nonlocal entering
+        entering = asyncio.current_task()
+        await client.__aenter__()
+
+    async def undo() -> None:
+        assert entering is not None  # The thread starts its tasks in order.
+        entering.cancel()
+        await asyncio.wait([entering])
+        if not entering.cancelled() and not entering.exception():
+            await client.__aexit__()
+
+    try:
+        await asyncio.shield(asyncio.wrap_future(thread.submit(enter())))
+    except asyncio.CancelledError:
+        await thread.wait(undo())
+        raise
 
 
 class InMemory(Connection[S]):

@@ -61,8 +61,9 @@ class SharedStream(Generic[T]):
 
     async def close(self) -> None:
         """Ends the stream for all followers."""
-        self._reading.cancel()
-        await asyncio.wait([self._reading])
+        # A stopping event loop closes nested generators concurrently, which fails if one of them suspends.
+        if self._reading.cancel():
+            await asyncio.wait([self._reading])
 
     async def follow(self) -> AsyncGenerator[T, None]:
         """Yields the latest item now, and again whenever there is a new one.
