@@ -8,6 +8,7 @@ from decimal import Decimal
 from enum import Enum, Flag
 from fractions import Fraction
 from hashlib import sha256
+from inspect import signature
 from typing import Any, NamedTuple, NotRequired, TypedDict
 from uuid import UUID
 from zoneinfo import ZoneInfo
@@ -154,11 +155,12 @@ def checksums(name):
     method = Method(echo, is_command=True)
     arguments = method.encode_arguments([value], {})
     state = Box(method.decode_arguments(arguments)["value"])
+    options = {"is_legacy": False} if "is_legacy" in signature(method.encode_result).parameters else {}  # Releases.
     encodings = {
         "shape": method.shape,
         "arguments": arguments,
         "fingerprint": b"%d" % method.fingerprint(arguments),
-        "result": method.encode_result(value, is_legacy=False),
+        "result": method.encode_result(value, **options),
         "snapshot": b"".join(StateCodec(Box()).encode(state, marks=True)),
         "digest": b"%d" % Round(state).advance(BUDGET).parts["value"].digest,
     }

@@ -17,7 +17,7 @@ class ResponseFormat:
 
     def encode_result(self, method: Method, result: Any) -> bytes:
         """Returns the response with a result, or raises CommandError if it would not arrive as it is."""
-        return method.encode_result(result, is_legacy=False)
+        return method.encode_result(result)
 
     def encode_error(self, kind: type, error: BaseException, home: str = "") -> bytes:
         """Returns the response with an exception that a method of ``kind``, from the module ``home``, raised."""

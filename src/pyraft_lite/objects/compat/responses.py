@@ -2,14 +2,21 @@
 
 from typing import Any
 
+import msgspec
+
+from pyraft_lite.objects.codec.calls import conversions
 from pyraft_lite.objects.codec.calls.arguments import is_legacy
+from pyraft_lite.objects.messages import Response
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.responses import EXACT, ResponseFormat, encode_brief_error
 
 
 class _LegacyFormat(ResponseFormat):
     def encode_result(self, method: Method, result: Any) -> bytes:
-        return method.encode_result(result, is_legacy=True)
+        try:
+            return msgspec.msgpack.encode(Response(msgspec.Raw(conversions.encode(result))))
+        except Exception as error:
+            raise method.result_error(error) from None
 
     def encode_error(self, kind: type, error: BaseException, home: str = "") -> bytes:
         return encode_brief_error(kind, error)

@@ -103,7 +103,7 @@ def received(method, text):
 
 
 def outcome_of(method, value):
-    return method.outcome(decode_response(method.method.encode_result(value, is_legacy=False)))
+    return method.outcome(decode_response(method.method.encode_result(value)))
 
 
 VALUES = [
