@@ -15,7 +15,7 @@ import pytest
 from jsonschema import Draft202012Validator
 
 from pyraft_lite.objects.codec.calls.json_scalars import EXAMPLES, write
-from pyraft_lite.objects.codec.calls.json_values import JsonType, parse
+from pyraft_lite.objects.codec.calls.json_values import JsonType, canonical, parse
 from tests.objects.codec.calls.test_json_values import (
     VALUES,
     Colour,
@@ -116,6 +116,10 @@ LEAVES = [
     Case(Post, Post("a,b"), {"tags": ["a", "b"]}, {"tags": ["a", "b"]}),
     Case(Price, Price(2), {"cents": 200}, {"cents": 200}),
     Case(Decimal, Decimal("12345678901234567.89"), Decimal("12345678901234567.89"), "12345678901234567.89"),
+    Case(list[Any], [{"a": 15.0}], [{"a": msgspec.Raw("1.5e1")}], [{"a": 15.0}]),
+    Case(int | float, 1e16, msgspec.Raw("10000000000000000.0"), 1e16),
+    Case(int, 2**53 + 1, msgspec.Raw("9007199254740993.0"), 2**53 + 1),
+    Case(Literal[15], 15, msgspec.Raw("1.5e1"), 15),
 ]
 STANDARD = [
     Case(hint, value, json.loads(text), json.loads(text))
@@ -161,7 +165,7 @@ def nest(case, random):
 
 
 def fits(schema, data):
-    return Draft202012Validator(json.loads(schema)).is_valid(msgspec.to_builtins(data))
+    return Draft202012Validator(json.loads(schema)).is_valid(json.loads(msgspec.json.encode(data)))
 
 
 def test_json_and_python_calls_send_the_same_bytes_and_match_the_schemas():
@@ -187,6 +191,7 @@ def test_json_and_python_calls_send_the_same_bytes_and_match_the_schemas():
         (frozenset[Tree], [{"name": "a", "typo": 1}], "'typo' would be lost"),
         (Annotated[list[Line], msgspec.Meta(max_length=0)], [{"count": 1}], "length <= 0"),
         (Point, [1, 2, 3], r"write \[x, y\]"),
+        (msgspec.defstruct("Single", [("x", int)], array_like=True), [1, 2], "2 items are too many"),
         (tuple[int, int], [1], "an array of 2 items"),
         (Email | Sms, {"to": "a"}, 'the tag is missing: write {"type": "(Email|Sms)"'),
     ],
@@ -212,7 +217,6 @@ def test_call_and_schema_reject_an_invalid_value_at_any_depth(hint, sent, reason
         (list[Contact], '[{"email": "1"}]', r"value\[0\]: .*must match"),
         (list[Bill], '[{"dueAt": 20260301}]', "value.0.dueAt: 20260301 would be a Unix time"),
         (Bill, '{"dueAt": "noon"}', "value.dueAt: .*2026-03-01T19:00:00Z"),
-        (Bill, '{"amount": 12345678901234567.89}', "value.amount: .* write it as a string"),
     ],
 )
 def test_a_rejection_names_the_key_and_an_accepted_form(hint, text, reason):
@@ -242,6 +246,10 @@ def test_the_example_in_a_rejection_is_accepted(kind):
 )
 def test_other_forms_of_a_value_are_accepted(hint, text, value):
     assert JsonType(hint, "value").load(parse(text)) == value
+
+
+def test_the_text_behind_stored_fingerprints_keeps_its_numbers():
+    assert canonical(parse("[1.5e1, 10000000000000000.0, 1.50, 1e2]")) == b"[15,10000000000000000,1.50,1E+2]"
 
 
 def test_a_result_has_a_default_that_only_its_class_holds():

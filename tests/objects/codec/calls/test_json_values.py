@@ -133,6 +133,8 @@ VALUES = [
     (dict[int, str], '{"12": "Ada"}', {12: "Ada"}),
     (dict[Colour, int], '{"red": 1}', {Colour.RED: 1}),
     (dict[date, int], '{"2030-01-02": 1}', {date(2030, 1, 2): 1}),
+    (dict[bool, int], '{"true": 1, "false": 0}', {True: 1, False: 0}),
+    (Counter[int | None], '{"null": 1, "2": 3}', Counter({None: 1, 2: 3})),
     (Counter[int], '{"1": 2}', Counter({1: 2})),
     (OrderedDict[str, int], '{"b": 1, "a": 2}', OrderedDict(b=1, a=2)),
     (defaultdict[str, int], '{"a": 1}', defaultdict(None, a=1)),

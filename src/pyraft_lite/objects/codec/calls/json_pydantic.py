@@ -1,16 +1,24 @@
 """The JSON mapping of annotations that involve pydantic, whose own rules apply to them."""
 
-from collections.abc import Iterator
-from datetime import UTC, date, datetime, time, timedelta
+from collections import defaultdict
+from dataclasses import make_dataclass
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal
+from functools import cached_property
 from types import UnionType
 from typing import Annotated, Any, NotRequired, Required, Union, get_args, get_origin
 from uuid import UUID
 
+from pyraft_lite.objects.codec.calls.json_positions import Pairing, Path, readings_of, replace, unix_time
 from pyraft_lite.objects.codec.calls.json_reader import explain
-from pyraft_lite.objects.codec.calls.json_scalars import EXAMPLES, explain_compact_date, is_compact_date, write
+from pyraft_lite.objects.codec.calls.json_scalars import (
+    EXAMPLES,
+    explain_compact_date,
+    is_compact_date,
+    is_whole_float,
+    write,
+)
 from pyraft_lite.objects.codec.records import info_of
-from pyraft_lite.objects.codec.standard import SEQUENCES
 
 _EXPECTED: dict[str, type] = {
     "bool_parsing": bool,
@@ -26,6 +34,9 @@ _EXPECTED: dict[str, type] = {
     "uuid_parsing": UUID,
 }
 """The error types whose messages show no accepted form, and the classes that they expect."""
+
+_MAX_REREADS = 3
+"""One to find the positions that reject a corrected number, one for those that convert it, and one without both."""
 
 
 def is_pydantic(hint: Any) -> bool:
@@ -48,6 +59,14 @@ class PydanticMapping:
 
         self._adapter, self._parameter = TypeAdapter(hint), parameter
 
+    @cached_property
+    def _classes(self) -> "_Classes":
+        return _Classes(self._adapter.core_schema, is_argument=bool(self._parameter))
+
+    @cached_property
+    def _pairing(self) -> Pairing:
+        return Pairing(self._classes.paths, is_argument=bool(self._parameter))
+
     def schema(self, prefix: str) -> dict[str, Any]:
         mode: Any = "validation" if self._parameter else "serialization"
         return self._adapter.json_schema(ref_template=prefix + "{model}", mode=mode)
@@ -61,62 +80,156 @@ class PydanticMapping:
             raise ValueError("; ".join(map(self._describe, error.errors()[:10]))) from None
         except (Exception, SystemExit) as error:  # The program's validators may raise any.
             raise ValueError(f"{self._parameter}: {explain(error)}") from None
-        _reject_misread(data, value, self._parameter)
-        return value
+        if not _may_be_misread(data):
+            return value
+        corrections: dict[Path, str | float] = {}
+        for path, sent, read in self._pairing.walk(data, value):
+            if isinstance(read, datetime) and is_compact_date(sent) and unix_time(read) in readings_of(sent):
+                place = ".".join(f"{step!s:.100}" for step in (self._parameter, *path))
+                raise ValueError(f"{place}: {explain_compact_date(sent)}")
+            if isinstance(read, Decimal) and _exceeds_float(sent):  # pydantic reads a number through a float.
+                corrections[path] = str(sent)
+            elif type(read) is int and is_whole_float(sent):
+                corrections[path] = float(sent)
+        return self._reread(data, value, corrections)
+
+    def _reread(self, data: Any, first: Any, corrections: dict[Path, str | float]) -> Any:
+        """Validates again, with the corrections that work: a string must give a ``Decimal``, and a float stay one.
+
+        Returns ``first``, the value without corrections, if none works. A correction never causes a rejection.
+        """
+        from pydantic import ValidationError
+
+        for _ in range(_MAX_REREADS):
+            if not corrections:
+                break
+            try:
+                value = self._adapter.validate_json(write(replace(data, corrections)))
+            except ValidationError as error:
+                rejected = {str(each["input"]) for each in error.errors()}
+                corrections = {path: new for path, new in corrections.items() if str(new) not in rejected}
+                continue
+            except (Exception, SystemExit):  # A validator of the program needs the original form.
+                break
+            read = {each.path: each.value for each in self._pairing.walk(data, value)}
+            working = {
+                path: new
+                for path, new in corrections.items()
+                if isinstance(read.get(path), Decimal if isinstance(new, str) else float)
+            }
+            if working == corrections:
+                return value
+            corrections = working
+        return first
 
     def dump(self, value: Any) -> Any:
-        return self._adapter.dump_python(value, mode="json", by_alias=True)
+        data = self._adapter.dump_python(value, mode="json", by_alias=True)
+        if computed := self._classes.computed:
+            for _, written, record in [*self._pairing.walk(data, value)]:
+                if isinstance(written, dict):
+                    for field in computed.get(type(record), ()):
+                        written.update(field.dump(record) | written)
+        return data
 
     def _describe(self, error: Any) -> str:
         text = f"{'.'.join(map(str, (self._parameter, *error['loc'])))}: {error['msg']}"
         return f"{text}: write {EXAMPLES[kind]}" if (kind := _EXPECTED.get(error["type"])) else text
 
 
-def _reject_misread(data: Any, value: Any, parameter: str) -> None:
-    """Raises ValueError if pydantic has read a compact date as a Unix time, or a ``Decimal`` through a float.
+def _may_be_misread(data: Any) -> bool:
+    if isinstance(data, dict | list):
+        return any(map(_may_be_misread, [*data, *data.values()] if isinstance(data, dict) else data))
+    return is_compact_date(data) or is_whole_float(data) or _exceeds_float(data)
 
-    Aliases and validators can move a value anywhere, so this searches the whole argument for the wrong result.
+
+def _exceeds_float(data: Any) -> bool:
+    """Returns whether a float loses digits of a number. 19.989999999999998 is only how some clients print 19.99."""
+    if not isinstance(data, Decimal) or Decimal(str(number := float(data))) == data:
+        return False
+    return Decimal(f"{number:.17g}") != data or float(f"{number:.15g}") != number
+
+
+class _Classes:
+    """The records in a core schema of pydantic, in which all aliases are resolved.
+
+    Attributes:
+        paths: See ``Pairing``. All ``TypedDict`` classes share the entry of ``dict``.
+        computed: For each dataclass, the fields with ``init=False`` and no default, which pydantic omits.
     """
-    if not (suspects := [*_suspects(data, parameter)]):
-        return
-    leaves = [*_leaves(value, {})]
-    times = {x.replace(tzinfo=x.tzinfo or UTC).timestamp() for x in leaves if isinstance(x, datetime)}
-    decimals = {x for x in leaves if isinstance(x, Decimal) and x.is_finite()}
-    for place, each in suspects:
-        if isinstance(each, Decimal):
-            if each not in decimals and _rounded(each) in decimals:
-                raise ValueError(f'{place}: the number would be rounded: write it as a string, such as "19.99"')
-        elif int(each) in times or (isinstance(each, str) and int(each) / 1000 in times):  # Seconds or milliseconds.
-            raise ValueError(f"{place}: {explain_compact_date(each)}")
+
+    def __init__(self, schema: Any, *, is_argument: bool) -> None:
+        self._is_argument = is_argument
+        self.paths: dict[type, dict[str, list[Path]]] = defaultdict(dict)
+        self.computed: dict[type, list[_ComputedField]] = {}
+        self._definitions = {each["ref"]: each for each in schema.get("definitions", ())}
+        self._visit(schema, dict, {})
+
+    def _visit(self, node: Any, owner: Any, config: Any) -> None:
+        if isinstance(node, list | tuple):
+            for each in node:
+                self._visit(each, owner, config)
+        if not isinstance(node, dict) or self._is_opaque(node):
+            return
+        if node.get("type") in ("model", "dataclass", "typed-dict"):
+            kind = node.get("cls")
+            config = getattr(kind, "model_config" if node["type"] == "model" else "__pydantic_config__", config)
+            owner = dict if node["type"] == "typed-dict" else kind
+        if node.get("root_model"):
+            self.paths[owner]["root"] = [()]
+        if node.get("type") in ("model-fields", "typed-dict"):
+            self._add_paths(owner, node["fields"])
+        if node.get("type") == "dataclass-args":
+            self._add_paths(owner, {each["name"]: each for each in node["fields"]})
+            omitted = [name for name in info_of(owner).late if name not in self.paths[owner]]
+            if omitted and config.get("extra") != "forbid":  # Otherwise a result would be invalid as an argument.
+                self.computed[owner] = [_ComputedField(owner, name, config) for name in omitted]
+        for key, part in node.items():
+            if key == "schema_ref":
+                self._visit(self._definitions.pop(part, None), owner, config)
+            elif key in ("fields", "choices", "steps") or key.endswith("schema"):
+                is_table = key in ("fields", "choices") and isinstance(part, dict)
+                self._visit([*part.values()] if is_table else part, owner, config)
+
+    def _add_paths(self, owner: type, fields: dict[str, Any]) -> None:
+        for name, field in fields.items():
+            alias = field.get("validation_alias" if self._is_argument else "serialization_alias") or name
+            path = [alias] if isinstance(alias, str) else alias
+            choices = path if isinstance(path[0], list) else [path]
+            paths = self.paths[owner].setdefault(name, [])
+            if not self._is_opaque(field["schema"]):
+                paths += [each for each in (*map(tuple, choices), (name,)) if each not in paths]
+
+    def _is_opaque(self, node: Any) -> bool:
+        """Returns whether a serializer of the program decides the JSON of a result."""
+        if self._is_argument:
+            return False
+        if function := node.get("serialization", {}).get("function"):
+            return not str(getattr(function, "__module__", "")).startswith("pydantic.")
+        inner = node.get("schema") or node.get("items_schema") or node.get("values_schema")
+        return isinstance(inner, dict) and self._is_opaque(inner)
 
 
-def _rounded(number: Decimal) -> Decimal:
-    return Decimal(str(float(number)))
+class _ComputedField:
+    """Serializes a field as the only field of a dataclass, so that its annotation and the configuration apply."""
 
+    def __init__(self, owner: type, name: str, config: Any) -> None:
+        self._owner, self._name, self._config = owner, name, config
 
-def _suspects(data: Any, place: str) -> Iterator[tuple[str, Any]]:
-    """Yields the compact dates and the numbers that a float cannot hold, after their places."""
-    if isinstance(data, dict):
-        for key, each in data.items():
-            yield from _suspects(key, place)
-            yield from _suspects(each, f"{place}.{key:.100}")
-    elif isinstance(data, list):
-        for index, each in enumerate(data):
-            yield from _suspects(each, f"{place}.{index}")
-    elif is_compact_date(data) or (isinstance(data, Decimal) and _rounded(data) != data):
-        yield place, data
+    @cached_property
+    def _holder(self) -> tuple[type, PydanticMapping] | None:
+        try:
+            fields = [(self._name, info_of(self._owner).hints()[self._name])]
+            kind = make_dataclass("Holder", fields, namespace={"__pydantic_config__": self._config})
+            return kind, PydanticMapping(kind, "")
+        except (NameError, TypeError, RuntimeError):  # pydantic does not support the annotation.
+            return None
 
-
-def _leaves(value: Any, seen: dict[int, Any]) -> Iterator[Any]:
-    if id(value) in seen:
-        return
-    seen[id(value)] = value  # Keeps the id in use.
-    if isinstance(value, dict):
-        yield from _leaves([*value, *value.values()], seen)
-    elif isinstance(value, SEQUENCES):
-        for each in value:
-            yield from _leaves(each, seen)
-    elif (info := info_of(type(value))).is_record:
-        yield from _leaves(info.attributes(value), seen)
-    else:
-        yield value
+    def dump(self, record: Any) -> Any:
+        """Returns an object with the field. It is empty if the field has no JSON form, which must not fail the call."""
+        if self._holder is None or not hasattr(record, self._name):
+            return {}
+        kind, mapping = self._holder
+        try:
+            return mapping.dump(kind(getattr(record, self._name)))
+        except (TypeError, ValueError):  # For example bytes that are not UTF-8.
+            return {}

@@ -6,6 +6,7 @@ converters, requires fields that the constructor does not take, ignores unknown 
 
 import json
 import re
+from contextlib import suppress
 from datetime import datetime
 from functools import cached_property
 from types import GenericAlias
@@ -20,6 +21,7 @@ from pyraft_lite.objects.codec.calls.json_scalars import (
     decoder_for,
     explain_compact_date,
     is_compact_date,
+    keep_floats,
     write,
 )
 from pyraft_lite.objects.codec.records import info_of
@@ -48,6 +50,7 @@ class JsonReader:
                 self._containers.append(records.setdefault(each.hint, _Record(each, records)))
             else:
                 self._scalars.append(each)
+        self._takes_floats = any(each.kind in (Any, object, float) for each in members)
 
     def read(self, data: Any, step: str = "") -> Any:
         """Returns the value of parsed JSON. Raises a MismatchError whose path starts with ``step``."""
@@ -56,7 +59,7 @@ class JsonReader:
                 if len(fitting) > 1:
                     raise self._rejection("the tag is missing")
                 return fitting[0].read(data)
-            return _unless_misread(data, self._decode(self._decoder, data))
+            return _unless_misread(data, self._decode(self._decoder, keep_floats(data) if self._takes_floats else data))
         except MismatchError as error:
             raise error.within(step) from None
         except (Exception, SystemExit) as error:  # The program's validators may raise any.
@@ -70,6 +73,9 @@ class JsonReader:
             (key,) = self._decode(self._key_decoder, {text: None})
             return _unless_misread(text, key)
         except MismatchError as error:
+            if text in ("true", "false", "null"):  # Results have such keys, but msgspec does not read them.
+                with suppress(msgspec.ValidationError):
+                    return self._decoder.decode(text)
             raise MismatchError(f"the key {text!r:.100} is invalid: {error}") from None
 
     @cached_property
@@ -190,6 +196,6 @@ class _Record:
         return values if issubclass(self._member.kind, dict) else self._info.construct(values)
 
     def _by_key(self, items: list[Any]) -> dict[str, Any]:
-        if len(items) > len(self._names) and getattr(self._member.record, "forbid_unknown_fields", True):
+        if len(items) > len(self._names):
             raise MismatchError(f"{len(items)} items are too many: write {self}")
         return dict(zip(self._names, items, strict=False))

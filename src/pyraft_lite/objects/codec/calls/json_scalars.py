@@ -72,6 +72,20 @@ def accepted_form(member: Member) -> str:
     return "" if member.constraints else EXAMPLES.get(member.kind, "")  # An example could violate them.
 
 
+def is_whole_float(data: Any) -> bool:
+    """Returns whether ``write`` makes an integer of a number that had a fraction or an exponent, such as 1.5e1."""
+    return isinstance(data, Decimal) and data.as_tuple().exponent == 0
+
+
+def keep_floats(data: Any) -> Any:
+    """Returns parsed JSON in which ``write`` turns no float into an integer."""
+    if isinstance(data, dict):
+        return {key: keep_floats(each) for key, each in data.items()}
+    if isinstance(data, list):
+        return [*map(keep_floats, data)]
+    return msgspec.Raw(f"{data}e0") if is_whole_float(data) else data
+
+
 def is_compact_date(data: Any) -> bool:
     """Returns whether digits, such as 20260301, are more likely a date than a Unix time."""
     if isinstance(data, str) and _DATE_LIKE_TEXT.fullmatch(data):

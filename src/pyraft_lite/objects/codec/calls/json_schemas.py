@@ -31,6 +31,8 @@ def schema_of(hint: Any, prefix: str, *, is_argument: bool) -> dict[str, Any]:
             optional = {field.encode_name for field in member.record.fields} - {*member.required}
             definition["required"] = [key for key in definition["required"] if key not in optional]
             definition["additionalProperties"] = False
+        elif is_argument and definition.get("type") == "array":
+            definition["maxItems"] = len(parts)
     return root | {"$defs": named} if named else root
 
 

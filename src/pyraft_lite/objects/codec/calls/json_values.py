@@ -26,10 +26,10 @@ def parse(text: str) -> Any:
     return json.loads(text, object_pairs_hook=_unique, parse_float=_number, parse_constant=str)
 
 
-def _number(text: str) -> Decimal | int:
+def _number(text: str) -> Decimal:
     """An ``int`` parameter accepts ``5.0``, but through a float, which would round a large number."""
     whole, _, fraction = text.partition(".")
-    return int(whole) if len(whole) > 15 and fraction and not fraction.strip("0") else Decimal(text)
+    return Decimal(whole if len(whole) > 15 and fraction and not fraction.strip("0") else text)
 
 
 def _unique(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
