@@ -47,11 +47,16 @@ class Routes:
                 call.cancel()
         raise unknown
 
+    def latest(self, method: str) -> tuple[str, _Metadata]:
+        """Returns the path and the metadata of a method under the name that was tried last."""
+        name = self._latest
+        return f"/{name}/{method}", () if name == self._names[0] else ((EXACT_CLASS, "1"),)
+
     def _paths(self, method: str) -> Iterator[tuple[str, _Metadata]]:
         """Starts with the name that worked last. Tries each name twice, since the leader may change in between."""
         for name in (self._latest, *self._names, *self._names) if len(self._names) > 1 else self._names:
             self._latest = name
-            yield f"/{name}/{method}", () if name == self._names[0] else ((EXACT_CLASS, "1"),)
+            yield self.latest(method)
 
 
 def unary(channel: StubChannel) -> _Send:

@@ -15,6 +15,8 @@ import msgspec
 from pyraft_lite.core.entry import Entry
 from pyraft_lite.objects.client.calls import ObjectClient
 from pyraft_lite.objects.client.contexts import Key
+from pyraft_lite.objects.client.direct.caller import DirectCaller
+from pyraft_lite.objects.client.direct.lane import Lane
 from pyraft_lite.objects.codec.exceptions import unpack_exception
 from pyraft_lite.objects.codec.records import attributes_of
 from pyraft_lite.objects.codec.state.display import JsonWriter
@@ -129,23 +131,25 @@ def check_linearizability(kind: type[Replicated]) -> Iterator[None]:
     """
     history: list[Operation] = []
     ticks = count()
-    respond = ObjectClient.respond
+    respond, respond_on = ObjectClient.respond, DirectCaller.respond_on
 
-    async def record(client: ObjectClient, method: Method, arguments: bytes, key: Key | None = None) -> ExactResponse:
-        if method is READ_INDEX:
-            return await respond(client, method, arguments)
+    @contextmanager
+    def recording(
+        called_kind: type, method: Method, arguments: bytes, key: Key | None
+    ) -> Iterator[list[ExactResponse]]:
+        """Records a call. The block appends its response to the list."""
         if key:
             raise TypeError(f"{method.name} has an idempotency key, so its calls cannot be checked")
         if "log" in method.function.__code__.co_names:
             raise TypeError(f"{method.name} uses self.log, so its calls cannot be checked")
         called, outcome = next(ticks), UNKNOWN
+        responses: list[ExactResponse] = []
         try:
-            response = await respond(client, method, arguments)
+            yield responses
             try:
-                outcome = method.result_of(client.kind, response)
+                outcome = method.result_of(called_kind, responses[0])
             except Exception as error:  # The caller decodes the response again, and gets it too.
                 outcome = repr(error)
-            return response
         except Exception as error:
             if not isinstance(error, OutcomeUnknownError | TimeoutError):
                 outcome = repr(error)
@@ -155,7 +159,19 @@ def check_linearizability(kind: type[Replicated]) -> Iterator[None]:
                 call, returned = Call(method, msgspec.Raw(arguments)), None if outcome is UNKNOWN else next(ticks)
                 history.append(Operation(call, called, returned, outcome, not method.is_command))
 
-    with patch.object(ObjectClient, "respond", record):
+    async def record(client: ObjectClient, method: Method, arguments: bytes, key: Key | None = None) -> ExactResponse:
+        if method is READ_INDEX:
+            return await respond(client, method, arguments)
+        with recording(client.kind, method, arguments, key) as responses:
+            responses.append(await respond(client, method, arguments))
+        return responses[0]
+
+    def record_on(caller: DirectCaller, lane: Lane, method: Method, arguments: bytes, key: Key | None) -> ExactResponse:
+        with recording(caller.client.kind, method, arguments, key) as responses:
+            responses.append(respond_on(caller, lane, method, arguments, key))
+        return responses[0]
+
+    with patch.object(ObjectClient, "respond", record), patch.object(DirectCaller, "respond_on", record_on):
         yield
     found = check(ObjectModel(kind), history)
     assert found is None, f"the calls are not linearizable: {found}"

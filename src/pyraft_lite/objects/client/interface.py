@@ -2,7 +2,7 @@
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable, Coroutine
 from contextlib import aclosing, suppress
 from contextvars import copy_context
 from functools import cached_property, partial
@@ -15,6 +15,11 @@ from pyraft_lite.objects.methods import Method
 
 LARGE_RESULT = 32 * 1024
 """Bytes from which a result is decoded on a thread, so that the other calls of its event loop continue."""
+
+RunOnLoop = Callable[[Coroutine[Any, Any, ExactResponse]], ExactResponse]
+"""Runs a coroutine on the client's event loop, and waits for its result."""
+
+BlockingRespond = Callable[[Method, bytes, Key | None], ExactResponse]
 
 
 class Responder(ABC):
@@ -74,6 +79,10 @@ class Client(Responder):
     def is_connected(self) -> bool:
         """Whether this process has network connections that closing the client would release."""
         return False
+
+    def blocking(self, run: RunOnLoop) -> BlockingRespond:
+        """Returns the form of :meth:`respond` for threads other than that of the event loop."""
+        return lambda method, arguments, key: run(self.respond(method, arguments, key))
 
     def __reduce__(self) -> tuple[Any, ...]:
         raise TypeError(f"cannot pickle the client of {self.kind.__name__} on {self.nodes}: use one from connect()")

@@ -12,7 +12,7 @@ from pyraft_lite.clients.compat import reason_of
 from pyraft_lite.clients.leader_channel import NotSentError
 from pyraft_lite.clients.reasons import NO_EFFECT
 from pyraft_lite.core.errors import NotLeaderError
-from pyraft_lite.objects.messages import Outcome
+from pyraft_lite.objects.messages import Failure, Outcome
 
 MOST_CALLS = 64
 LARGE_CALL = 32 * 1024
@@ -41,7 +41,7 @@ REJECTIONS = (
 )
 """Statuses of requests that were rejected before they ran, and would be rejected again."""
 
-_decode = msgspec.msgpack.Decoder(tuple[int, list[Outcome]]).decode
+decode_batch = msgspec.msgpack.Decoder(tuple[int, list[Outcome]]).decode
 
 Attempt = Callable[[str, bytes, float], Awaitable[bytes]]
 """Calls a method of the leader's service once, with a request and a timeout."""
@@ -151,7 +151,7 @@ class Sender:
         timers = [loop.call_at(x.deadline + GRACE, _time_out, x.outcome) for x in batch if x.deadline + GRACE < last]
         try:
             request = msgspec.msgpack.encode((self._node, [call.request for call in batch]))
-            index, outcomes = _decode(await self._attempt(self._batch, request, max(last - loop.time(), 0)))
+            index, outcomes = decode_batch(await self._attempt(self._batch, request, max(last - loop.time(), 0)))
         except CallError as error:
             if error.code() is not grpc.StatusCode.UNIMPLEMENTED:
                 raise _with_effect(error) from None
@@ -180,8 +180,12 @@ def _finish(future: asyncio.Future[bytes], outcome: Outcome | Exception) -> None
     elif isinstance(outcome, Exception):
         future.set_exception(outcome)
     else:
-        error = CallError(_CODES[outcome.code], outcome.details, outcome.reason)
-        future.set_exception(_with_effect(error, outcome.had_no_effect))
+        future.set_exception(error_of(outcome))
+
+
+def error_of(failure: Failure) -> CallError:
+    """Returns the error of a failed call, with its ``had_no_effect``."""
+    return _with_effect(CallError(_CODES[failure.code], failure.details, failure.reason), failure.had_no_effect)
 
 
 def _time_out(future: asyncio.Future[bytes]) -> None:

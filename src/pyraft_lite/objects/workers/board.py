@@ -18,8 +18,8 @@ from pathlib import Path
 
 from grpc_lite.logs import LimitedLog
 
-SLOTS = 1024
-"""Processes that can record their commands at a time. Any further ones share the last slot."""
+SLOTS = 2 * 1024
+"""Two for each process that can record its commands at a time. Any further processes share the last pair."""
 
 _NUMBER = struct.Struct("Q")
 _USED = 8 * _NUMBER.size
@@ -42,6 +42,14 @@ class Field(IntEnum):
     """1 if a development server's reloader has started a worker. Only such workers have the current code."""
 
 
+class Writer(IntEnum):
+    """Each writer of a process has a slot of its own, so that they need no lock."""
+
+    EVENT_LOOP = 0
+    LANE = 1
+    """The thread that holds the blocking connection for commands."""
+
+
 def _reader_of(slots: int) -> tuple[int, Callable[[mmap.mmap | bytes, int], tuple[int, ...]]]:
     """Returns the offset of the byte that marks the next slot as used, and a function that reads so many slots."""
     return _USED + slots, struct.Struct(f"{slots}Q").unpack_from
@@ -53,7 +61,7 @@ class Board:
     def __init__(self, path: Path) -> None:
         self._path = path
         self._descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
-        self._slot = self._process = 0
+        self._slots: dict[tuple[int, Writer], int] = {}  # By process and writer.
         self._reader = _reader_of(1)
         try:
             with open(self._descriptor, "ab", closefd=False) as file:
@@ -86,12 +94,12 @@ class Board:
             first_unused, unpack = self._reader = _reader_of(self._map.find(b"\0", _USED) - _USED)
         return max(unpack(self._map, _FIRST_SLOT))
 
-    def acknowledge(self, index: int) -> None:
+    def acknowledge(self, index: int, writer: Writer = Writer.EVENT_LOOP) -> None:
         """Records the index of a command before its caller gets the result."""
         if index > self.acknowledged() and self._descriptor >= 0:
-            if self._process != os.getpid():
-                self._slot, self._process = self._claim_slot(), os.getpid()
-            self[self._slot] = max(index, self[self._slot])
+            owner = os.getpid(), writer
+            slot = self._slots[owner] = self._slots.get(owner) or self._claim_slot(writer)
+            self[slot] = max(index, self[slot])
 
     def lower_to(self, index: int) -> None:
         """Replaces the higher indexes, which date from before a recovery or from a previous cluster."""
@@ -99,9 +107,9 @@ class Board:
             if self[slot] > index:
                 self[slot] = index
 
-    def _claim_slot(self) -> int:
+    def _claim_slot(self, writer: Writer) -> int:
         """Returns the offset of a slot that no running process writes. Forks do not inherit this kind of lock."""
-        for number in range(SLOTS):
+        for number in range(writer, SLOTS, len(Writer)):
             with suppress(OSError):  # It is taken.
                 fcntl.lockf(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, number)
                 break

@@ -5,6 +5,7 @@ import logging
 import os
 import sys
 from contextlib import AsyncExitStack
+from functools import partial
 from typing import Self
 
 from grpc_lite import system
@@ -13,13 +14,15 @@ from pyraft_lite.core.errors import StorageError
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.client.calls import ObjectClient
+from pyraft_lite.objects.client.direct.exchanges import CommandExchange
+from pyraft_lite.objects.client.direct.lane import Lane
 from pyraft_lite.objects.client.sending import Sender
 from pyraft_lite.objects.embedded import NodeClient
 from pyraft_lite.objects.keywords import Duration, to_seconds
 from pyraft_lite.objects.leader_work import LeaderWork
 from pyraft_lite.objects.methods import methods_of
-from pyraft_lite.objects.workers.board import Field
-from pyraft_lite.objects.workers.reading import LocalReader
+from pyraft_lite.objects.workers.board import Field, Writer
+from pyraft_lite.objects.workers.reading import LocalExchange, LocalReader
 from pyraft_lite.objects.workers.roster import Roster
 
 POLL_INTERVAL = 0.04
@@ -81,6 +84,10 @@ class WorkerClient(NodeClient):
         host = LeaderChannel(self._own_node, None, self._tls, own_node=self._own_node)
         self._reader = LocalReader(self._routes, host, self._channel, self._board)
         self._local_queries = Sender(self._reader.attempt, "Query", "Queries")
+        self._local_lane = Lane(host, LocalExchange(self._routes, self._board))
+        if self._has_local_queries:
+            acknowledge = partial(self._board.acknowledge, writer=Writer.LANE)
+            self._command_lane = Lane(self._channel, CommandExchange(self._routes, self._node_id, acknowledge))
 
     async def __aenter__(self) -> Self:
         self._leaving: asyncio.Future[None] = asyncio.get_running_loop().create_future()

@@ -6,8 +6,10 @@ from contextlib import suppress
 import grpc
 import msgspec
 
+from grpc_lite.client.blocking import BlockingConnection
 from grpc_lite.status import CallError
 from pyraft_lite.clients.leader_channel import LeaderChannel, NotSentError
+from pyraft_lite.objects.client.direct.exchanges import QueryExchange
 from pyraft_lite.objects.client.watches import NODE_TIMEOUT
 from pyraft_lite.objects.codec.calls.arguments import NO_ARGUMENTS
 from pyraft_lite.objects.messages import Command, decode_response
@@ -19,6 +21,18 @@ RETRY_INTERVAL = 0.05
 """Seconds for which a query waits for a leader, before it tries the host again."""
 
 _READ_INDEX = msgspec.msgpack.encode(Command(0, 0, 0, READ_INDEX.name, NO_ARGUMENTS))
+
+
+class LocalExchange(QueryExchange):
+    """Sends the local queries of blocking threads to the workers' own node. :class:`LocalReader` retries them."""
+
+    def __init__(self, routes: Routes, board: Board) -> None:
+        super().__init__(routes)
+        self._board = board
+
+    def _send(self, connection: BlockingConnection, name: str, request: bytes, timeout: float) -> bytes:
+        wrapped = msgspec.msgpack.encode((self._board.acknowledged(), name == "Queries", request))
+        return super()._send(connection, "Local", wrapped, timeout)
 
 
 class LocalReader:

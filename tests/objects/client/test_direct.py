@@ -1,0 +1,356 @@
+"""Blocking threads do their own I/O, and the event loop takes over whenever that fails."""
+
+import gc
+import sys
+import threading
+import time
+import weakref
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from itertools import count
+
+import pytest
+
+from examples.counter import Counter
+from grpc_lite.client import blocking
+from pyraft_lite import OutcomeUnknownError, call_timeout, command, idempotency_key, query
+from pyraft_lite.objects.client import calls, session
+from pyraft_lite.objects.client.call_queue import CallQueue
+from pyraft_lite.objects.client.direct import lane, link
+from pyraft_lite.objects.client.direct.caller import DirectCaller
+from pyraft_lite.testing import LocalCluster, check_linearizability
+from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
+from tests.objects.test_exit import PRELUDE, run
+from tests.support.certificates import Authority
+
+GATE, ENTERED = threading.Event(), []
+
+
+def pass_gate():
+    ENTERED.append(None)
+    assert GATE.wait(WAIT_TIMEOUT)
+
+
+@dataclass
+class App(Counter):
+    @command
+    def slow_add(self) -> int:
+        pass_gate()
+        return self.add()
+
+    @query
+    def slow_read(self) -> int:
+        pass_gate()
+        return self.read()
+
+    @query
+    def repeat(self, data: bytes, times: int = 1) -> bytes:
+        return data * times
+
+    @query(local=True)
+    def local_read(self) -> int:
+        return self.read()
+
+
+@pytest.fixture(autouse=True)
+def eager_links(monkeypatch):
+    for name, value in {"WARM_UP": 1, "FIRST_BACKOFF": 0, "IDLE_TIMEOUT": 1000, "CHECK_INTERVAL": 0.002}.items():
+        monkeypatch.setattr(link, name, value)
+    GATE.clear()
+    ENTERED.clear()
+    yield
+    GATE.set()
+
+
+def new_worker(address, directory):
+    return App.node(address, data=directory, peers=[address], timeout=WAIT_TIMEOUT)
+
+
+@pytest.fixture(scope="module")
+def address():
+    return f"127.0.0.1:{free_ports(1)[0]}"
+
+
+@pytest.fixture(scope="module")
+def host(address, tmp_path_factory):
+    with new_worker(address, tmp_path_factory.mktemp("node")) as host:
+        yield host
+
+
+@pytest.fixture
+def app(host, address):
+    with App.connect(address, timeout=WAIT_TIMEOUT) as app:
+        warm_up(app.add)
+        warm_up(app.read)
+        yield app
+
+
+def client_of(proxy):
+    return proxy.__replicated_client__._client
+
+
+def wait_for(condition):
+    deadline = time.monotonic() + WAIT_TIMEOUT
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.001)
+
+
+@contextmanager
+def tracing(trace):
+    previous = sys.gettrace()
+    sys.settrace(trace)
+    try:
+        yield
+    finally:
+        sys.settrace(previous)
+
+
+def is_direct(call):
+    """Makes a call, and returns whether it has bypassed the event loop."""
+    seen = set()
+    with tracing(lambda frame, *_: seen.add(frame.f_code)):
+        call()
+    return CallQueue.run.__code__ not in seen
+
+
+def warm_up(call):
+    wait_for(lambda: is_direct(call))
+
+
+class AtLine:
+    """A trace function that acts like a signal handler, before the line of a call that has this number."""
+
+    def __init__(self, number, handler):
+        self._left, self._handler, self._is_in_call = number, handler, False
+
+    @property
+    def has_run(self):
+        return self._left < 0
+
+    def __call__(self, frame, event, _):
+        self._is_in_call |= frame.f_code is DirectCaller.respond.__code__
+        module = frame.f_globals.get("__name__", "")
+        # An interruption anywhere in the parser of HTTP/2 is one of the line that has called it.
+        if not self._is_in_call or not module.startswith(("pyraft_lite.objects.client", "grpc_lite.client")):
+            return None
+        if event == "line":
+            self._left -= 1
+            if self._left == -1:
+                self._handler()
+        return self
+
+
+def each_line(handler):
+    for number in count():
+        yield (trace := AtLine(number, handler))
+        if not trace.has_run:
+            assert number > 50
+            return
+
+
+def interrupt():
+    raise KeyboardInterrupt
+
+
+def test_ctrl_c_at_any_line_leaves_the_client_usable_and_the_outcome_settled(app):
+    for trace in each_line(interrupt):
+        warm_up(app.add)
+        before = app.read()
+        with suppress(KeyboardInterrupt), tracing(trace):
+            app.add()
+        after = app.read()
+        assert client_of(app)._session.is_settled
+        assert not client_of(app)._session.in_flight
+        assert after - before in (0, 1)
+        assert app.add() == after + 1
+
+
+def test_a_signal_handler_at_any_line_can_make_more_calls_than_a_session_keeps(app, monkeypatch):
+    for module in (calls, session):
+        monkeypatch.setattr(module, "MAX_UNCONFIRMED", 2)
+    results = []
+    for trace in each_line(lambda: results.extend(app.add() for _ in range(3))):
+        warm_up(app.add)
+        before = app.read()
+        with tracing(trace):
+            results.append(app.add())
+        assert sorted(results) == [*range(before + 1, app.read() + 1)]
+        assert not client_of(app)._session.in_flight
+        results.clear()
+
+
+def test_an_interrupted_thread_loses_no_call_of_its_batch(app, monkeypatch):
+    monkeypatch.setattr(lane, "LINGER", 1000)
+    commands = client_of(app)._command_lane
+
+    def add(trace):
+        with suppress(KeyboardInterrupt), tracing(trace):
+            app.add()
+
+    with ThreadPoolExecutor(2) as threads:
+        for trace in each_line(interrupt):
+            warm_up(app.add)
+            before = app.read()
+            assert commands.link.acquire(threads)
+            other = threads.submit(app.add)
+            wait_for(lambda: commands._waiting)
+            commands.link.release(threads)  # This wakes no waiter, so the next caller sends both calls.
+            threads.submit(add, trace).result()
+            for unsent in [*commands._waiting]:
+                unsent.wake()
+            assert before < other.result() <= app.read() <= before + 2
+
+
+@pytest.mark.parametrize("threads", [4, 30])
+def test_threads_get_their_own_results_while_connections_break(app, threads):
+    def call(number):
+        if not number % 25 and (connection := client_of(app)._command_lane.link.connection):
+            connection.abort()
+        assert app.repeat(b"x", number) == b"x" * number
+        return app.add()
+
+    before = app.read()
+    with ThreadPoolExecutor(threads) as pool:
+        assert sorted(pool.map(call, range(500))) == [*range(before + 1, before + 501)]
+
+
+def test_a_slow_query_runs_once(app):
+    connection = client_of(app)._query_lane.link.connection
+    threading.Timer(2.5 * blocking.PROBE_INTERVAL, GATE.set).start()
+    assert is_direct(app.slow_read)
+    assert len(ENTERED) == 1
+    assert connection.accepts_calls
+
+
+def test_a_thread_that_holds_the_connection_does_not_block_others(app):
+    before, commands = app.read(), client_of(app)._command_lane.link
+    assert commands.acquire(app)
+    assert app.add() == before + 1
+    commands.release(app)
+
+
+def test_a_timeout_leaves_the_outcome_unknown_until_the_next_call(app):
+    before = app.read()
+    with call_timeout(0.2), pytest.raises(OutcomeUnknownError, match=r"slow_add may .* no response within 0.2 s"):
+        app.slow_add()
+    GATE.set()
+    assert app.read() == before + len(ENTERED)
+    assert client_of(app)._session.is_settled
+
+
+def test_close_fails_a_call_in_flight(app, monkeypatch):
+    monkeypatch.setattr(calls, "CLOSE_TIMEOUT", 0.01)
+    with ThreadPoolExecutor() as threads:
+        slow = threads.submit(app.slow_add)
+        wait_for(lambda: ENTERED)
+        app.__replicated_client__.close()
+        with pytest.raises(OutcomeUnknownError, match="the connection was closed"):
+            slow.result()
+    GATE.set()
+    with pytest.raises(RuntimeError, match="is closed"):
+        app.read()
+
+
+def test_a_command_keeps_its_key_and_replaces_an_expired_session(app, host):
+    before = app.read()
+    with idempotency_key("once"):
+        assert is_direct(app.add)
+        assert app.add() == before + 1
+    client_of(host)._service.machine._sessions.by_token.clear()
+    assert app.add() == before + 2
+
+
+def test_an_idle_client_disconnects_and_rare_calls_do_not_reconnect(app, monkeypatch):
+    queries = client_of(app)._query_lane.link
+    connection, task = queries.connection, queries._task
+    monkeypatch.setattr(link, "IDLE_TIMEOUT", 0.001)
+    monkeypatch.setattr(link, "WARM_UP", 2)
+    wait_for(task.done)
+    assert connection._socket.fileno() == -1
+    for _ in range(5):
+        time.sleep(0.002)
+        app.read()
+    assert queries._task is task
+
+
+def test_a_dropped_client_closes_without_a_collection(host, address):
+    app = App.connect(address).open()
+    warm_up(app.add)
+    owner, connection = weakref.ref(app.__replicated_client__), client_of(app)._command_lane.link.connection
+    gc.disable()
+    try:
+        with pytest.warns(ResourceWarning, match="unclosed connection to App"):
+            del app
+    finally:
+        gc.enable()
+    assert owner() is None
+    wait_for(lambda: connection._socket.fileno() == -1)
+
+
+def test_a_worker_shares_the_index_of_its_commands_and_takes_over(tmp_path):
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    with (first := new_worker(address, tmp_path)), new_worker(address, tmp_path) as worker:
+        for call in (worker.add, worker.local_read):
+            warm_up(call)
+        before = client_of(worker)._board.acknowledged()
+        assert is_direct(worker.add)
+        assert client_of(worker)._board.acknowledged() > before
+        total = worker.local_read()
+        first.close()
+        assert worker.add() == worker.local_read() == total + 1
+
+
+def test_calls_with_tls_survive_a_paused_leader(tmp_path, monkeypatch):
+    for name, value in Authority(tmp_path).variables("node", "127.0.0.1").items():
+        monkeypatch.setenv(name, value)
+    monkeypatch.setenv("RAFT_TLS_PEER_NAMES", "node")
+    with LocalCluster(App, tmp_path) as cluster, App.connect(cluster.addresses, timeout=WAIT_TIMEOUT) as app:
+        warm_up(lambda: app.repeat(bytes(30_000), 100))
+        with check_linearizability(App):  # It must record the direct calls too.
+            warm_up(app.add)
+            before = app.read()
+            cluster.pause(cluster.leader())
+            assert app.add() == before + 1
+            warm_up(app.add)
+
+
+WARM = """
+counter = Counter.connect(address, timeout=40).open()
+client = counter.__replicated_client__._client
+counter.add()
+while client._command_lane.link.connection is None:
+    counter.add()
+before = counter.read()
+"""
+
+
+def test_a_forked_child_drops_the_socket(host, address):
+    program = """
+warnings.simplefilter("ignore", DeprecationWarning)
+connection = client._command_lane.link.connection
+if not os.fork():
+    is_dropped = os.path.samestat(os.fstat(connection._socket.fileno()), os.stat(os.devnull))
+    print(is_dropped, max(counter.add() for _ in range(50)) - before, flush=True)
+    os._exit(0)
+os.wait()
+print(counter.add() - before)
+"""
+    assert run(PRELUDE + WARM + program, address) == ["True", "50", "51"]
+
+
+def test_greenlets_share_a_connection_and_can_be_killed(host, address):
+    pytest.importorskip("gevent")
+    program = """
+results = [each.get() for each in [gevent.spawn(counter.add) for _ in range(8)]]
+print(sorted(results) == [*range(before + 1, before + 9)])
+killed, other = gevent.spawn(counter.add), gevent.spawn(counter.add)
+gevent.sleep(0)
+killed.kill()
+with gevent.Timeout(0, False):
+    counter.add()
+print(other.get() <= counter.read() == counter.add() - 1 <= before + 11)
+"""
+    patch = "import gevent.monkey; gevent.monkey.patch_all()"
+    assert run(patch + PRELUDE + WARM + program, address) == ["True", "True"]
