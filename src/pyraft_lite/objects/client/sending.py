@@ -81,13 +81,12 @@ class Sender:
         if self._alone_until and loop.time() < self._alone_until:
             return self._send_single(request, deadline)
         call, is_large = _Call(request, deadline, loop.create_future()), len(request) > LARGE_CALL
-        is_busy = self._is_direct or not all(task.done() for task in self._sending)
         if is_large:
             self._flush()
         self._waiting.append(call)
         if is_large or len(self._waiting) == MOST_CALLS:
             self._flush()
-        elif len(self._waiting) == 1 and not is_busy:
+        elif len(self._waiting) == 1 and not self._is_direct and all(task.done() for task in self._sending):
             return self._send_first(call)
         elif self._flushing is None:
             self._flushing = loop.call_later(LINGER, self._flush)
