@@ -7,10 +7,11 @@ import pytest
 
 from pyraft_lite.core import Settings, State
 from pyraft_lite.core.configuration import Change, ChangeCommand
-from pyraft_lite.core.effects import Apply, ReadReady
+from pyraft_lite.core.effects import Apply, ReadReady, Send
 from pyraft_lite.core.errors import LeadershipLostError, NotLeaderError
 from pyraft_lite.core.events import ChangeMembership, ReadIndex
 from pyraft_lite.core.messages import AppendEntriesRequest
+from pyraft_lite.core.reads import LATE, RACE_INTERVAL
 from tests.core.driver import Node, candidate, follower, leader, new_leader, peer
 
 LEASE = Settings(lease_reads=True)
@@ -35,6 +36,56 @@ def test_in_a_cluster_of_five_two_must_confirm() -> None:
     assert node.outcomes == {}
     node.answer(node.heartbeats("C")[0])
     assert "read" in node.outcomes
+
+
+def asked_by_a_read(node, token, after=0.0):
+    return [each.to.id for each in node.step(ReadIndex(token), after=after) if isinstance(each, Send)]
+
+
+@pytest.mark.parametrize(("voters", "order", "quorum"), [("ABC", "FCB", "C"), ("ABCDE", "EFBCD", "BE")])
+def test_reads_ask_only_the_voters_that_were_fastest(voters, order, quorum):
+    node = leader(voters, nonvoters="F")
+    read(node)
+    for name in order:
+        node.answer_all(name)
+    for token in range(3):
+        assert asked_by_a_read(node, token) == [*quorum]
+        assert token not in node.outcomes
+        node.answer_all(*quorum)
+        assert node.outcomes[token] == ReadReady(token, 2)
+
+
+def test_a_dead_follower_delays_only_one_read():
+    node = leader()
+    read(node)
+    node.answer_all("B", "C")
+    assert asked_by_a_read(node, "late") == ["B"]
+    assert node.deadline() == pytest.approx(node.now + LATE)
+    node.tick_at_deadline()
+    node.answer_all("C")
+    assert "late" in node.outcomes
+    for token in range(10):
+        assert asked_by_a_read(node, token, after=RACE_INTERVAL / 3) == ["C"]
+        node.answer_all("C")
+        assert token in node.outcomes
+
+
+def test_a_follower_that_has_become_faster_is_found():
+    node = leader()
+    read(node)
+    node.answer_all("B", "C")
+    assert asked_by_a_read(node, "race", after=RACE_INTERVAL) == ["B", "C"]
+    node.answer_all("C")
+    node.answer_all("B")
+    assert asked_by_a_read(node, "next") == ["C"]
+
+
+def test_on_long_links_each_read_asks_all_so_that_a_lost_packet_costs_nothing():
+    node = leader()
+    for token in range(3):
+        assert asked_by_a_read(node, token) == ["B", "C"]
+        node.tick(after=2 * LATE)
+        node.answer_all("B", "C")
 
 
 def test_nonvoters_confirm_nothing() -> None:

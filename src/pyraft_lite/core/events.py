@@ -129,10 +129,12 @@ class ReadIndex(Event):
 
     Attributes:
         lease: Answer without asking the other voters if lease reads are on and the leader's lease holds.
+        count: How many reads share this operation, for the metrics.
     """
 
     token: Token
     lease: bool = False
+    count: int = 1
 
 
 class SnapshotTaken(Event):

@@ -6,10 +6,11 @@ import pytest
 
 from pyraft_lite.core import RawNode
 from pyraft_lite.core.effects import ReadReady
+from pyraft_lite.core.events import ReadIndex
 from pyraft_lite.core.follower import Follower
 from pyraft_lite.core.leader import Leader
 from pyraft_lite.core.leadership_transfer import Transfer
-from pyraft_lite.core.reads import Reads
+from pyraft_lite.core.reads import Read, Reads
 from tests.sim.mutants.mutant import mutant
 
 
@@ -17,9 +18,9 @@ from tests.sim.mutants.mutant import mutant
 def a_read_without_the_round(patch: pytest.MonkeyPatch) -> None:
     """A leader answers reads without a round of heartbeats."""
 
-    def add(reads: Reads, token: Any, *, lease: bool) -> None:
+    def add(reads: Reads, event: ReadIndex) -> None:
         leader = reads._leader
-        leader.node.emit(ReadReady(token, max(leader.node.commit_index, leader.noop_index)))
+        leader.node.emit(ReadReady(event.token, max(leader.node.commit_index, leader.noop_index)))
 
     patch.setattr(Reads, "add", add)
 
@@ -28,12 +29,12 @@ def a_read_without_the_round(patch: pytest.MonkeyPatch) -> None:
 def a_read_before_the_no_op_commits(patch: pytest.MonkeyPatch) -> None:
     """A new leader reads at its commit index, which may be lower than that of acknowledged writes."""
 
-    def add(reads: Reads, token: Any, *, lease: bool) -> None:
+    def add(reads: Reads, event: ReadIndex) -> None:
         leader = reads._leader
-        if lease and leader.lease_holds():
-            leader.node.emit(ReadReady(token, leader.node.commit_index))
+        if event.lease and leader.lease_holds():
+            leader.node.emit(ReadReady(event.token, leader.node.commit_index))
             return
-        reads.tokens.append((leader.node.next_rpc_id(), token, leader.node.commit_index))
+        reads.waiting.append(Read(event, leader.node.next_rpc_id(), leader.node.commit_index, leader.node.now))
         reads.check()
 
     patch.setattr(Reads, "add", add)
@@ -43,12 +44,26 @@ def a_read_before_the_no_op_commits(patch: pytest.MonkeyPatch) -> None:
 def earlier_answers_confirm_a_read(patch: pytest.MonkeyPatch) -> None:
     """Responses to requests from before the read count for its round."""
 
-    def add(reads: Reads, token: Any, *, lease: bool) -> None:
+    def add(reads: Reads, event: ReadIndex) -> None:
         leader = reads._leader
-        reads.tokens.append((0, token, max(leader.node.commit_index, leader.noop_index)))
+        reads.waiting.append(Read(event, 0, max(leader.node.commit_index, leader.noop_index), leader.node.now))
         reads.check()
 
     patch.setattr(Reads, "add", add)
+
+
+@mutant("R16", budget=200, profile="reads")
+def followers_that_are_not_asked_confirm_a_read(patch: pytest.MonkeyPatch) -> None:
+    """A read takes the consent of the slower followers for granted."""
+    original = Reads.check
+
+    def check(reads: Reads) -> None:
+        for peer in reads._leader.other_voters():
+            if reads._fastest and peer.server.id not in reads._fastest and peer.confirmed > 0:
+                peer.confirmed = reads.waiting[-1].since
+        original(reads)
+
+    patch.setattr(Reads, "check", check)
 
 
 @mutant("R16", "R14", budget=200, profile="leases")
