@@ -60,7 +60,7 @@ def test_a_dead_follower_delays_only_one_read():
     read(node)
     node.answer_all("B", "C")
     assert asked_by_a_read(node, "late") == ["B"]
-    assert node.deadline() == pytest.approx(node.now + LATE)
+    assert node.deadline == pytest.approx(node.now + LATE)
     node.tick_at_deadline()
     node.answer_all("C")
     assert "late" in node.outcomes
