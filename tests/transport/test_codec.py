@@ -125,6 +125,9 @@ HEADER_FIELD = b"\x0a\x14\x08\x03\x12\x03bob\x1a\x0blocalhost:2"
 def test_every_request_comes_out_of_the_wire_as_it_went_in(data: st.DataObject, values: Any, kind: Any) -> None:
     request = data.draw(values)
     assert codec.decode(kind.FromString(codec.encode(request).SerializeToString())) == request
+    assert codec.serialize_request(request) == codec.encode(request).SerializeToString()
+    if kind is pb.AppendEntriesRequest:
+        assert codec.parse_append(codec.RequestEncoder()(request, "disk")) == (request, "disk")
 
 
 @pytest.mark.parametrize(("values", "kind"), responses, ids=lambda _: "")
@@ -132,6 +135,10 @@ def test_every_request_comes_out_of_the_wire_as_it_went_in(data: st.DataObject, 
 def test_every_response_comes_out_of_the_wire_as_it_went_in(data: st.DataObject, values: Any, kind: Any) -> None:
     response = data.draw(values)
     assert codec.decode(kind.FromString(codec.encode(response, BOB).SerializeToString())) == response
+    if kind is pb.AppendEntriesResponse:
+        serialized = codec.serialize_append_response(response, BOB)
+        assert serialized == codec.encode(response, BOB).SerializeToString()
+        assert codec.parse_append_response(serialized) == response
 
 
 def test_every_request_and_response_names_its_sender_in_the_header() -> None:

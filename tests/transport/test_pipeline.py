@@ -7,6 +7,7 @@ import grpc
 import pytest
 from msgspec import structs
 
+from grpc_lite.server.pipelining import Pipelining
 from pyraft_lite.core.entry import Entry, EntryType
 from pyraft_lite.core.errors import ShutdownError
 from pyraft_lite.core.messages import AppendEntriesRequest, Request, Response
@@ -239,7 +240,7 @@ async def test_an_answer_does_no_harm_whose_sender_has_gone() -> None:
         await slow.taken_in.get()
         (stream,) = bobs.service._streams
         gone.close()
-        await asyncio.wait([stream._reader])
+        await asyncio.wait([stream._ended if isinstance(stream, Pipelining) else stream._reader])
         slow.gate(1).set()
         slow.gate(2).set()
         assert await send(transport.pipeline(bob), append(2)) == yes(append(2))
