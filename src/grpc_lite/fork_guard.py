@@ -1,4 +1,4 @@
-"""Delays a fork while other threads are inside OpenSSL, whose locks would stay held in the child forever.
+"""Delays a fork while other threads hold locks, such as those of OpenSSL, that the child could never release.
 
 Each thread holds a lock of its own during a guarded call, so threads do not wait for each other. A fork takes them all.
 """

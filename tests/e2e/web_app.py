@@ -1,7 +1,6 @@
 """One application with an embedded node, for ASGI and WSGI servers. A request books the seat in its path."""
 
 import asyncio
-import io
 import logging
 import os
 from contextlib import asynccontextmanager
@@ -39,9 +38,7 @@ async def lead(hall, token):
 
 def node():
     freshness.CUT_OFF = 600  # On a busy machine, an election may take longer than G4 allows.
-    # A worker that is forked while the node logs would inherit the lock of a buffered stream.
-    unbuffered = io.TextIOWrapper(io.FileIO(2, "w", closefd=False), write_through=True)
-    logging.basicConfig(level=logging.INFO, stream=unbuffered)
+    logging.basicConfig(level=logging.INFO)
     address, data, peers = (os.environ[name] for name in ("NODE", "DATA", "NODES"))
     names = "hall" if "RAFT_TLS_CA" in os.environ else ""
     return Hall.node(address, data=data, peers=peers, on_leader=lead, timeout=60, tls_peer_names=names)
