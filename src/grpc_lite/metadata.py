@@ -17,6 +17,9 @@ from grpc_lite.status import CallError, printable
 Metadata: TypeAlias = tuple[tuple[str, str | bytes], ...]
 """Names and values; a value is ``bytes`` if its name ends with ``-bin``."""
 
+SERIES = b"lite-series"
+"""The request header of a stream that stays open for further unary calls."""
+
 RESPONSE_HEADERS: Headers = ((b"content-type", b"application/grpc"), (b"grpc-accept-encoding", ENCODINGS))
 """The headers of every response. If there is no message, trailers follow them directly."""
 

@@ -20,6 +20,8 @@ WITH_PRIORITY = 0x20
 
 HEADER_TABLE_SIZE, ENABLE_PUSH, MAX_CONCURRENT_STREAMS = 1, 2, 3
 INITIAL_WINDOW_SIZE, MAX_FRAME_SIZE, MAX_HEADER_LIST_SIZE = 4, 5, 6
+ACCEPTS_SERIES = 0xF5E1
+"""Our own setting, which others ignore: a stream may carry a series of unary calls. No proxy passes it on."""
 
 WINDOW = 65_535
 """Initial flow-control window in bytes, of each stream and of the connection."""

@@ -18,7 +18,8 @@ from grpc_lite.server.admission import LoadShedding, Refusal, refuse
 from grpc_lite.server.call import ServerCall
 from grpc_lite.server.connections import Connections, Places, connection_limit
 from grpc_lite.server.listener import Listener
-from grpc_lite.server.methods import Methods, ServerMethod, parse_headers
+from grpc_lite.server.methods import Methods, RequestHeaders, ServerMethod, parse_headers
+from grpc_lite.server.series import IdleSeries
 from grpc_lite.status import Status
 from grpc_lite.tls import Tls, dates_of, explain_mismatch, names_of
 
@@ -234,19 +235,26 @@ class AcceptedConnection(Http2Protocol[ServerConnection]):
             stream.send_headers(places.refusal, ended=True)
             self._refused(places)
         else:
-            call = stream.handler = ServerCall(method, request, stream, self)
-            if self.places is None:
-                if method.limit.kind == "streams" and self._identifying is None:
-                    self._identifying = self._loop.call_later(IDENTIFY_TIMEOUT, self._identified)
-            elif not self.calls:
-                self.places.idle.pop(self, None)
-            self.calls += 1
-            self._server.calls[call] = None
-            if request.timeout is not None:
-                self._server.expiring[call] = None
-            call.begin(ended)
+            self._add_call(stream, method, request).begin(ended)
             return
         self._server.shedding.refused(self)
+
+    def _add_call(self, stream: Stream, method: ServerMethod, request: RequestHeaders) -> ServerCall:
+        call = stream.handler = ServerCall(method, request, stream, self)
+        if self.places is None:
+            if method.limit.kind == "streams" and self._identifying is None:
+                self._identifying = self._loop.call_later(IDENTIFY_TIMEOUT, self._identified)
+        elif not self.calls:
+            self.places.idle.pop(self, None)
+        self.calls += 1
+        self._server.calls[call] = None
+        if request.timeout is not None:
+            self._server.expiring[call] = None
+        return call
+
+    def keep_series(self, stream: Stream, method: ServerMethod, request: RequestHeaders) -> None:
+        """Lets a stream wait for its next call. Meanwhile, it does not keep the connection from being idle."""
+        stream.handler = IdleSeries(self.http2, stream, lambda: self._add_call(stream, method, request).begin_in_series())
 
     def _missing_places(self, method: ServerMethod) -> "Places[AcceptedConnection] | None":
         """Returns the places among which the connection needs one for a call; None if it may make the call already."""
@@ -262,7 +270,7 @@ class AcceptedConnection(Http2Protocol[ServerConnection]):
         is_newcomer = self in connections.all and self.places is None
         if is_newcomer and self.calls and not connections.give_place(self, connections.clients):
             for stream in list(self.http2.streams.values()):
-                if stream.handler is not None:
+                if isinstance(stream.handler, ServerCall):
                     stream.handler.interrupt((grpc.StatusCode.RESOURCE_EXHAUSTED, connections.clients.reason))
             self._refused(connections.clients)
 
@@ -286,7 +294,9 @@ class AcceptedConnection(Http2Protocol[ServerConnection]):
         return refuse(grpc.StatusCode.PERMISSION_DENIED, text) if is_enforced else None
 
     def going_away(self) -> None:
-        if self.is_connected and not self.tasks and not self.http2.streams:
+        streams = self.http2.streams.values()
+        is_idle = all(isinstance(each.handler, IdleSeries) and not each.unsent for each in streams)
+        if self.is_connected and not self.tasks and is_idle:
             self.close()
 
     def call_ended(self, call: ServerCall) -> None:
