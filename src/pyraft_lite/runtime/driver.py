@@ -8,13 +8,13 @@ from math import inf
 
 from grpc_lite import system
 from pyraft_lite.core import RawNode
-from pyraft_lite.core.effects import Effect, Stopped
+from pyraft_lite.core.effects import Effect, State, Stopped
 from pyraft_lite.core.events import Event, Stop, Tick
 
 logger = logging.getLogger("raft")
 
 _MAX_DELAY = 0.005
-"""The longest time in seconds from any event to the next Tick, which reads the new deadline."""
+"""The longest time in seconds from any event of a leader to the next Tick, which reads the new deadline."""
 
 _TIMER_MARGIN = 0.001
 """Seconds added to each timer. uvloop rounds to milliseconds, so its timers may fire too early, again and again."""
@@ -63,13 +63,14 @@ class Driver:
         try:
             now = system.boot_time()
             effects = self._core.step(event, now, system.unix_time() - now)
-            # Most deadlines move before they expire, and reading them after each step costs more than some early ticks.
             if isinstance(event, Tick):
-                deadline = self._core.deadline()
-                self._next_tick = inf if deadline is None else deadline
+                self._next_tick = self._deadline()
                 self._timer_at = 0.0  # The timer has fired.
+            elif self._core.role.state is State.LEADER:
+                # It has many deadlines, and reading them after each step would cost more than some early ticks.
+                self._next_tick = min(self._next_tick, now + self._max_delay)
             else:
-                self._next_tick = min(self._next_tick, self._core.now + self._max_delay)
+                self._next_tick = min(self._next_tick, self._deadline())
         except Exception as error:
             self._fail(error)
             return
@@ -78,6 +79,10 @@ class Driver:
                 self._carry_out(effect)
             except Exception as error:  # The other effects still count: callers wait for them.
                 self._fail(error)
+
+    def _deadline(self) -> float:
+        deadline = self._core.deadline()
+        return inf if deadline is None else deadline
 
     def _fail(self, error: Exception) -> None:
         logger.error("unexpected error", exc_info=error)
