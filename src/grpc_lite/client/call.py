@@ -14,7 +14,7 @@ from grpc_lite.http2 import frames
 from grpc_lite.http2.client_rules import ClientConnection
 from grpc_lite.http2.headers import Headers
 from grpc_lite.http2.protocol import Http2Protocol
-from grpc_lite.messages import EOF, IDENTITY, MessageReader, frame
+from grpc_lite.messages import EOF, IDENTITY, MessageReader, frame, whole_message
 from grpc_lite.status import CallError, Status, reason_in, status_in, status_of_reset
 
 _CANCELLED: Status = (grpc.StatusCode.CANCELLED, "cancelled by the client")
@@ -104,10 +104,13 @@ class BaseCall(ABC):
             self._reader.encoding = dict(headers).get(b"grpc-encoding", IDENTITY)
 
     def data_received(self, data: bytes, ended: bool) -> None:
-        self._reader.put(data)
         try:
-            while not self.is_over and (message := self._reader.next()) is not None:
-                self.message_received(message, self._reader.last_size)
+            if self._reader.is_empty and (message := whole_message(data)) is not None:
+                self.message_received(message, len(data))
+            else:
+                self._reader.put(data)
+                while not self.is_over and (message := self._reader.next()) is not None:
+                    self.message_received(message, self._reader.last_size)
         except CallError as error:
             self.end(*error.status)
         if ended:

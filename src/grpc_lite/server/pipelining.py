@@ -74,6 +74,8 @@ class Pipelining:
                 self._begin(request, respond)
             except Exception as error:
                 respond(error)
+            if self._requests.is_empty and not self._requests.have_ended:
+                break
         if self._is_stopped and not (self._in_flight or self._ended.done()):
             self._ended.set_result(None)
 

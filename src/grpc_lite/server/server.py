@@ -254,7 +254,9 @@ class AcceptedConnection(Http2Protocol[ServerConnection]):
 
     def keep_series(self, stream: Stream, method: ServerMethod, request: RequestHeaders) -> None:
         """Lets a stream wait for its next call. Meanwhile, it does not keep the connection from being idle."""
-        stream.handler = IdleSeries(self.http2, stream, lambda: self._add_call(stream, method, request).begin_in_series())
+        stream.handler = IdleSeries(
+            self.http2, stream, lambda: self._add_call(stream, method, request).begin_in_series()
+        )
 
     def _missing_places(self, method: ServerMethod) -> "Places[AcceptedConnection] | None":
         """Returns the places among which the connection needs one for a call; None if it may make the call already."""

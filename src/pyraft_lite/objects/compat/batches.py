@@ -13,6 +13,6 @@ def knows_effects(context: CallContext | None) -> bool:
 
 def for_caller(outcomes: Sequence[Outcome], context: CallContext | None) -> Sequence[Outcome | tuple[int, str]]:
     """Returns the outcomes in a form that the caller decodes."""
-    if not any(isinstance(each, Failure) for each in outcomes) or knows_effects(context):
+    if knows_effects(context):
         return outcomes
     return [(each.code, each.details) if isinstance(each, Failure) else each for each in outcomes]

@@ -82,7 +82,7 @@ class QueryRounds:
         return 0 < raft.term_start <= raft.commit_index == raft.applied_index
 
     def _start_job(self, queries: Sequence[_Query]) -> None:
-        """Runs queries while the event loop waits. No query stays behind a slow one, where it could not be cancelled."""
+        """Runs queries while the event loop waits. None stays behind a slow one, where it could not be cancelled."""
         unstarted = deque(queries)
         job = self._thread.begin(_run_some, unstarted)
         if not job.done():

@@ -30,6 +30,11 @@ class Versions:
         self._grace_until = 0.0
         self._waiting: set[str] = set()  # Commands that have needed a new cluster version.
 
+    @property
+    def is_prepared(self) -> bool:
+        """Whether :meth:`prepare` has nothing to do."""
+        return self._ready_term == self._raft.term and self._machine.version is ClusterVersion.EXACT_CALLS
+
     async def prepare(self) -> None:
         """Returns when this node leads, and knows all announcements, which decide what is valid."""
         if self._ready_term != (term := self._raft.term):

@@ -42,18 +42,17 @@ class DirectCall:
         wakeup: A locked lock, if the calling thread has to wait for a different one.
     """
 
-    session: ClientSession | None = None
-    request: Command | None = None
-    has_outcome = is_taken_over = False
-    outcome: bytes | CallError | None = None
-    wakeup: "threading.Lock | None" = None
-    _first: FirstAttempt | None = None
-    _task: asyncio.Task[ExactResponse] | None = None
-
     def __init__(self, method: Method, arguments: bytes, key: Key | None, timeout: float, resume: Resume) -> None:
         self.method, self.arguments, self.key, self.timeout = method, arguments, key, timeout
         self.deadline = system.monotonic() + timeout
+        self.session: ClientSession | None = None
+        self.request: Command | None = None
+        self.has_outcome = self.is_taken_over = False
+        self.outcome: bytes | CallError | None = None
+        self.wakeup: threading.Lock | None = None
         self._resume = resume
+        self._first: FirstAttempt | None = None
+        self._task: asyncio.Task[ExactResponse] | None = None
 
     def set_outcome(self, outcome: bytes | CallError | None) -> None:
         if not self.has_outcome:
