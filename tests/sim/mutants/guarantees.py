@@ -19,6 +19,7 @@ from pyraft_lite.objects.replicated import Log
 from pyraft_lite.objects.server.clock import Clock
 from pyraft_lite.objects.server.idempotency import IdempotencyKeys, StoredKeys
 from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.server.query_rounds import QueryRounds
 from pyraft_lite.objects.server.versions import Versions
 from pyraft_lite.objects.server.watching import WatchedQueries
 from pyraft_lite.pb.raft_admin_pb2 import AppliedIndexRequest, VerifyLeaderRequest
@@ -112,6 +113,18 @@ def a_key_belongs_to_its_session(patch: pytest.MonkeyPatch) -> None:
 
 
 # -- reads and watches -------------------------------------------------------------------------------------------------
+
+
+@mutant("G4", budget=0)
+def a_round_of_queries_is_confirmed_at_once(patch: pytest.MonkeyPatch) -> None:
+    """A leader sends the responses while their confirmation is still in flight."""
+    patch.setattr(Raft, "confirm_reads", lambda raft, count, on_done: on_done(raft.applied_index))
+
+
+@mutant("G4", budget=0)
+def a_round_of_queries_runs_before_the_state_is_current(patch: pytest.MonkeyPatch) -> None:
+    """Queries run on a leader that has not applied all committed entries."""
+    patch.setattr(QueryRounds, "_is_current", lambda _: True)
 
 
 @shop_mutant("G4")

@@ -19,7 +19,7 @@ from pyraft_lite.runtime.state_thread import StateThread
 class _Query(Struct):
     run: Callable[[], bytes]
     confirmed: asyncio.Future[object]
-    job: asyncio.Future[None] | None = None
+    job: asyncio.Future[None] | None = None  # Set if the query may still be running.
     outcome: bytes | Exception | None = None
 
 
@@ -52,7 +52,7 @@ class QueryRounds:
             self._schedule()
         self._next.append(query)
         await query.confirmed
-        if query.outcome is None and query.job is not None:
+        if query.job is not None:
             await asyncio.shield(query.job)
         if isinstance(query.outcome, Exception):
             raise query.outcome
@@ -86,10 +86,11 @@ class QueryRounds:
         unstarted = deque(queries)
         job = self._thread.begin(_run_some, unstarted)
         if not job.done():
-            for query in queries:
-                query.job = job
-            while query_left := _take(unstarted):
-                query_left.job = None
+            started = len(queries)
+            while _take(unstarted):
+                started -= 1
+            if started:
+                queries[started - 1].job = job
 
     def _confirmed(self, queries: Sequence[_Query], outcome: int | RaftError) -> None:
         self._unconfirmed -= 1
