@@ -13,6 +13,11 @@ _ACKNOWLEDGED, _DELIVERED = 120, 192
 _SIZE = 196
 
 
+def has_poll() -> bool:
+    """Returns whether ``select.poll`` exists. eventlet removes it, possibly after this module was imported."""
+    return hasattr(select, "poll")
+
+
 class SendQueue:
     """The sent data that the peer's TCP has not acknowledged. Only Linux reports it; elsewhere nothing ever waits.
 
@@ -23,8 +28,9 @@ class SendQueue:
     def __init__(self, connection: socket.socket) -> None:
         self.is_waiting = False
         self._connection = connection
-        self._room = select.poll()
-        self._room.register(connection.fileno(), select.POLLOUT)
+        self._room = select.poll() if has_poll() else None
+        if self._room is not None:
+            self._room.register(connection.fileno(), select.POLLOUT)
         self._acknowledged = self._delivered = 0
         self._end = self._marked = 0.0  # Positions in the stream of bytes.
 
@@ -35,7 +41,7 @@ class SendQueue:
 
     def look(self) -> bool:
         """Returns whether marked data is still on its way, and some data has arrived since the last look."""
-        if sys.platform != "linux":
+        if sys.platform != "linux" or self._room is None:
             return False
         try:
             info = self._connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _SIZE)

@@ -354,3 +354,14 @@ print(other.get() <= counter.read() == counter.add() - 1 <= before + 11)
 """
     patch = "import gevent.monkey; gevent.monkey.patch_all()"
     assert run(patch + PRELUDE + WARM + program, address) == ["True", "True"]
+
+
+def test_calls_log_no_errors_if_eventlet_has_removed_poll(host, address):
+    program = """
+import logging, select
+del select.poll
+logging.basicConfig(stream=sys.stdout)
+with Counter.connect(address, timeout=40) as counter:
+    print(len({counter.add() for _ in range(70)}))
+"""
+    assert run(PRELUDE + program, address) == ["70"]

@@ -6,6 +6,7 @@ from contextlib import closing, suppress
 from grpc_lite import system
 from grpc_lite.client.blocking import BlockingConnection
 from grpc_lite.client.connection import GrpcConnection
+from grpc_lite.client.send_queue import has_poll
 from grpc_lite.status import CallError
 from pyraft_lite.clients.leader_channel import LeaderChannel
 
@@ -49,7 +50,7 @@ class Link:
         if (connection := self.connection) is not None:
             return self._channel.is_serving(connection.primary)
         self._calls = self._calls + 1 if self._called_at - previous < IDLE_TIMEOUT else 1
-        if self._calls >= WARM_UP:
+        if self._calls >= WARM_UP and has_poll():
             self._calls = 0
             with suppress(RuntimeError):  # The event loop is closed.
                 loop.call_soon_threadsafe(self._start)
