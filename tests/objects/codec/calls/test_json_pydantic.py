@@ -1,7 +1,7 @@
 """The corrections of pydantic's JSON mapping apply to one position, whatever the rest of the value holds."""
 
 import json
-from dataclasses import field, make_dataclass
+from dataclasses import dataclass, field, make_dataclass
 from datetime import UTC, datetime
 from decimal import Decimal
 from random import Random
@@ -19,9 +19,11 @@ from pydantic import (
     RootModel,
     StrictInt,
     create_model,
+    field_serializer,
 )
 from typing_extensions import TypedDict
 
+from pyraft_lite.objects.codec.calls.json_positions import Pairing
 from pyraft_lite.objects.codec.calls.json_scalars import write
 from pyraft_lite.objects.codec.calls.json_values import JsonType, parse
 from tests.objects.codec.calls.test_json_reader import Case, Line, fits
@@ -47,6 +49,7 @@ LEAVES = [
     Case(Any, 15.0, Raw("1.5e1"), 15.0),
     Case(StrictInt, 16, Raw("1.6e1"), 16),
     Case(int, 2**53 + 1, Raw("9007199254740993.0"), 2**53 + 1),
+    Case(Any, 2**53 + 1, Raw("9007199254740993.0"), 2**53 + 1),
     Case(dict[bool, int], {True: 1}, {"true": 1}, {"true": 1}),
     Case(Line, Line(1), {"count": 1}, {"count": 1, "total": 2}),
 ]
@@ -115,6 +118,8 @@ def test_a_compact_date_is_rejected_at_any_position_in_a_model(hint, sent):
     ("validator", "text", "value"),
     [
         (lambda x: round(x, 2), "19.99000000000000000001", Decimal("19.99")),
+        (lambda x: x * 2, "12345678901234567.0", Decimal(24691357802469134)),
+        (lambda x: x.replace(".", "") if isinstance(x, str) else x, "1.50000000000000000001", Decimal("1.5")),
         (datetime.fromisoformat, '"20260301"', datetime.fromisoformat("2026-03-01")),
     ],
 )
@@ -141,8 +146,53 @@ def test_a_computed_field_follows_the_rules_of_its_model(hint, value, config, ex
     assert json.loads(JsonType(kind).dump(kind.model_construct(item=record))) == expected
 
 
-def test_a_serializer_can_hide_a_computed_field():
-    brief = Annotated[Line, PlainSerializer(lambda line: {"count": line.count})]
-    kind = create_model("Top", full=(Line, ...), brief=(list[brief], []))
-    result = JsonType(kind).dump(kind(full=Line(1), brief=[Line(1)]))
-    assert json.loads(result) == {"full": {"count": 1, "total": 2}, "brief": [{"count": 1}]}
+HIDE = PlainSerializer(lambda line: {"count": line.count})
+Brief = Annotated[Line, HIDE]
+
+
+@pytest.mark.parametrize(
+    ("hint", "value"),
+    [
+        (list[Brief], [Line(1)]),
+        (tuple[Brief, int], (Line(1), 1)),
+        (Brief | int, Line(1)),
+        (tuple[Annotated[Any, HIDE]], (Line(1),)),
+        (Any, create_model("Inner", line=(Brief, ...))(line=Line(1))),
+    ],
+)
+def test_a_serializer_can_hide_a_computed_field(hint, value):
+    kind = create_model("Top", full=(Line | None, None), brief=(hint, ...))
+    result = JsonType(kind).dump(kind(brief=value))
+    assert '{"count": 1}' in result
+
+
+def test_a_computed_field_never_bypasses_its_own_serializer():
+    @dataclass
+    class User:
+        password: str = field(init=False)
+
+        def __post_init__(self):
+            self.password = "secret"
+
+        @field_serializer("password", check_fields=False)
+        def mask(self, _):
+            return "***"
+
+    kind = create_model("Top", user=(User, ...))
+    assert "secret" not in JsonType(kind).dump(kind(user=User()))
+
+
+def test_the_serializer_of_a_scalar_hides_no_computed_field():
+    kind = create_model("Top", line=(Line, Line(1)), id=(Annotated[int | None, PlainSerializer(lambda x: -x)], 1))
+    assert json.loads(JsonType(kind).dump(kind())) == {"line": {"count": 1, "total": 2}, "id": -1}
+
+
+def test_a_correction_skips_the_rest_of_a_large_value(monkeypatch):
+    visits, walk = [], Pairing.walk
+    monkeypatch.setattr(Pairing, "walk", lambda *args: visits.append(args) or walk(*args))
+    kind = create_model("Top", line=(Line, Line(1)), items=(list[Any], ...))
+    value = JsonType(kind, "value").load(parse('{"items": [' + "1, " * 1000 + "1.5e1]}"))
+    result = JsonType(kind).dump(value)
+    assert '"total": 2' in result
+    assert result.endswith("15.0]}")
+    assert len(visits) < 20

@@ -119,6 +119,7 @@ LEAVES = [
     Case(list[Any], [{"a": 15.0}], [{"a": msgspec.Raw("1.5e1")}], [{"a": 15.0}]),
     Case(int | float, 1e16, msgspec.Raw("10000000000000000.0"), 1e16),
     Case(int, 2**53 + 1, msgspec.Raw("9007199254740993.0"), 2**53 + 1),
+    Case(int | float, 2**53 + 1, msgspec.Raw("9007199254740993.0"), 2**53 + 1),
     Case(Literal[15], 15, msgspec.Raw("1.5e1"), 15),
 ]
 STANDARD = [

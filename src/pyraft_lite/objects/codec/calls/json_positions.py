@@ -1,6 +1,6 @@
 """Pairs each position in JSON with the value that a model's validator made of it, or its serializer wrote there."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Any, NamedTuple
@@ -11,6 +11,9 @@ from pyraft_lite.objects.codec.standard import SEQUENCES
 
 Path = tuple[str | int, ...]
 """The keys and indexes that lead to a part of parsed JSON."""
+
+Filter = Callable[[Any], bool]
+"""Says whether to visit a part of parsed JSON."""
 
 
 class Position(NamedTuple):
@@ -31,35 +34,38 @@ class Pairing:
     def __init__(self, paths: Mapping[type, Mapping[str, list[Path]]], *, is_argument: bool) -> None:
         self._paths, self._is_argument = paths, is_argument
 
-    def walk(self, data: Any, value: Any, path: Path = ()) -> Iterator[Position]:
-        """Yields a position, and all positions inside it."""
+    def walk(self, data: Any, value: Any, matters: Filter, path: Path = ()) -> Iterator[Position]:
+        """Yields a position, and the positions inside it. Skips a part that does not matter, with all its contents."""
         yield Position(path, data, value)
-        for part in self._parts(data, value):
-            yield from self.walk(part.data, part.value, path + part.path)
+        for steps, part, each in self._parts(data, value):
+            if matters(part):
+                yield from self.walk(part, each, matters, path + steps)
 
-    def _parts(self, data: Any, value: Any) -> Iterator[Position]:
+    def _parts(self, data: Any, value: Any) -> Iterator[tuple[Path, Any, Any]]:
         if isinstance(data, list) and isinstance(value, SEQUENCES):
             items: Any = value
             if self._is_argument and isinstance(value, set | frozenset):
                 items = _match_members(data, value)
             if len(items) == len(data):
-                yield from (Position((index,), data[index], each) for index, each in enumerate(items))
+                yield from (((index,), data[index], each) for index, each in enumerate(items))
         elif isinstance(data, dict) and isinstance(value, dict):
             if all(type(key) is str for key in value):
                 yield from self._fields(data, dict, value)
             elif len(value) == len(data):
                 for text, key in zip(data, value, strict=True):
-                    yield Position((), text, key)
-                    yield Position((text,), data[text], value[key])
+                    yield (), text, key
+                    yield (text,), data[text], value[key]
+        elif not self._is_argument and type(value) not in self._paths:
+            return  # A class outside the schema, as under Any, may have serializers that hide fields.
         elif (info := info_of(type(value))).fields or info.is_record:
             yield from self._fields(data, type(value), info.visible_attributes(value))
 
-    def _fields(self, data: Any, kind: type, values: dict[str, Any]) -> Iterator[Position]:
+    def _fields(self, data: Any, kind: type, values: dict[str, Any]) -> Iterator[tuple[Path, Any, Any]]:
         paths = self._paths.get(kind, {})
         for name, value in values.items():
             for path in paths.get(name, [(name,)]):
                 if found := _find(data, path):
-                    yield Position(*found, value)
+                    yield *found, value
                     break
 
 
@@ -97,10 +103,29 @@ def unix_time(moment: datetime) -> float:
     return moment.replace(tzinfo=moment.tzinfo or UTC).timestamp()
 
 
-def replace(data: Any, changes: Mapping[Path, Any], path: Path = ()) -> Any:
-    """Returns a copy of parsed JSON with different scalars at some paths."""
+def search(data: Any, matches: Filter) -> Filter:
+    """Returns a filter for the matching scalars and keys of parsed JSON, and the arrays and objects around them."""
+    found: set[int] = set()
+
+    def visit(part: Any) -> None:
+        for each in (*part, *part.values()) if type(part) is dict else part:
+            if type(each) in (dict, list):
+                visit(each)
+            elif matches(each):
+                found.add(id(each))
+            if id(each) in found:
+                found.add(id(part))
+
+    visit([data])
+    return lambda part: id(part) in found
+
+
+def replace(data: Any, changes: Mapping[Path, Any], matters: Filter, path: Path = ()) -> Any:
+    """Returns parsed JSON with different scalars at some paths. Copies only the parts that matter."""
+    if not matters(data):
+        return data
     if isinstance(data, dict):
-        return {key: replace(each, changes, (*path, key)) for key, each in data.items()}
+        return {key: replace(each, changes, matters, (*path, key)) for key, each in data.items()}
     if isinstance(data, list):
-        return [replace(each, changes, (*path, index)) for index, each in enumerate(data)]
+        return [replace(each, changes, matters, (*path, index)) for index, each in enumerate(data)]
     return changes.get(path, data)

@@ -1,5 +1,6 @@
 """The JSON mapping of annotations that involve pydantic, whose own rules apply to them."""
 
+import math
 from collections import defaultdict
 from dataclasses import make_dataclass
 from datetime import date, datetime, time, timedelta
@@ -9,7 +10,15 @@ from types import UnionType
 from typing import Annotated, Any, NotRequired, Required, Union, get_args, get_origin
 from uuid import UUID
 
-from pyraft_lite.objects.codec.calls.json_positions import Pairing, Path, readings_of, replace, unix_time
+from pyraft_lite.objects.codec.calls.json_positions import (
+    Filter,
+    Pairing,
+    Path,
+    readings_of,
+    replace,
+    search,
+    unix_time,
+)
 from pyraft_lite.objects.codec.calls.json_reader import explain
 from pyraft_lite.objects.codec.calls.json_scalars import (
     EXAMPLES,
@@ -34,6 +43,9 @@ _EXPECTED: dict[str, type] = {
     "uuid_parsing": UUID,
 }
 """The error types whose messages show no accepted form, and the classes that they expect."""
+
+_SCALARS = {"bool", "bytes", "date", "datetime", "decimal", "enum", "float", "int", "str", "time", "timedelta", "uuid"}
+"""Types of core schemas whose serializers receive no dataclass."""
 
 _MAX_REREADS = 3
 """One to find the positions that reject a corrected number, one for those that convert it, and one without both."""
@@ -80,10 +92,11 @@ class PydanticMapping:
             raise ValueError("; ".join(map(self._describe, error.errors()[:10]))) from None
         except (Exception, SystemExit) as error:  # The program's validators may raise any.
             raise ValueError(f"{self._parameter}: {explain(error)}") from None
-        if not _may_be_misread(data):
+        is_suspect = search(data, _may_be_misread)
+        if not is_suspect(data):
             return value
         corrections: dict[Path, str | float] = {}
-        for path, sent, read in self._pairing.walk(data, value):
+        for path, sent, read in self._pairing.walk(data, value, is_suspect):
             if isinstance(read, datetime) and is_compact_date(sent) and unix_time(read) in readings_of(sent):
                 place = ".".join(f"{step!s:.100}" for step in (self._parameter, *path))
                 raise ValueError(f"{place}: {explain_compact_date(sent)}")
@@ -91,32 +104,31 @@ class PydanticMapping:
                 corrections[path] = str(sent)
             elif type(read) is int and is_whole_float(sent):
                 corrections[path] = float(sent)
-        return self._reread(data, value, corrections)
+        return self._reread(data, value, corrections, is_suspect)
 
-    def _reread(self, data: Any, first: Any, corrections: dict[Path, str | float]) -> Any:
-        """Validates again, with the corrections that work: a string must give a ``Decimal``, and a float stay one.
+    def _reread(self, data: Any, first: Any, corrections: dict[Path, str | float], is_suspect: Filter) -> Any:
+        """Validates again, with the corrections that refine the first reading.
 
         Returns ``first``, the value without corrections, if none works. A correction never causes a rejection.
         """
         from pydantic import ValidationError
 
+        if not corrections:
+            return first
+        before = {each.path: each.value for each in self._pairing.walk(data, first, is_suspect)}
         for _ in range(_MAX_REREADS):
             if not corrections:
                 break
             try:
-                value = self._adapter.validate_json(write(replace(data, corrections)))
+                value = self._adapter.validate_json(write(replace(data, corrections, is_suspect)))
             except ValidationError as error:
                 rejected = {str(each["input"]) for each in error.errors()}
                 corrections = {path: new for path, new in corrections.items() if str(new) not in rejected}
                 continue
             except (Exception, SystemExit):  # A validator of the program needs the original form.
                 break
-            read = {each.path: each.value for each in self._pairing.walk(data, value)}
-            working = {
-                path: new
-                for path, new in corrections.items()
-                if isinstance(read.get(path), Decimal if isinstance(new, str) else float)
-            }
+            after = {each.path: each.value for each in self._pairing.walk(data, value, is_suspect)}
+            working = {path: new for path, new in corrections.items() if _refines(after.get(path), before[path])}
             if working == corrections:
                 return value
             corrections = working
@@ -125,7 +137,7 @@ class PydanticMapping:
     def dump(self, value: Any) -> Any:
         data = self._adapter.dump_python(value, mode="json", by_alias=True)
         if computed := self._classes.computed:
-            for _, written, record in [*self._pairing.walk(data, value)]:
+            for _, written, record in [*self._pairing.walk(data, value, lambda part: type(part) in (dict, list))]:
                 if isinstance(written, dict):
                     for field in computed.get(type(record), ()):
                         written.update(field.dump(record) | written)
@@ -136,10 +148,20 @@ class PydanticMapping:
         return f"{text}: write {EXAMPLES[kind]}" if (kind := _EXPECTED.get(error["type"])) else text
 
 
+def _refines(new: Any, old: Any) -> bool:
+    """Returns whether a second reading is the same number, as a float or with the digits that a float has lost.
+
+    A validator may give a string a different meaning, for example by removing "." as a thousands separator.
+    """
+    if isinstance(new, Decimal) and isinstance(old, Decimal):
+        return not (new.is_nan() or old.is_nan()) and math.isclose(new, old, rel_tol=1e-14)
+    return isinstance(new, float) and type(old) is int and new == old
+
+
 def _may_be_misread(data: Any) -> bool:
-    if isinstance(data, dict | list):
-        return any(map(_may_be_misread, [*data, *data.values()] if isinstance(data, dict) else data))
-    return is_compact_date(data) or is_whole_float(data) or _exceeds_float(data)
+    if isinstance(data, Decimal):
+        return is_whole_float(data) or _exceeds_float(data)
+    return (not isinstance(data, str) or data.isdigit()) and is_compact_date(data)
 
 
 def _exceeds_float(data: Any) -> bool:
@@ -155,6 +177,7 @@ class _Classes:
     Attributes:
         paths: See ``Pairing``. All ``TypedDict`` classes share the entry of ``dict``.
         computed: For each dataclass, the fields with ``init=False`` and no default, which pydantic omits.
+            Empty if a serializer of the program could receive a dataclass, since it may hide these fields.
     """
 
     def __init__(self, schema: Any, *, is_argument: bool) -> None:
@@ -162,14 +185,18 @@ class _Classes:
         self.paths: dict[type, dict[str, list[Path]]] = defaultdict(dict)
         self.computed: dict[type, list[_ComputedField]] = {}
         self._definitions = {each["ref"]: each for each in schema.get("definitions", ())}
+        self._may_hide_fields = False
         self._visit(schema, dict, {})
+        if self._may_hide_fields or any(map(_has_field_serializer, self.computed)):
+            self.computed.clear()
 
     def _visit(self, node: Any, owner: Any, config: Any) -> None:
         if isinstance(node, list | tuple):
             for each in node:
                 self._visit(each, owner, config)
-        if not isinstance(node, dict) or self._is_opaque(node):
+        if not isinstance(node, dict):
             return
+        self._may_hide_fields |= _has_custom_serializer(node) and not _is_scalar(node)
         if node.get("type") in ("model", "dataclass", "typed-dict"):
             kind = node.get("cls")
             config = getattr(kind, "model_config" if node["type"] == "model" else "__pydantic_config__", config)
@@ -186,7 +213,7 @@ class _Classes:
         for key, part in node.items():
             if key == "schema_ref":
                 self._visit(self._definitions.pop(part, None), owner, config)
-            elif key in ("fields", "choices", "steps") or key.endswith("schema"):
+            elif key in ("fields", "choices", "steps", "serialization") or key.endswith("schema"):
                 is_table = key in ("fields", "choices") and isinstance(part, dict)
                 self._visit([*part.values()] if is_table else part, owner, config)
 
@@ -196,17 +223,25 @@ class _Classes:
             path = [alias] if isinstance(alias, str) else alias
             choices = path if isinstance(path[0], list) else [path]
             paths = self.paths[owner].setdefault(name, [])
-            if not self._is_opaque(field["schema"]):
-                paths += [each for each in (*map(tuple, choices), (name,)) if each not in paths]
+            paths += [each for each in (*map(tuple, choices), (name,)) if each not in paths]
 
-    def _is_opaque(self, node: Any) -> bool:
-        """Returns whether a serializer of the program decides the JSON of a result."""
-        if self._is_argument:
-            return False
-        if function := node.get("serialization", {}).get("function"):
-            return not str(getattr(function, "__module__", "")).startswith("pydantic.")
-        inner = node.get("schema") or node.get("items_schema") or node.get("values_schema")
-        return isinstance(inner, dict) and self._is_opaque(inner)
+
+def _has_custom_serializer(node: Any) -> bool:
+    function = node.get("serialization", {}).get("function")
+    return function is not None and not str(getattr(function, "__module__", "")).startswith("pydantic.")
+
+
+def _is_scalar(node: Any) -> bool:
+    return _is_scalar(node["schema"]) if node["type"] in ("default", "nullable") else node["type"] in _SCALARS
+
+
+def _has_field_serializer(kind: type) -> bool:
+    """Inspects the class, because the schema omits the serializer of a computed field along with the field."""
+    return any(
+        getattr(each, "field_serializers", None) or hasattr(getattr(each, "decorator_info", None), "when_used")
+        for base in kind.__mro__
+        for each in vars(base).values()
+    )
 
 
 class _ComputedField:

@@ -73,12 +73,12 @@ def accepted_form(member: Member) -> str:
 
 
 def is_whole_float(data: Any) -> bool:
-    """Returns whether ``write`` makes an integer of a number that had a fraction or an exponent, such as 1.5e1."""
-    return isinstance(data, Decimal) and data.as_tuple().exponent == 0
+    """Returns whether ``write`` makes an integer of a number, such as 1.5e1, that a float holds exactly."""
+    return isinstance(data, Decimal) and data.same_quantum(1) and Decimal.from_float(float(data)) == data
 
 
 def keep_floats(data: Any) -> Any:
-    """Returns parsed JSON in which ``write`` turns no float into an integer."""
+    """Returns parsed JSON in which ``write`` turns a float into an integer only to keep its digits."""
     if isinstance(data, dict):
         return {key: keep_floats(each) for key, each in data.items()}
     if isinstance(data, list):
@@ -88,9 +88,9 @@ def keep_floats(data: Any) -> Any:
 
 def is_compact_date(data: Any) -> bool:
     """Returns whether digits, such as 20260301, are more likely a date than a Unix time."""
-    if isinstance(data, str) and _DATE_LIKE_TEXT.fullmatch(data):
-        return True
-    return isinstance(data, str | int) and _COMPACT_DATE.fullmatch(str(data)) is not None
+    if isinstance(data, str):
+        return bool(_DATE_LIKE_TEXT.fullmatch(data) or _COMPACT_DATE.fullmatch(data))
+    return isinstance(data, int) and data >= 1900_01_00 and _COMPACT_DATE.fullmatch(str(data)) is not None
 
 
 def explain_compact_date(data: str | int) -> str:
