@@ -42,6 +42,19 @@ async def test_queries_share_a_confirmation_and_are_counted_one_by_one(world, wo
 
 
 @story()
+async def test_each_query_of_a_round_counts_against_the_limit_of_reads(world, workshop, other):
+    (limit,) = (each for each in world.leader.raft.limits if each.what == "reads")
+    async with arriving_together(world, *[()] * 5) as tasks:
+        for each in world.followers:
+            each.process.pause()
+        await asyncio.sleep(0.1)
+        assert limit.count == 5
+        for each in world.followers:
+            each.process.resume()
+        assert (await asyncio.gather(*tasks), limit.count) == ([0] * 5, 0)
+
+
+@story()
 async def test_a_stuck_query_holds_up_no_other_of_its_round(world, workshop, other):
     queries = (0, "before"), (4 * STUCK, "stuck"), (0, "gone"), (0, "behind")
     async with arriving_together(world, *queries) as (before, stuck, gone, behind):

@@ -9,7 +9,6 @@ from msgspec import Struct
 
 from grpc_lite import system
 from pyraft_lite.core.errors import RaftError
-from pyraft_lite.core.link import SHORTEST_PAUSE
 from pyraft_lite.runtime import Raft
 from pyraft_lite.runtime.fsm_runner import TURN_TIME
 from pyraft_lite.runtime.operations import resolve_future
@@ -26,8 +25,8 @@ class _Query(Struct):
 class QueryRounds:
     """Runs the queries of a round while its confirmation is in flight, and holds back their responses until then.
 
-    A query joins the next round, so the confirmation is sent after it has arrived. The state then has all entries that
-    this node has committed, and the confirmation proves that no other leader had committed more.
+    A round has the queries of one turn of the event loop. Its confirmation is sent after they have arrived, and proves
+    that no other leader had committed more entries than this node, whose state has them all.
 
     Args:
         may_read: Returns whether queries may see the state.
@@ -37,9 +36,6 @@ class QueryRounds:
         self._raft, self._thread, self._may_read = raft, thread, may_read
         self._loop = asyncio.get_running_loop()
         self._next: list[_Query] = []
-        self._unconfirmed = 0
-        self._began = 0.0
-        self._timer: asyncio.Handle | None = None
 
     async def run(self, function: Callable[[], bytes]) -> bytes | None:
         """Returns once a read is linearizable, like :meth:`Raft.read_index`.
@@ -49,7 +45,7 @@ class QueryRounds:
         """
         query = _Query(function, self._loop.create_future())
         if not self._next:
-            self._schedule()
+            self._loop.call_soon(self._begin)
         self._next.append(query)
         await query.confirmed
         if query.job is not None:
@@ -58,21 +54,13 @@ class QueryRounds:
             raise query.outcome
         return query.outcome if self._may_read() else None
 
-    def _schedule(self) -> None:
-        """The core sends no confirmation sooner than this (R17), so collecting queries adds no delay."""
-        if self._unconfirmed:
-            self._timer = self._loop.call_later(self._began + SHORTEST_PAUSE - system.monotonic(), self._begin)
-        else:
-            self._loop.call_soon(self._begin)
-
     def _begin(self) -> None:
         queries = [each for each in self._next if not each.confirmed.cancelled()]
-        self._next, self._timer, self._began = [], None, system.monotonic()
-        self._unconfirmed += 1
+        self._next = []
         try:
-            self._raft.confirm_reads(len(queries), partial(self._confirmed, queries))
+            self._raft.confirm_reads(len(queries), partial(_release, queries))
         except RaftError as error:
-            self._confirmed(queries, error)
+            _release(queries, error)
             return
         if self._thread.is_free and self._is_current() and self._may_read():
             self._start_job(queries)
@@ -92,14 +80,10 @@ class QueryRounds:
             if started:
                 queries[started - 1].job = job
 
-    def _confirmed(self, queries: Sequence[_Query], outcome: int | RaftError) -> None:
-        self._unconfirmed -= 1
-        for query in queries:
-            resolve_future(query.confirmed, outcome)
-        if self._timer is not None and not self._unconfirmed:
-            self._timer.cancel()
-            self._timer = None
-            self._schedule()
+
+def _release(queries: Sequence[_Query], outcome: int | RaftError) -> None:
+    for query in queries:
+        resolve_future(query.confirmed, outcome)
 
 
 def _run_some(unstarted: deque[_Query]) -> None:
