@@ -9,7 +9,7 @@ from typing import cast
 import pytest
 
 from grpc_lite import system
-from pyraft_lite.core import RawNode, Settings
+from pyraft_lite.core import RawNode, Settings, State
 from pyraft_lite.core.effects import CompactLog, Effect, Stopped
 from pyraft_lite.core.events import DiskSpace, Event, Stop, Tick
 from pyraft_lite.runtime.driver import Driver
@@ -21,6 +21,7 @@ class Core:
     """Returns the prepared effects, or raises the prepared error, for each event."""
 
     settings = Settings()
+    state = State.LEADER
     now = 0.0
 
     def __init__(self, *results: list[Effect] | Exception) -> None:
@@ -124,6 +125,20 @@ async def test_a_deadline_that_comes_nearer_is_kept(seconds):
     for _ in range(2):
         node.post(DiskSpace(True))
         await clock.pass_in(seconds)
+
+
+async def test_a_follower_keeps_a_deadline_that_comes_nearer_without_early_ticks():
+    core = Clock()
+    core.state = State.FOLLOWER
+    node, _ = driver(core)
+    await asyncio.sleep(0)
+    node.post(DiskSpace(True))
+    asked = core.asked
+    await asyncio.sleep(0.05)
+    assert core.asked == asked
+    core.next = system.boot_time() + 0.02
+    node.post(DiskSpace(False))
+    await asyncio.wait_for(core.ticked.wait(), 60)
 
 
 async def test_early_timers_do_not_keep_the_loop_busy():

@@ -197,7 +197,7 @@ def test_a_command_that_no_leader_accepts_is_known_not_to_have_run():
         async with Bank.connect(world.target, timeout=3) as bank:
             await bank.pay("first")
             leader = world.leader
-            with patch.object(Versions, "prepare", lambda _: leader.raft.read_index()):
+            with patch.multiple(Versions, is_prepared=False, prepare=lambda _: leader.raft.read_index()):
                 for machine in world.followers:
                     machine.kill()
                 with pytest.raises(TimeoutError):

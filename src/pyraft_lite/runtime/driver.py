@@ -66,7 +66,7 @@ class Driver:
             if isinstance(event, Tick):
                 self._next_tick = self._deadline()
                 self._timer_at = 0.0  # The timer has fired.
-            elif self._core.role.state is State.LEADER:
+            elif self._core.state is State.LEADER:
                 # It has many deadlines, and reading them after each step would cost more than some early ticks.
                 self._next_tick = min(self._next_tick, now + self._max_delay)
             else:
