@@ -82,6 +82,8 @@ def test_a_node_that_fails_and_returns_is_never_taken_for_a_cut_link(role, fault
         await watch(others, 25)
         for repair in repairs:
             repair()
+        if fault == "isolated":
+            await asyncio.sleep(0.5)  # A follower's pending probe may arrive just before the leader's next heartbeat.
         await watch(world.machines, 7)
         assert (await status(world.target)).health == ClusterResponse.HEALTHY
 
