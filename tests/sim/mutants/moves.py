@@ -4,6 +4,7 @@ import pytest
 
 from pyraft_lite.core import locator
 from pyraft_lite.core.configuration import Configuration
+from pyraft_lite.core.follower import Follower
 from pyraft_lite.core.locator import Locator
 from pyraft_lite.core.membership_changes import MembershipChanges
 from pyraft_lite.core.messages import Peer
@@ -14,6 +15,12 @@ from tests.sim.mutants.mutant import mutant
 def a_copy_takes_part_during_its_check(patch: pytest.MonkeyPatch) -> None:
     """A node at a new address answers the leader before it knows whether it is a copy."""
     patch.setattr(Locator, "admits", lambda *_: True)
+
+
+@mutant("R1", "R27", budget=0)
+def a_sole_voter_campaigns_during_its_check(patch: pytest.MonkeyPatch) -> None:
+    """The only voter elects itself as soon as it listens, before it knows whether it is a copy."""
+    patch.setattr(Follower, "start_serving", lambda follower: follower.node.become_candidate())
 
 
 @mutant("R27", profile="moves")

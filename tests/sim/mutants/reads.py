@@ -90,6 +90,18 @@ def the_lease_survives_a_restart_of_its_voters(patch: pytest.MonkeyPatch) -> Non
     patch.setattr(RawNode, "__init__", start)
 
 
+@mutant("R1", "R16", budget=0)
+def a_sole_voter_disregards_the_lease(patch: pytest.MonkeyPatch) -> None:
+    """The only voter elects itself as soon as it listens, though the leader that has left may still serve reads."""
+    original = Follower.start_serving
+
+    def start_serving(follower: Follower) -> None:
+        follower.node.no_votes_until = 0.0
+        original(follower)
+
+    patch.setattr(Follower, "start_serving", start_serving)
+
+
 @mutant("R16", "R19", budget=200, profile="leases")
 def a_refused_connection_ends_the_lease(patch: pytest.MonkeyPatch) -> None:
     """A follower votes as soon as a connection to its leader is refused, though the leader may be alive."""
