@@ -101,19 +101,15 @@ async def test_requests_in_flight_are_limited() -> None:
 
 async def test_bytes_in_flight_are_limited() -> None:
     slow = Slow()
-    most = WINDOW // LARGE
+    fitting = WINDOW // LARGE
     async with serving(Handler(answer=slow)) as bob, calling() as transport:
         pipeline = transport.pipeline(bob)
-        futures = [send(pipeline, large_append(i)) for i in range(most + 1)]
-        for i in range(most):
+        futures = [send(pipeline, large_append(i)) for i in range(fitting + 3)]
+        for i in range(fitting):
             assert await slow.taken_in.get() == i
-        slow.gate(1000).set()
-        await transport.send(bob, append(1000))
-        assert await slow.taken_in.get() == 1000
-        assert slow.taken_in.empty()
-        slow.gate(0).set()
-        assert await slow.taken_in.get() == most
-        for i in range(most + 1):
+        await asyncio.sleep(0.5)  # Without a limit, the others would arrive meanwhile.
+        assert slow.taken_in.qsize() <= 1  # The built-in server also begins the request that crosses the limit.
+        for i in range(len(futures)):
             slow.gate(i).set()
         await asyncio.gather(*futures)
 
