@@ -13,7 +13,7 @@ import pytest
 
 from pyraft_lite import OutcomeUnknownError, Replicated, call_timeout, command, query
 from pyraft_lite.core.errors import StorageError
-from pyraft_lite.objects.server import freshness
+from pyraft_lite.objects.server import freshness, serving
 from pyraft_lite.objects.workers import client
 from pyraft_lite.runtime import State
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
@@ -127,6 +127,15 @@ def test_the_parent_of_a_reloader_leaves_the_node_to_its_children(start, monkeyp
         assert child.client._is_host
     start(kind=Newer.Tally).tally.reward()
     assert parent.tally.add() == 2
+
+
+def test_an_upgraded_node_accepts_its_new_command_before_it_has_announced_it(start, monkeypatch):
+    with start() as older:
+        wait_for(lambda: older.client._service.versions.announced)
+    monkeypatch.setattr(serving, "_announce", lambda *_: asyncio.Event().wait())
+    newer = start(kind=Newer.Tally)
+    newer.tally.reward()
+    assert newer.client._service.machine.state.bonus == 1
 
 
 def test_a_different_class_is_rejected_even_while_no_worker_hosts(start, monkeypatch):

@@ -64,6 +64,8 @@ class Versions:
         """
         count, announced = len(split(arguments)), self.announced
         for each in announced:
+            if each.node == self._raft.id:  # It has the method, though it may not have announced that yet.
+                continue
             if each.commands.get(method.name, -1) < count:
                 text = f"{method.name} is not available until node {each.node} has a newer version"
                 raise UpgradeNeededError(text).because(Reason.LACKS_PARAMETER)
