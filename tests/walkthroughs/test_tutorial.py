@@ -1,6 +1,5 @@
 """The tutorial works as written, without the repository, on each installed version of Python."""
 
-import os
 import re
 import subprocess
 import sys
@@ -9,8 +8,15 @@ from pathlib import Path
 import pytest
 
 from tests.docs.walk_through import ROOT, blocks, commands, kept_ports, run, save_files
+from tests.walkthroughs.distributions import Distributions
 
 TUTORIAL = "docs/tutorial.md"
+
+# These shell functions replace pip, which not every Python can put into a new environment.
+QUICK_PIP = f'pip() {{ {ROOT}/.venv/bin/uv pip "$@"; }}'
+REAL_PIP = f'pip() {{ {sys.executable} -m pip --python .venv/bin/python "$@" --no-compile; }}'
+
+pytestmark = [pytest.mark.timeout(600), pytest.mark.xdist_group("documented ports")]
 
 
 def interpreters() -> list[str]:
@@ -20,37 +26,30 @@ def interpreters() -> list[str]:
     return [each for each in found if not subprocess.run(["sh", "-c", f"{each} -c ''"], capture_output=True).returncode]
 
 
-@pytest.fixture(scope="module")
-def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Built once from the repository's git URL, which the tutorial installs."""
-    directory = tmp_path_factory.mktemp("wheel")
-    build = [sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "--no-build-isolation"]
-    subprocess.run([*build, "--wheel-dir", directory, f"git+file://{ROOT}"], check=True)
-    (wheel,) = directory.glob("*.whl")
-    return wheel
-
-
-@pytest.mark.timeout(400)
-@pytest.mark.xdist_group("documented ports")
-@pytest.mark.parametrize("python", interpreters())
-def test_the_tutorial_works_as_it_is_written(
-    tmp_path: Path, wheel: Path, python: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    (tmp_path / "bin").mkdir()
-    (tmp_path / "bin/python3").write_text(f'#!/bin/sh\nexec {python} "$@" --without-pip\n')
-    (tmp_path / "bin/python3").chmod(0o755)
-    monkeypatch.setenv("PATH", f"{tmp_path}/bin:{os.environ['PATH']}")
-    quick_pip = f'pip() {{ {ROOT}/.venv/bin/uv pip "$@"; }}'
+def follow_tutorial(directory: Path, python: str, pip: str, url: str) -> None:
+    """Runs the tutorial in a new virtual environment, with the library from ``url``, and checks its output."""
+    python3 = f'python3() {{ {python} "$@" --without-pip; }}'
     shown = "from urllib.request import urlopen; print(urlopen('http://localhost:8002/seats').read().count(b'Ada'))"
-    save_files(TUTORIAL, tmp_path)
-    steps = [step.replace("git+REPOSITORY_URL", wheel.as_uri()) for step in commands(TUTORIAL)]
-    (web_test,) = (block for block in blocks("docs/testing.md", "python") if "TestClient" in block)
-    (tmp_path / "test_app.py").write_text(web_test)
+    save_files(TUTORIAL, directory)
+    steps = [step.replace("git+REPOSITORY_URL", url) for step in commands(TUTORIAL)]
     with kept_ports((8001, 8002, 8003, 50061, 50062, 50063)):
-        script = [quick_pip, *steps, f'python -c "{shown}"', "kill $(jobs -p)", "wait"]
-        output, _ = run(script, tmp_path, timeout=300)
+        script = ["unset PYTHONPATH", python3, pip, *steps, f'python -c "{shown}"', "kill $(jobs -p)", "wait"]
+        output, _ = run(script, directory, timeout=300)
     seats = [line for line in output.splitlines() if " HTTP/1.1" not in line]
     assert seats[-4:] == ["1000 seats are booked", "Ada has booked seat 1", "1000 seats are booked", "1000"]
-    script = [quick_pip, "source .venv/bin/activate", "pip install pytest httpx2", "python -m pytest test_app.py"]
+
+
+@pytest.mark.parametrize("python", interpreters())
+def test_tutorial_works_with_a_wheel_from_the_sdist(tmp_path: Path, distributions: Distributions, python: str) -> None:
+    follow_tutorial(tmp_path, python, QUICK_PIP, distributions.wheel.as_uri())
+    (web_test,) = (block for block in blocks("docs/testing.md", "python") if "TestClient" in block)
+    (tmp_path / "test_app.py").write_text(web_test)
+    script = [QUICK_PIP, "source .venv/bin/activate", "pip install pytest httpx2", "python -m pytest test_app.py"]
     output, _ = run(script, tmp_path, timeout=90)
     assert "1 passed" in output
+
+
+def test_tutorial_works_with_the_last_commit_from_a_git_url(tmp_path: Path) -> None:
+    # The URL has the form that the page recommends. Python 3.11's pip rejects a git URL without a host.
+    (prefix,) = re.findall(r"`(file:.*?)/path/to/clone`", (ROOT / TUTORIAL).read_text())
+    follow_tutorial(tmp_path, sys.executable, REAL_PIP, f"git+{prefix}{ROOT}")

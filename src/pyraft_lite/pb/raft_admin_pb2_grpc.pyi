@@ -4,6 +4,9 @@ isort:skip_file
 Administration of a Raft node, as `raftadmin` does it.
 
 What takes time returns a Future at once; Await waits for its outcome, Forget frees it.
+
+Based on the definitions of Jille/raftadmin, Copyright (c) 2020, Jille Timmermans.
+They are under the BSD 2-Clause License; see the NOTICE file of pyraft-lite.
 """
 
 from collections import abc as _abc
