@@ -36,5 +36,9 @@ class Till(Replicated):
         return self.payments.count(payment)
 
     @query
+    def cents(self) -> list[int]:
+        return [each.cents for each in self.payments]
+
+    @query
     def time(self) -> float:
         return self.log.time

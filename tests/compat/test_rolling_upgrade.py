@@ -1,0 +1,68 @@
+"""A rolling upgrade under load, and its rollback, lose and double no write."""
+
+import subprocess
+import sys
+from contextlib import ExitStack
+
+import pytest
+
+from pyraft_lite.testing.processes import WAIT_TIMEOUT
+from tests.compat.test_mixed_cluster import PATIENT, MixedCluster, sources_of
+from tests.compat.till import Till
+from tests.docs.walk_through import ROOT
+from tests.support.sizes import size
+
+WRITES_PER_STEP = size(20, 500)
+
+WRITER = """
+import select, sys
+sources, nodes, number, stride = sys.argv[1:3] + [int(each) for each in sys.argv[3:]]
+sys.path.insert(0, sources)
+from tests.compat.till import Payment, Till
+with Till.connect(nodes, timeout=60) as till:
+    while not select.select([sys.stdin], [], [], 0)[0]:
+        till.pay((Payment(number),))
+        number += stride
+print(number)
+"""
+"""Pays until its input ends, and prints the first number that it has not paid. Any failed call ends it."""
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("release", size(["053da39"], ["053da39", "a88ae20"]))
+def test_each_write_counts_once_through_an_upgrade_and_a_rollback(tmp_path, release):
+    old_sources = sources_of(release, tmp_path)
+    cluster = MixedCluster(tmp_path / "nodes", old_sources, size=3)
+    cluster.flags += PATIENT
+    clients = [old_sources, ROOT / "src"] * size(1, 2)
+
+    def start_writer(number, sources):
+        command = [sys.executable, "-c", WRITER, sources, cluster.addresses, str(number), str(len(clients))]
+        return subprocess.Popen(command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+
+    def wait_for_writes():
+        known = len(till.cents())
+
+        def all_have_written():
+            assert [each.poll() for each in writers] == [None] * len(writers)
+            new = till.cents()[known:]
+            return len(new) >= WRITES_PER_STEP and len({each % len(writers) for each in new}) == len(writers)
+
+        cluster.wait_for(all_have_written, "all clients have written")
+
+    with cluster, Till.connect(cluster.addresses, 60) as till, ExitStack() as running:
+        writers = [running.enter_context(start_writer(*each)) for each in enumerate(clients)]
+        wait_for_writes()
+        for switch in (cluster.old.remove, cluster.old.add):
+            for name in cluster.nodes:
+                cluster.operate(name, "Snapshot")
+                wait_for_writes()  # The other release then reads both a snapshot and a log.
+                cluster.stop(name)
+                switch(name)
+                cluster.start(name)
+        wait_for_writes()
+        ends = [int(each.communicate(timeout=WAIT_TIMEOUT)[0]) for each in writers]
+        acknowledged = [number for first, end in enumerate(ends) for number in range(first, end, len(writers))]
+        assert sorted(till.cents()) == sorted(acknowledged)
+        cluster.wait_until_equal()
+        print(f"{len(acknowledged)} writes")
