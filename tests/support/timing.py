@@ -8,6 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from grpc_lite import system
+from grpc_lite.client import blocking, connection
 from pyraft_lite.clients import load
 from pyraft_lite.testing.processes import WAIT_TIMEOUT
 
@@ -59,6 +60,12 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
     def close(self) -> None:
         self._clocks.undo()
         super().close()
+
+
+def set_probe_interval(monkeypatch: pytest.MonkeyPatch, seconds: float) -> None:
+    """Sets how long clients wait for a silent server. By default, a stall of a second makes them resend their calls."""
+    for module in (blocking, connection):
+        monkeypatch.setattr(module, "PROBE_INTERVAL", seconds)
 
 
 def growing_timeouts(timeout: float) -> Iterator[float]:

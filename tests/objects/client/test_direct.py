@@ -14,6 +14,7 @@ import pytest
 
 from examples.counter import Counter
 from grpc_lite.client import blocking
+from grpc_lite.client.connection import PROBE_INTERVAL
 from pyraft_lite import OutcomeUnknownError, call_timeout, command, idempotency_key, query
 from pyraft_lite.objects.client import calls, session
 from pyraft_lite.objects.client.call_queue import CallQueue
@@ -23,6 +24,7 @@ from pyraft_lite.testing import LocalCluster, check_linearizability
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from tests.objects.test_exit import PRELUDE, run
 from tests.support.certificates import Authority
+from tests.support.timing import set_probe_interval
 
 GATE, ENTERED = threading.Event(), []
 
@@ -57,6 +59,7 @@ class App(Counter):
 def eager_links(monkeypatch):
     for name, value in {"WARM_UP": 1, "FIRST_BACKOFF": 0, "IDLE_TIMEOUT": 1000, "CHECK_INTERVAL": 0.002}.items():
         monkeypatch.setattr(link, name, value)
+    set_probe_interval(monkeypatch, 1000)
     GATE.clear()
     ENTERED.clear()
     yield
@@ -216,9 +219,18 @@ def test_threads_get_their_own_results_while_connections_break(app, threads):
         assert sorted(pool.map(call, range(500))) == [*range(before + 1, before + 501)]
 
 
-def test_a_slow_query_runs_once(app):
+def test_a_slow_query_runs_once(app, monkeypatch):
     connection = client_of(app)._query_lane.link.connection
-    threading.Timer(2.5 * blocking.PROBE_INTERVAL, GATE.set).start()
+    probe, probes = connection._http2.probe, count(1)
+
+    def probe_without_timeout():
+        probe()
+        connection._probe_at += 1000
+        if ENTERED and next(probes) == 3:
+            GATE.set()
+
+    monkeypatch.setattr(blocking, "PROBE_INTERVAL", 0.05)
+    monkeypatch.setattr(connection._http2, "probe", probe_without_timeout)
     assert is_direct(app.slow_read)
     assert len(ENTERED) == 1
     assert connection.accepts_calls
@@ -240,7 +252,7 @@ def test_a_timeout_leaves_the_outcome_unknown_until_the_next_call(app):
     assert client_of(app)._session.is_settled
 
 
-def test_close_fails_a_call_in_flight(app, monkeypatch):
+def test_close_fails_a_call_in_flight(app, host, monkeypatch):
     monkeypatch.setattr(calls, "CLOSE_TIMEOUT", 0.01)
     with ThreadPoolExecutor() as threads:
         slow = threads.submit(app.slow_add)
@@ -249,6 +261,7 @@ def test_close_fails_a_call_in_flight(app, monkeypatch):
         with pytest.raises(OutcomeUnknownError, match="the connection was closed"):
             slow.result()
     GATE.set()
+    host.read()  # The command must pass the gate before the next test closes it.
     with pytest.raises(RuntimeError, match="is closed"):
         app.read()
 
@@ -303,6 +316,7 @@ def test_a_worker_shares_the_index_of_its_commands_and_takes_over(tmp_path):
 
 
 def test_calls_with_tls_survive_a_paused_leader(tmp_path, monkeypatch):
+    set_probe_interval(monkeypatch, PROBE_INTERVAL)
     for name, value in Authority(tmp_path).variables("node", "127.0.0.1").items():
         monkeypatch.setenv(name, value)
     monkeypatch.setenv("RAFT_TLS_PEER_NAMES", "node")
@@ -317,6 +331,10 @@ def test_calls_with_tls_survive_a_paused_leader(tmp_path, monkeypatch):
 
 
 WARM = """
+from grpc_lite.client import blocking
+from pyraft_lite.objects.client.direct import link
+
+blocking.PROBE_INTERVAL = link.IDLE_TIMEOUT = 1000
 counter = Counter.connect(address, timeout=40).open()
 client = counter.__replicated_client__._client
 counter.add()
