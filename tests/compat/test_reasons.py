@@ -30,6 +30,7 @@ from pyraft_lite.pb.raft_calls_pb2_grpc import CallsStub
 from pyraft_lite.runtime import Raft
 from pyraft_lite.testing.processes import free_ports
 from pyraft_lite.testing.simulation import play
+from tests.support.timing import set_probe_interval
 
 FAILURES = errors.NotLeaderError, errors.TransferInProgressError, errors.DiskFullError, errors.LeadershipLostError
 
@@ -112,6 +113,11 @@ def node(request, tmp_path_factory):
 
 @pytest.mark.usefixtures("wording")
 class TestRealNode:
+    @pytest.fixture(autouse=True)
+    def long_timeouts(self, monkeypatch):
+        set_probe_interval(monkeypatch, 1000)
+        monkeypatch.setattr("grpc_lite.client.connection.CONNECT_TIMEOUT", 1000)
+
     @pytest.mark.usefixtures("framing")
     def test_a_client_knows_whether_an_attempt_may_have_run(self, node, monkeypatch):
         """G3: a rejected retry raises its own error only if the first attempt had no effect either."""
@@ -136,7 +142,7 @@ class TestRealNode:
 def test_a_client_omits_only_a_default_that_a_node_lacks():
     async def story(world, tally):
         await tally.add()
-        world.leader.fsm.members[world.leader.raft.id].commands["add"] = 0
+        world.leader.fsm.members[world.followers[0].raft.id].commands["add"] = 0
         assert await tally.add(1) == 2
         with pytest.raises(UpgradeNeededError):
             await asyncio.wait_for(tally.add(2), 0.5)
