@@ -7,12 +7,15 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
+from math import inf
 from queue import SimpleQueue
 
 import pytest
 
 from pyraft_lite import OutcomeUnknownError, Replicated, call_timeout, command, query
 from pyraft_lite.core.errors import StorageError
+from pyraft_lite.core.follower import Follower
+from pyraft_lite.core.leader import Leader
 from pyraft_lite.objects.server import freshness, serving
 from pyraft_lite.objects.workers import client
 from pyraft_lite.runtime import State
@@ -153,6 +156,7 @@ def test_a_different_class_is_rejected_even_while_no_worker_hosts(start, monkeyp
 def test_a_worker_that_cannot_read_the_snapshot_names_the_cause_until_a_newer_one_arrives(start):
     host, older = start(kind=Newer.Tally), start()
     host.tally.reward()
+    wait_for(lambda: host.client._node.raft.guard.snapshots_at_stop)  # It needs the newest cluster version.
     host.close()
     wait_for(lambda: "bonus" in error_of(older.tally.peek).partition("no worker can run the node: ")[2])
     start(kind=Newer.Tally)
@@ -189,6 +193,18 @@ def follower(start):
     return hosts.pop(machine), start(machine, 3), start(machine, 3), hosts
 
 
+@pytest.fixture
+def lasting_leader(start):
+    """Keeps a stall from causing an election. Long timeouts would also delay the start and the shutdown."""
+    deadline = Follower.deadline
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Follower, "deadline", lambda role: inf if role.node.leader else deadline(role))
+        for name in ("_lease_end", "_storage_deadline"):
+            patch.setattr(Leader, name, lambda _: inf)
+        yield
+
+
+@pytest.mark.usefixtures("lasting_leader")
 def test_local_queries_see_the_commands_of_all_workers_also_while_the_host_is_stuck(follower):
     host, writer, reader, _ = follower
     for _ in range(20):
@@ -224,6 +240,7 @@ def test_an_index_of_a_previous_cluster_is_forgotten(start):
     assert 0 < worker.client._board.acknowledged() <= worker.client._node.raft.applied_index
 
 
+@pytest.mark.usefixtures("lasting_leader")
 def test_a_query_leaves_a_host_that_is_stuck_in_the_command_of_a_different_machine(follower):
     host, _, reader, others = follower
     machine = host.client._service.machine
