@@ -1,13 +1,13 @@
 """Connections that close while they are opening, or while they have watches."""
 
 import asyncio
-import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from threading import Event
 
 import pytest
 
+from pyraft_lite.objects.workers.client import WorkerClient
 from pyraft_lite.objects.workers.roster import Roster
 from pyraft_lite.store import Store
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
@@ -26,12 +26,21 @@ async def test_a_node_with_open_watches_closes_quietly(node, caplog):
     assert not [each.message for each in caplog.records if each.name == "asyncio"]
 
 
-@pytest.mark.parametrize("delay", [0, 0.3])
-async def test_a_cancelled_start_releases_the_directory(node, tmp_path, delay):
+@pytest.mark.parametrize("is_late", [False, True])
+async def test_a_cancelled_start_releases_the_directory(node, monkeypatch, is_late):
+    may_start, has_started, enter = Event(), Event(), WorkerClient.__aenter__
+
+    async def enter_later(client):
+        assert may_start.wait(WAIT_TIMEOUT)  # Otherwise the task could finish in its first step.
+        await enter(client)
+        has_started.set()
+
+    monkeypatch.setattr(WorkerClient, "__aenter__", enter_later)
     entering = asyncio.create_task(node.__aenter__())
     await asyncio.sleep(0)
-    if delay:
-        time.sleep(delay)  # noqa: ASYNC251  # The node's thread proceeds, but the task does not learn of it.
+    may_start.set()
+    if is_late:
+        assert has_started.wait(WAIT_TIMEOUT)  # The node's thread proceeds, but the task does not learn of it.
     entering.cancel()
     with pytest.raises(asyncio.CancelledError):
         await entering
