@@ -161,7 +161,8 @@ except KeyboardInterrupt:
 """
 
 
-def test_blocking_waiters_leave_on_close_and_on_ctrl_c(tmp_path: Path) -> None:
+def test_blocking_waiters_leave_on_close_and_on_ctrl_c(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pyraft_lite.objects.client.calls.CLOSE_TIMEOUT", 30)
     with LocalCluster(CountedLocks, tmp_path, size=1) as cluster, CountedLocks.connect(cluster.addresses) as locks:
         assert locks.acquire("job", seconds=3000)
         wait_for_queue = partial(locks.wait, CountedLocks.waiters, timeout=30)

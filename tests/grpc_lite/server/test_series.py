@@ -84,6 +84,7 @@ async def test_each_call_is_admitted():
         assert (await sleeping, limits.calls.in_flight) == (b"slow", 0)
 
 
+@pytest.mark.virtual_time
 async def test_each_call_has_the_whole_timeout():
     async with echoing(AsyncioServer()) as (service, address), h2_client(address) as client:
         service.release.set()

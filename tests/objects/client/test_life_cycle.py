@@ -10,6 +10,7 @@ import pytest
 
 from examples.counter import Counter
 from grpc_lite.server import connections
+from pyraft_lite.clients.backoff import Backoff
 from pyraft_lite.locks import Locks
 from pyraft_lite.testing.processes import free_ports
 from tests.objects.test_exit import PRELUDE, run
@@ -133,14 +134,16 @@ async def test_unsupported_uses_name_the_alternative(address):
 
 def test_a_rejected_client_reports_the_overload(tmp_path, monkeypatch):
     monkeypatch.setattr(connections, "client_limit", lambda _: 2)
+    backoffs = iter([0.1, 0.2, 0.4])  # The next one exceeds the timeout, so the call fails without waiting for it.
     address, node = new_node(tmp_path)
 
     def add_clients(stack):
         for _ in range(3):
-            stack.enter_context(App.connect(address, timeout=2)).add()
+            stack.enter_context(App.connect(address, timeout=40)).add()
 
     with node as embedded, ExitStack() as stack:
         embedded.add()
+        monkeypatch.setattr(Backoff, "after", lambda *_: next(backoffs, 1000))
         with pytest.raises(TimeoutError, match="overloaded") as raised:
             add_clients(stack)
         assert "no node leads" not in str(raised.value)
