@@ -170,7 +170,12 @@ def test_previous_releases_apply_ticks(tmp_path, release):
     with cluster, Till.connect(cluster.addresses, 30) as till:
         cluster.lead("b")
         start = till.time()
-        cluster.wait_for(lambda: till.time() > start + 0.2, "the clock advances")
+
+        def has_ticked():
+            cluster.lead("b")  # After a stall, the old node may win an election, and it writes no ticks.
+            return till.time() > start + 0.2
+
+        cluster.wait_for(has_ticked, "the clock advances")
         seen = till.time()
         cluster.lead("a")
         if release == "1a09c4d":  # Its queries see the time of the latest command.
