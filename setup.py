@@ -15,7 +15,7 @@ PLACEHOLDER_HINT = re.compile(r"\.\s+Replace\s+`REPOSITORY_URL`[^:]+")
 
 
 def make_absolute(readme: str, repository: str, tag: str) -> str:
-    """Points the README's links and images at a tag, and fills in the URL of its install command."""
+    """Points the README's links and images at a tag, and its install command at PyPI."""
 
     def replace(match: re.Match[str]) -> str:
         if match["fence"]:
@@ -25,7 +25,7 @@ def make_absolute(readme: str, repository: str, tag: str) -> str:
         path = f"README.md{target}" if target.startswith("#") else target
         return f"{label}({repository}/{view}/{tag}/{path})"
 
-    readme = PLACEHOLDER_HINT.sub("", readme).replace("git+REPOSITORY_URL", f"git+{repository}@{tag}")
+    readme = PLACEHOLDER_HINT.sub("", readme).replace('"pyraft-lite @ git+REPOSITORY_URL"', "pyraft-lite")
     return CODE_OR_LINK.sub(replace, readme)
 
 
