@@ -11,7 +11,7 @@ from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.http2.server_rules import ServerConnection
 from grpc_lite.server import server
 from pyraft_lite.clients.members import Cluster
-from pyraft_lite.core import messages, voting
+from pyraft_lite.core import State, messages, voting
 from pyraft_lite.core.entry import Position
 from pyraft_lite.core.events import Receive
 from pyraft_lite.core.formation import Formation
@@ -146,10 +146,9 @@ def a_new_leader_checks_commands_by_old_rules(patch: pytest.MonkeyPatch) -> None
         versions._ready_term = versions._raft.term
         await original(versions)
 
-    async def admit_command(_: Leadership) -> None: ...
-
     patch.setattr(Versions, "prepare", prepare)
-    patch.setattr(Leadership, "admit_command", admit_command)  # The first check of a term waits for them, too.
+    # The first check of a term waits for them, too.
+    patch.setattr(Leadership, "is_open", property(lambda leadership: leadership._raft.state is State.LEADER))
     patch.setattr(CommitFile, "read", lambda _: Position())  # Else a restarted node has applied most of them.
 
 
