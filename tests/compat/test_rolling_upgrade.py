@@ -5,8 +5,11 @@ import sys
 from contextlib import ExitStack
 
 import pytest
+from click.testing import CliRunner
 
+from pyraft_lite.admin import raftadmin
 from pyraft_lite.testing.processes import WAIT_TIMEOUT
+from tests.compat.golden import RELEASES
 from tests.compat.test_mixed_cluster import PATIENT, MixedCluster, sources_of
 from tests.compat.till import Till
 from tests.docs.walk_through import ROOT
@@ -29,7 +32,7 @@ print(number)
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("release", size(["053da39"], ["053da39", "a88ae20"]))
+@pytest.mark.parametrize("release", size(["053da39"], RELEASES[RELEASES.index("053da39") :]))
 def test_each_write_counts_once_through_an_upgrade_and_a_rollback(tmp_path, release):
     old_sources = sources_of(release, tmp_path)
     cluster = MixedCluster(tmp_path / "nodes", old_sources, size=3)
@@ -54,15 +57,21 @@ def test_each_write_counts_once_through_an_upgrade_and_a_rollback(tmp_path, rele
         writers = [running.enter_context(start_writer(*each)) for each in enumerate(clients)]
         wait_for_writes()
         for switch in (cluster.old.remove, cluster.old.add):
-            for name in cluster.nodes:
-                cluster.operate(name, "Snapshot")
-                wait_for_writes()  # The other release then reads both a snapshot and a log.
-                cluster.stop(name)
+            waiting = {*cluster.nodes}
+            while waiting:
+                if (name := cluster.leader()) in waiting:
+                    cluster.kill(name)  # The clients must retry, and the other release must replay the log.
+                else:
+                    cluster.stop(name := min(waiting))  # Takes a snapshot.
+                waiting.remove(name)
                 switch(name)
                 cluster.start(name)
-        wait_for_writes()
+                wait_for_writes()
         ends = [int(each.communicate(timeout=WAIT_TIMEOUT)[0]) for each in writers]
         acknowledged = [number for first, end in enumerate(ends) for number in range(first, end, len(writers))]
         assert sorted(till.cents()) == sorted(acknowledged)
-        cluster.wait_until_equal()
+        verify = cluster.addresses, "verify"
+        cluster.wait_for(lambda: CliRunner().invoke(raftadmin.main, verify).exit_code == 0, "all states are equal")
+        for node in cluster.nodes.values():
+            assert "repaired with the state of" not in node.log.read_text()
         print(f"{len(acknowledged)} writes")
