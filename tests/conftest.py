@@ -17,6 +17,9 @@ from tests.support.timing import VirtualTimeLoop
 
 ProcessCluster._run = staticmethod(forks.start)
 
+if size(quick=False, thorough=True):  # These sizes are dozens of times larger.
+    os.environ.setdefault("PYTEST_TIMEOUT", "1800")
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--grpc-engine", choices=ENGINES, default=ENGINES[0], help="what serves the ports (%(default)s)")

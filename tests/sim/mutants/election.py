@@ -54,7 +54,7 @@ def vote_is_stored_as_an_id(patch: pytest.MonkeyPatch) -> None:
     original = RawNode.set_hard_state
 
     def set_hard_state(node: RawNode, term: int, voted_for: str = "") -> None:
-        candidate = node.configurations.latest.at_address(voted_for)
+        candidate = node.configurations.latest.at_address(voted_for.partition(" ")[0])
         original(node, term, candidate.id if candidate else voted_for)
 
     patch.setattr(RawNode, "set_hard_state", set_hard_state)

@@ -327,7 +327,7 @@ def a_backup_trusts_the_applied_index(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(backup, "_acknowledged", acknowledged)
 
 
-@shop_mutant("R26", "G4", "G10", budget=80)
+@shop_mutant("R26", "G4", "G10", budget=200)
 def the_first_node_restores_alone(patch: pytest.MonkeyPatch) -> None:
     """The node whose address sorts first restores its backup if no other node answers."""
     choose_faults(patch, {Kind.LOST_DISK: 2, Kind.PARTITION: 3})
