@@ -11,12 +11,14 @@ import subprocess
 import sys
 import tarfile
 from contextlib import suppress
+from datetime import timedelta
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from examples.kv_store import KeyValueStore
 from pyraft_lite import Replicated, idempotency_key
 from pyraft_lite.locks import Locks
+from pyraft_lite.store import Store
 from pyraft_lite.testing import LocalCluster
 from raftexample.pb.example_pb2 import AddWordRequest, AddWordResponse
 from tests.compat import orders, reminders
@@ -44,6 +46,9 @@ SOON = 2.0
 
 HOLDER, *WAITERS = 11, 12, 13, 14
 """Clients of a lock, in the order of their arrival."""
+
+STORED = {"text": "é", "bytes": b"\xff", "nested": [1, 0.5, True, {"empty": []}]}
+"""A value with each type that the store supports."""
 
 
 def object_cluster(kind: type[Replicated], directory: Path) -> LocalCluster:
@@ -115,6 +120,24 @@ def record_locks(cluster: LocalCluster) -> None:
     cluster.kill("a")
 
 
+def record_store(cluster: LocalCluster) -> None:
+    """Leaves the effect of each command in the snapshot and in the log, and a key that expires after the kill."""
+    with Store.connect(ADDRESS) as store:
+
+        def write(place: str) -> None:
+            store.set(f"{place}/value", STORED)
+            store.increment(f"{place}/counter", 2, ttl=timedelta(seconds=FOREVER))
+            store.compare_and_set(f"{place}/counter", 2, 3, ttl=FOREVER)
+            store.set(f"{place}/deleted", 1)
+            store.delete(f"{place}/deleted")
+            store.set(f"{place}/expired", 1, ttl=SOON)
+
+        write("snapshot")
+        cluster.operate("a", "Snapshot")
+        write("log")
+    cluster.kill("a")
+
+
 def record_orders(cluster: LocalCluster, release: Path) -> None:
     """Leaves orders in the snapshot, the backup and the log, and writes their ids to a file."""
     with Shop.connect(ADDRESS) as shop:
@@ -159,6 +182,9 @@ def main(version: str) -> None:
     with TemporaryDirectory() as directory, object_cluster(Locks, Path(directory)) as cluster:
         record_locks(cluster)
         pack(cluster.directory, release / "locks.tar.xz")
+    with TemporaryDirectory() as directory, object_cluster(Store, Path(directory)) as cluster:
+        record_store(cluster)
+        pack(cluster.directory, release / "store.tar.xz")
     with TemporaryDirectory() as directory, object_cluster(Shop, Path(directory)) as cluster:
         record_orders(cluster, release)
         pack(cluster.directory, release / "orders.tar.xz")
