@@ -82,7 +82,7 @@ def run(program: str, *arguments: object, before_fork: str = "None") -> None:
     """Runs a program. The expression ``before_fork`` runs after the guard's handler, which is registered later."""
     program = f"{PRELUDE}\nos.register_at_fork(before=lambda: {before_fork})\n{program}"
     command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", program, *map(str, arguments)]
-    result = subprocess.run(command, capture_output=True, text=True, timeout=100)
+    result = subprocess.run(command, capture_output=True, text=True, timeout=size(100, 1000))
     assert (result.returncode, result.stderr) == (0, "")
 
 

@@ -6,9 +6,11 @@ import pytest
 
 from tests.interop.mixed_cluster import MixedCluster
 from tests.interop.writer import Writer
+from tests.support import engines
 from tests.support.certificates import Authority
 
 
+@pytest.mark.skipif(engines.chosen == "grpcio", reason="It does not support TLS.")
 @pytest.mark.parametrize("names", [("go1", "py1", "go2"), ("py1", "go1", "py2")], ids="-".join)
 def test_go_nodes_behind_tls_replicate_with_ours(
     tmp_path: Path, names: tuple[str, ...], monkeypatch: pytest.MonkeyPatch

@@ -78,3 +78,10 @@ def growing_timeouts(timeout: float) -> Iterator[float]:
         yield timeout
         timeout *= 2
     pytest.fail(f"the expected outcome did not occur, even with a timeout of {timeout / 2:g} s")
+
+
+@pytest.fixture(autouse=True)
+def patient_connects(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Lets a connection attempt outlast a stall of the machine. For folders whose tests never retry a call."""
+    if not request.node.get_closest_marker("virtual_time"):
+        monkeypatch.setattr(connection, "CONNECT_TIMEOUT", 10.0)

@@ -1,0 +1,1 @@
+from tests.support.timing import patient_connects  # noqa: F401
