@@ -1,6 +1,6 @@
 """Makes a run the reference: ``python -m bench.reference [DIRECTORY]`` copies its results, and rewrites the docs.
 
-A table in the docs follows a line ``<!-- bench: NAME -->``, which names its workload.
+A table in the docs follows a line ``<!-- bench: NAME -->``, which names its workload, or one of ``SUMMARIES``.
 """
 
 import json
@@ -18,7 +18,6 @@ REFERENCE = Path("bench/results/reference")
 PAGES = ("README.md", "docs/pysyncobj.md", "docs/performance.md")
 
 TABLE = re.compile(r"^(<!-- bench: (.+) -->\n)(?:\n(?:\|.*\n)+)?", re.MULTILINE)
-HEADLINE = re.compile(r"(?<=A replicated class handles ).*? over a streaming call")
 
 
 def rewritten(page: str, results: dict[str, Cases]) -> str:
@@ -26,41 +25,57 @@ def rewritten(page: str, results: dict[str, Cases]) -> str:
 
     def replace(match: re.Match[str]) -> str:
         marker, name = match.groups()
-        return f"{marker}\n{_beside(results['classes']) if name == 'beside PySyncObj' else table(results[name])}\n"
+        return f"{marker}\n{SUMMARIES[name](results) if name in SUMMARIES else table(results[name])}\n"
 
-    return HEADLINE.sub(lambda _: _headline(results), TABLE.sub(replace, page))
+    return TABLE.sub(replace, page)
 
 
 def _rewritten_pages(root: Path, results: dict[str, Cases]) -> dict[str, str]:
-    pages = {name: (root / name).read_text() for name in PAGES}
-    if not HEADLINE.search(pages["README.md"]):
-        raise click.ClickException(
-            "README.md lacks the headline figures; expected 'A replicated class handles ... over a streaming call' "
-            "on one line"
-        )
-    return {name: rewritten(page, results) for name, page in pages.items()}
+    return {name: rewritten((root / name).read_text(), results) for name in PAGES}
 
 
-def _beside(classes: Cases) -> str:
+def _beside_pysyncobj(results: dict[str, Cases]) -> str:
     rows = [
         [case, *(shown(systems[system]["calls/s"][0]) for system in ("Replicated", "PySyncObj"))]
-        for case, systems in classes.items()
+        for case, systems in results["classes"].items()
         if "PySyncObj" in systems
     ]
     return markdown(["calls/s", "pyraft-lite", "PySyncObj"], rows)
 
 
-def _headline(results: dict[str, Cases]) -> str:
-    def rate(workload: str, case: str) -> str:
-        system, metric = ("Replicated", "calls/s") if workload == "classes" else ("raft-example", "ops/s")
-        return shown(float(f"{results[workload][case][system][metric][0]:.2g}"))
+def _beside_other_stores(results: dict[str, Cases]) -> str:
+    others = ("etcd", "PostgreSQL", "Redis")
+    rows = [
+        [case, *(_rounded(results["workers"][case][system]["calls/s"][0]) for system in ("Replicated", *others))]
+        for case in ("set, 1 worker", "set, 8 workers", "get, 1 worker", "get, 8 workers")
+    ]
+    return markdown(["calls/s", "pyraft-lite", *others], rows)
 
-    return (
-        f"{rate('classes', 'client, 1 task, command')} writes per second from one caller, "
-        f"and {rate('classes', 'client, 64 tasks, command')} from 64. "
-        f"A gRPC service handles {rate('unary', '1 caller')} and {rate('unary', '64 callers')}, "
-        f"or {rate('streamed', '1 stream')} over a streaming call"
-    )
+
+def _beside_hashicorp(results: dict[str, Cases]) -> str:
+    systems = ("raft-example", "hashicorp/raft")
+    figures = {
+        "writes/s, 1 caller": ("unary", "1 caller", "ops/s"),
+        "writes/s, 64 callers": ("unary", "64 callers", "ops/s"),
+        "local reads/s, 64 callers": ("reads", "64 callers", "ops/s"),
+        "ms without a write after `kill -9` of the leader": ("failover", "kill -9", "ms without a write"),
+    }
+    rows = [
+        [title, *(_rounded(results[workload][case][system][metric][0]) for system in systems)]
+        for title, (workload, case, metric) in figures.items()
+    ]
+    return markdown(["", *systems], rows)
+
+
+def _rounded(value: float) -> str:
+    return shown(float(f"{value:.2g}"))
+
+
+SUMMARIES = {
+    "beside PySyncObj": _beside_pysyncobj,
+    "beside other stores": _beside_other_stores,
+    "beside hashicorp/raft": _beside_hashicorp,
+}
 
 
 def adopt(run: Path, root: Path) -> None:
@@ -84,7 +99,7 @@ def adopt_workloads(run: Path, root: Path, names: Sequence[str]) -> None:
     results = json.loads(file.read_text())
     for name in names:
         if name == "unary":
-            raise click.ClickException("the README's chart shows unary; adopt a run of all workloads to replace it")
+            raise click.ClickException("the chart shows unary; adopt a run of all workloads to replace it")
         if name not in new:
             raise click.ClickException(f"{run} has no results for {name!r}; run scripts/bench --only {name}")
         results[name] = new[name]

@@ -6,7 +6,7 @@ import shutil
 import click
 import pytest
 
-from bench.reference import HEADLINE, PAGES, REFERENCE, adopt, adopt_workloads, rewritten
+from bench.reference import PAGES, REFERENCE, TABLE, adopt, adopt_workloads, rewritten
 from bench.results import table
 from tests.docs.walk_through import ROOT
 
@@ -17,6 +17,14 @@ KEPT = json.loads((ROOT / REFERENCE / "results.json").read_text())
 def test_a_page_shows_the_reference_run(name):
     page = (ROOT / name).read_text()
     assert rewritten(page, KEPT) == page
+
+
+@pytest.mark.parametrize("name", PAGES)
+def test_each_table_names_its_client(name):
+    page = (ROOT / name).read_text()
+    captions = {each[2]: page[: each.start()].rstrip().splitlines()[-1] for each in TABLE.finditer(page)}
+    assert captions
+    assert [table for table, caption in captions.items() if not caption.startswith("*Client: ")] == []
 
 
 def test_every_workload_of_the_reference_run_has_a_table():
@@ -52,7 +60,7 @@ def repository(tmp_path):
 
 
 def prose(page):
-    return [line for line in HEADLINE.sub("", page).splitlines() if line and not line.startswith("|")]
+    return [line for line in page.splitlines() if line and not line.startswith("|")]
 
 
 def save_run(directory, results):
@@ -64,17 +72,18 @@ def test_adopting_a_run_replaces_the_figures_and_keeps_the_text(tmp_path, reposi
     def rate(value):
         return {"calls/s": [value, 0, 2 * value]}
 
-    classes = {
-        "client, 1 task, command": {"Replicated": rate(123)},
-        "client, 64 tasks, command": {"Replicated": rate(45_678)},
-        "in both": {"Replicated": rate(11), "PySyncObj": rate(22)},
+    classes = {"only ours": {"Replicated": rate(1)}, "in both": {"Replicated": rate(11), "PySyncObj": rate(22)}}
+    stores = {"Redis": rate(45_678), "Replicated": rate(123), "PostgreSQL": rate(3), "etcd": rate(2)}
+    results = KEPT | {
+        "classes": classes,
+        "class-failover": {"kill -9": {"Replicated": {"lost": [-1234, 0, 0]}}},
+        "workers": KEPT["workers"] | {"get, 1 worker": stores},
     }
-    results = KEPT | {"classes": classes, "class-failover": {"kill -9": {"Replicated": {"lost": [-1234, 0, 0]}}}}
     save_run(tmp_path, results)
     adopt(tmp_path, repository)
 
     pages = {name: (repository / name).read_text() for name in PAGES}
-    assert "handles 120 writes per second from one caller, and 46,000 from 64" in pages["README.md"]
+    assert "| get, 1 worker | 120 | 2 | 3 | 46,000 |" in pages["README.md"]
     assert "| --- | --- | --- |\n| in both | 11 | 22 |\n\n" in pages["docs/pysyncobj.md"]
     assert "| kill -9 | Replicated | -1,234 |\n\n" in pages["docs/pysyncobj.md"]
     assert f"-->\n\n{table(classes)}\n\n" in pages["docs/performance.md"]
@@ -100,17 +109,7 @@ def test_adopting_one_workload_keeps_the_others(tmp_path, repository):
 
 def test_a_partial_run_is_rejected_and_changes_nothing(tmp_path, repository):
     save_run(tmp_path, {"unary": KEPT["unary"]})
-    with pytest.raises(click.ClickException, match="no results for 'classes'"):
+    with pytest.raises(click.ClickException, match="no results for 'workers'"):
         adopt(tmp_path, repository)
     for name in (*PAGES, REFERENCE / "results.json", REFERENCE / "unary.svg"):
         assert (repository / name).read_text() == (ROOT / name).read_text()
-
-
-def test_a_readme_without_the_headline_is_rejected(tmp_path, repository):
-    (repository / "README.md").write_text("A class manages 300 writes per second.\n")
-    save_run(tmp_path, KEPT)
-    with pytest.raises(click.ClickException, match="lacks the headline"):
-        adopt(tmp_path, repository)
-    with pytest.raises(click.ClickException, match="lacks the headline"):
-        adopt_workloads(tmp_path, repository, ["failover"])
-    assert (repository / REFERENCE / "results.json").read_text() == (ROOT / REFERENCE / "results.json").read_text()
