@@ -31,7 +31,11 @@ def rewritten(page: str, results: dict[str, Cases]) -> str:
 
 
 def _rewritten_pages(root: Path, results: dict[str, Cases]) -> dict[str, str]:
-    return {name: rewritten((root / name).read_text(), results) for name in PAGES}
+    try:
+        return {name: rewritten((root / name).read_text(), results) for name in PAGES}
+    except KeyError as missing:
+        advice = "run scripts/bench with all workloads and systems"
+        raise click.ClickException(f"the run has no results for {missing}; {advice}") from None
 
 
 def _beside_pysyncobj(results: dict[str, Cases]) -> str:
@@ -81,10 +85,7 @@ SUMMARIES = {
 def adopt(run: Path, root: Path) -> None:
     """Makes the run in the directory ``run`` the reference of the repository at ``root``."""
     results = json.loads((run / "results.json").read_text())
-    try:
-        pages = _rewritten_pages(root, results)
-    except KeyError as missing:
-        raise click.ClickException(f"{run} has no results for {missing}; run scripts/bench without --only") from None
+    pages = _rewritten_pages(root, results)
     if run.resolve() != (root / REFERENCE).resolve():
         for name in ("unary.svg", "results.json"):
             shutil.copyfile(run / name, root / REFERENCE / name)

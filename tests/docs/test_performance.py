@@ -94,17 +94,18 @@ def test_adopting_a_run_replaces_the_figures_and_keeps_the_text(tmp_path, reposi
 
 
 def test_adopting_one_workload_keeps_the_others(tmp_path, repository):
-    failover = {"kill -9": {"raft-example": {"round trips": [1.034, 1, 2]}}}
-    save_run(tmp_path, {"run": {"commit": "abc"}, "failover": failover, "reads": {}})
-    with pytest.raises(click.ClickException, match="no results for 'overload'"):
-        adopt_workloads(tmp_path, repository, ["overload"])
-    adopt_workloads(tmp_path, repository, ["failover"])
+    network = {"30 ms": {"raft-example": {"round trips": [1.034, 1, 2]}}}
+    save_run(tmp_path, {"run": {"commit": "abc"}, "network": network, "reads": {}})
+    for workload, missing in ("overload", "overload"), ("reads", "64 callers"):
+        with pytest.raises(click.ClickException, match=f"no results for '{missing}'"):
+            adopt_workloads(tmp_path, repository, [workload])
+    adopt_workloads(tmp_path, repository, ["network"])
 
     saved = json.loads((repository / REFERENCE / "results.json").read_text())
     assert saved["run"]["commit"] == KEPT["run"]["commit"]
-    assert saved["run"]["measured separately"]["failover"] == {"commit": "abc"}
-    assert saved == KEPT | {"run": saved["run"], "failover": failover}
-    assert "| kill -9 | raft-example | 1.03 |\n\n" in (repository / "docs/performance.md").read_text()
+    assert saved["run"]["measured separately"]["network"] == {"commit": "abc"}
+    assert saved == KEPT | {"run": saved["run"], "network": network}
+    assert "| 30 ms | raft-example | 1.03 |\n\n" in (repository / "docs/performance.md").read_text()
 
 
 def test_a_partial_run_is_rejected_and_changes_nothing(tmp_path, repository):
