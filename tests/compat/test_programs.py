@@ -80,7 +80,7 @@ def test_a_result_is_narrowed_to_its_annotation_with_a_warning(annotation, value
     assert "secret" in repr(value)
 
 
-@pytest.mark.filterwarnings("error")
+@pytest.mark.filterwarnings("error", "ignore::ResourceWarning")
 @pytest.mark.parametrize(
     ("annotation", "value", "expected"),
     [

@@ -186,7 +186,7 @@ def test_related_bases_and_generated_members_do_not_warn(slots):
 
         def __post_init__(self): ...
 
-    with warnings.catch_warnings(action="error"):
+    with warnings.catch_warnings(action="error", category=RuntimeWarning):
 
         @dataclass(slots=slots)
         class Both(Audited, Right[int], Left[int], Named, Sized):

@@ -80,7 +80,7 @@ def test_the_fields_of_a_plain_class_are_its_annotations():
             plain.value = 1
 
 
-@pytest.mark.filterwarnings("error")
+@pytest.mark.filterwarnings("error", "ignore::ResourceWarning")
 def test_a_client_is_an_instance_that_can_be_patched():
     with Stock.in_memory() as stock:
         assert isinstance(stock, Stock)

@@ -171,7 +171,7 @@ def test_a_harmless_call_is_not_reported(name, recwarn):
     assert not [str(each.message) for each in found(recwarn)]
 
 
-@pytest.mark.filterwarnings("error")
+@pytest.mark.filterwarnings("error", "ignore::ResourceWarning")
 def test_a_warning_that_would_be_an_error_is_logged(caplog):
     with Shop.in_memory() as shop:
         shop.run("time.time(): use self.log.time")

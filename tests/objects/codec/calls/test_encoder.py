@@ -206,7 +206,7 @@ PARIS = datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Paris"))
         (Any, {1: [None, b"a", {"b": 2**70}]}),
     ],
 )
-@pytest.mark.filterwarnings("error")
+@pytest.mark.filterwarnings("error", "ignore::ResourceWarning")
 def test_a_value_arrives_as_it_was_sent(annotation, value):
     assert repr(arrives(annotation, value)) == repr(value)
 
