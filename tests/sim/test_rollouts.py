@@ -27,6 +27,13 @@ def test_checks_do_no_harm(seed):
     assert run_rollout(seed).log
 
 
+@pytest.mark.parametrize("change", ["add a field", "add a field to a record", "extend a named tuple"])
+def test_the_only_copy_of_a_new_field_survives_a_restart(change):
+    served = [Step("kill", 0, "new"), Step("lead", 0), Step("lead", 2), Step("restart", 0)]
+    steps = [*served, Step("stop", 1, "new"), Step("lead", 1), Step("stop", 2, "new")]
+    assert compare_modes(Plan(change, False, 3, False, steps)).log
+
+
 @pytest.mark.parametrize(
     ("mutant", "steps", "harm"),
     [

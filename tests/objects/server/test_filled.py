@@ -2,7 +2,7 @@
 
 import pytest
 
-from pyraft_lite.objects.server.filled import UNSEEN, without_others
+from pyraft_lite.objects.server.filled import UNSEEN, find_guarded, without_others
 from tests.objects.codec.state.test_decoder import TASK
 from tests.objects.codec.state.test_rollback import HEADS, _module, run, save, start, with_jobs  # noqa: F401
 
@@ -34,3 +34,11 @@ def test_a_filled_field_is_remembered(kind):
     upgraded.filled[name] = 7
     restarted = start(new, save(upgraded))
     assert (without_others(restarted.filled), restarted._timers) == ({name: 7}, {})
+
+
+@pytest.mark.parametrize("kind", RELEASES)
+def test_a_field_that_was_never_filled_is_guarded_after_a_restart(kind):
+    _, new, name = RELEASES[kind]
+    machine = start(new)
+    run("state.kept = [Job(name=1, size=2)]" if "Job" in name else "state.size = 2", machine)
+    assert find_guarded(start(new, save(machine)).filled, {name: UNSEEN}) == [name]

@@ -26,7 +26,7 @@ class StateCodec:
 
     Attributes:
         filled: The fields that got their defaults in the last decoded object; see :class:`Decoder`.
-        present: All fields of that object and of its records, as far as its marks name their classes.
+        present: All fields of that object, of its named tuples, and of the records that its marks name.
         valued: The fields that held more than their defaults in the last object that was encoded with marks.
 
     Raises:
@@ -99,16 +99,17 @@ class StateCodec:
             object.__delattr__(state, name)
         attributes = new.keys() - fields_of(self._kind).keys()
         marked = self._decode_marks(parts[-1], attributes, home_of(self._kind, writers, ())) if marks else {}
-        records = marked.keys() - {self._kind}
-        self.present = {*new, *(f"{kind.__qualname__}.{name}" for kind in records for name in fields_of(kind))}
         self.filled = set()
+        tuples: set[type] = set()
         try:
-            Decoder(self._names, parts, state, marked, writers, self.filled).decode()
+            Decoder(self._names, parts, state, marked, writers, self.filled, tuples).decode()
         except Exception as error:
             if not isinstance(error, StorageError):  # The program's ``__hash__`` may have failed on a stand-in.
                 self._names.check_lost()
             raise
         self._names.check_lost()
+        nested = (marked.keys() - {self._kind}) | tuples
+        self.present = {*new, *(f"{kind.__qualname__}.{name}" for kind in nested for name in info_of(kind).fields)}
         missing = new.keys() - _state_of(state).keys()  # Among them those that are new in this version.
         if not fields_of(self._kind):  # Its attributes are its fields.
             self.filled |= missing - self._made.keys()

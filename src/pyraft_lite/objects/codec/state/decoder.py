@@ -56,6 +56,7 @@ class Decoder:
         writers: The root and those of its bases that may have written the parts.
         filled: Receives the fields that the parts lack, and that get their defaults: ``tags`` for a field of the root,
             otherwise ``Row.points``.
+        tuples: Receives the classes of the named tuples in the parts, which the marks do not list.
     """
 
     def __init__(
@@ -66,8 +67,10 @@ class Decoder:
         marks: Mapping[type, Set[str]] | None = None,
         writers: Sequence[type] = (),
         filled: set[str] | None = None,
+        tuples: set[type] | None = None,
     ) -> None:
         self._filled = set() if filled is None else filled
+        self._tuples = set() if tuples is None else tuples
         self._writers = writers
         self._names, self._root, self._marks = names, type(target), marks or {}
         self._parts = parts
@@ -264,8 +267,10 @@ class Decoder:
         except TypeError as error:  # From a NamedTuple, for example.
             text = f"the snapshot has a {kind.__qualname__} that this version of the program cannot construct: {error}"
             raise StorageError(text) from None
-        if isinstance(found, tuple) and (added := getattr(kind, "_fields", ())[len(args) :]):
-            self._note_filled(kind, added)
+        if isinstance(found, tuple):
+            self._tuples.add(kind)
+            if added := getattr(kind, "_fields", ())[len(args) :]:
+                self._note_filled(kind, added)
         if value[3] is value[4] is value[5] is None:  # Complete, as a ``datetime`` is.
             return found
         state, items, pairs = map(self._decode, value[3:])  # A generator would need one more frame per level.
