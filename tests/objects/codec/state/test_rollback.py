@@ -253,3 +253,22 @@ def test_the_marks_do_not_depend_on_the_hash_seed():
     code = "from tests.objects.codec.state.test_rollback import *; sys.stdout.buffer.write(marked_snapshot())"
     environment = os.environ | {"PYTHONHASHSEED": "48"}
     assert subprocess.check_output([sys.executable, "-c", code], env=environment) == marked_snapshot()
+
+
+PAGE = """
+from typing import Generic, TypeVar
+T = TypeVar("T")
+class Page(pydantic.BaseModel, Generic[T]):
+    items: list[T]
+class {name}(pydantic.BaseModel):
+    size: int
+Item = {name}
+"""
+
+
+@pytest.mark.parametrize(("name", "hint"), [("Article", "Page[Article]"), ("Item", "Page[Item | None]")])
+def test_a_generic_model_is_restored_after_its_parameter_has_changed(name, hint):
+    old = start(f"{PAGE.format(name='Item')}{TASK}page: Page[Item] | None = None")
+    run("state.page = Page[Item](items=[Item(size=3)])", old)
+    new = start(f"{PAGE.format(name=name)}{TASK}page: {hint} | None = None", save(old))
+    run("assert state.page == Page[Item](items=[Item(size=3)])", new)
