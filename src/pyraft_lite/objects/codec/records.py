@@ -54,6 +54,11 @@ def generic_of(kind: Any) -> Any:
     return info_of(kind).origin if isinstance(kind, type) else kind
 
 
+def qualify(kind: type, field: str) -> str:
+    """Returns ``Page.size`` for a field of ``Page`` or ``Page[Item]``, which the digests treat as one class."""
+    return f"{generic_of(kind).__qualname__}.{field}"
+
+
 def is_cache(kind: type, name: str) -> bool:
     """Returns whether an attribute is added by Python, so that only some nodes may have it."""
     return name == "__orig_class__" or isinstance(getattr(kind, name, None), cached_property)

@@ -11,7 +11,7 @@ import msgspec
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.codec.classes import Lost, Names, home_of
-from pyraft_lite.objects.codec.records import attributes_of, fields_of, info_of, post_init_of
+from pyraft_lite.objects.codec.records import attributes_of, fields_of, info_of, post_init_of, qualify
 from pyraft_lite.objects.codec.state.decoder import Decoder
 from pyraft_lite.objects.codec.state.encoder import Encoder, find_path
 
@@ -109,7 +109,8 @@ class StateCodec:
             raise
         self._names.check_lost()
         nested = (marked.keys() - {self._kind}) | tuples
-        self.present = {*new, *(f"{kind.__qualname__}.{name}" for kind in nested for name in info_of(kind).fields)}
+        self.present = {*new, *fields_of(self._kind)}  # With ``init=False``, a new object may lack a field.
+        self.present.update(qualify(kind, name) for kind in nested for name in info_of(kind).fields)
         missing = new.keys() - _state_of(state).keys()  # Among them those that are new in this version.
         if not fields_of(self._kind):  # Its attributes are its fields.
             self.filled |= missing - self._made.keys()

@@ -21,6 +21,7 @@ from pyraft_lite.objects.codec.records import (
     fields_of,
     info_of,
     post_init_of,
+    qualify,
 )
 from pyraft_lite.objects.codec.standard import TEXTS, compile_pattern
 from pyraft_lite.objects.codec.state import encoder as tags
@@ -226,7 +227,7 @@ class Decoder:
         return stored
 
     def _note_filled(self, kind: type | None, names: Sequence[str]) -> None:
-        self._filled.update(f"{kind.__qualname__}.{name}" if kind else name for name in names)
+        self._filled.update(qualify(kind, name) if kind else name for name in names)
 
     def _object(self, stored: StoredFields, value: list[Any], start: int) -> Any:
         kind, names, defaults, is_simple = stored

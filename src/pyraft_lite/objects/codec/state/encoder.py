@@ -38,6 +38,7 @@ from pyraft_lite.objects.codec.records import (
     fixed_defaults,
     has_only_attributes,
     info_of,
+    qualify,
     stored_fields,
 )
 from pyraft_lite.objects.codec.standard import LEAVES, SCALARS, STANDARD
@@ -365,7 +366,7 @@ class Encoder:
                 self._valued.update({*attributes} - {*names})
             else:
                 declared = info_of(kind).fields
-                self._valued.update(f"{kind.__qualname__}.{name}" for name in declared if name not in names)
+                self._valued.update(qualify(kind, name) for name in declared if name not in names)
         return _pack(marks)
 
     def _is_shared(self, value: object) -> bool:
