@@ -3,6 +3,7 @@
 import asyncio
 import gc
 import os
+import signal
 from collections.abc import Callable, Generator
 
 import pytest
@@ -16,6 +17,10 @@ from tests.support.sizes import size
 from tests.support.timing import VirtualTimeLoop
 
 ProcessCluster._run = staticmethod(forks.start)
+
+# Under ``nohup``, the processes that tests start would inherit the ignored signal. A handler is not inherited.
+if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
+    signal.signal(signal.SIGHUP, lambda *_: None)
 
 if size(quick=False, thorough=True):  # These sizes are dozens of times larger.
     os.environ.setdefault("PYTEST_TIMEOUT", "1800")
