@@ -11,7 +11,7 @@ REPOSITORY_URL = re.compile(r"https://[\w.-]+(:\d+)?(/[\w.-]+){2,}(?<!\.git)")
 CODE_OR_LINK = re.compile(
     r"(?P<fence>`+).+?(?P=fence)|(?P<label>!?\[[^\[\]]*\])\((?!\w+:)(?P<target>[^)]+)\)", re.DOTALL
 )
-PLACEHOLDER_HINT = re.compile(r"\.\s+Replace\s+`REPOSITORY_URL`[^:]+")
+PLACEHOLDER_HINT = re.compile(r"\.\s+Replace\s+`REPOSITORY_URL`.+?(?=:\n)", re.DOTALL)
 
 
 def make_absolute(readme: str, repository: str, tag: str) -> str:
