@@ -1,5 +1,5 @@
 # Alert rules for Prometheus, for all jobs whose name starts with "raft". Each job is one cluster.
-# Each "runbook" names a section of the manual's runbooks.md, which pip installs beside this file.
+# Each "runbook" names a section of the manual's runbooks.md, which pip installs in share/pyraft-lite/docs/.
 groups:
   - name: raft
     rules:

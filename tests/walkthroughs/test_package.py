@@ -78,11 +78,12 @@ def test_manual_lists_what_the_wheel_installs(distributions: Distributions) -> N
     assert {kind: set(re.findall(r"`(.+?)`", names)) for kind, names in rows} == installed
 
 
-def test_runbook_annotations_resolve_beside_the_installed_alerts(distributions: Distributions) -> None:
+def test_wheel_has_the_runbooks_and_each_page_that_they_link_to(distributions: Distributions) -> None:
     with zipfile.ZipFile(distributions.wheel) as wheel:
-        (alerts,) = (zipfile.Path(wheel, name) for name in wheel.namelist() if name.endswith("/alerts.yml"))
-        (page,) = set(re.findall(r"runbook: (.+)#", alerts.read_text()))
-        assert (alerts.parent / page).exists()
+        (runbooks,) = (zipfile.Path(wheel, name) for name in wheel.namelist() if name.endswith("/runbooks.md"))
+        pages = set(re.findall(r"\]\(([\w-]+\.md)", runbooks.read_text()))
+        assert pages
+        assert pages <= {each.name for each in runbooks.parent.iterdir()}
 
 
 def test_repository_url_makes_each_link_and_image_absolute(with_url: Distributions) -> None:
@@ -103,6 +104,7 @@ def test_repository_url_changes_no_code_but_the_install_command(with_url: Distri
     metadata = info.read_text("METADATA")
     assert CODE in metadata
     assert "$ pip install pyraft-lite\n" in metadata
+    assert "Python 3.11 or newer:\n" in metadata
     assert "REPOSITORY_URL" not in metadata
 
 
