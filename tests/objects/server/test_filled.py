@@ -36,7 +36,8 @@ RELEASES = {
 
 def add_job(kind, machine, arguments):
     record = "Job[int]" if kind.startswith("generic") else "Job"
-    run(f"state.kept = [{record}({arguments})]", machine)
+    # In a function, as in a command. At the top level, pydantic would add the name ``Job[int]`` to the module.
+    run(f"state.kept = (lambda: [{record}({arguments})])()", machine)
 
 
 @pytest.mark.parametrize("kind", RELEASES)

@@ -81,8 +81,6 @@ class Names:
         found = _look_up(module or self._home, name) or self._annotated.get(name)
         for each in () if found else lineage_of(self._root):  # It may have moved.
             found = found or _look_up(each.__module__, name)
-        if found is None and "[" in name:  # ``Page[Item]`` exists only once the program has evaluated it.
-            return self.find(module, name.partition("[")[0])
         if found is None:
             alternatives = ", or import its module at startup, or keep the old name as an alias if it was renamed"
             return self.stand_in(f"{module}.{name}" if module else name, alternatives)

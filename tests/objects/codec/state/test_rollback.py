@@ -263,12 +263,20 @@ class Page(pydantic.BaseModel, Generic[T]):
 class {name}(pydantic.BaseModel):
     size: int
 Item = {name}
+class ItemPage(Page[{argument}]):
+    pass
 """
 
 
-@pytest.mark.parametrize(("name", "hint"), [("Article", "Page[Article]"), ("Item", "Page[Item | None]")])
-def test_a_generic_model_is_restored_after_its_parameter_has_changed(name, hint):
-    old = start(f"{PAGE.format(name='Item')}{TASK}page: Page[Item] | None = None")
+@pytest.mark.parametrize(("name", "argument"), [("Article", "Article"), ("Item", "Item | None")])
+def test_only_a_named_subclass_of_a_generic_model_survives_a_change_of_its_argument(name, argument):
+    """A bare ``Page`` would not do as a substitute: it validates differently."""
+    old = start(f"{PAGE.format(name='Item', argument='Item')}{TASK}page: Any = None")
+    new = f"{PAGE.format(name=name, argument=argument)}{TASK}page: Any = None"
+    run("state.page = ItemPage(items=[Item(size=3)])", old)
+    named = save(old)
     run("state.page = Page[Item](items=[Item(size=3)])", old)
-    new = start(f"{PAGE.format(name=name)}{TASK}page: {hint} | None = None", save(old))
-    run("assert state.page == Page[Item](items=[Item(size=3)])", new)
+    generic = save(old)
+    run("assert state.page == ItemPage(items=[Item(size=3)])", start(new, named))
+    with pytest.raises(StorageError, match=r"needs Page\[Item\]"):
+        start(new, generic)
