@@ -4,12 +4,13 @@ import re
 import socket
 import urllib.error
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from pathlib import Path
 
 from pyraft_lite.testing.processes import free_ports
 from tests.docs.walk_through import ROOT
-from tests.e2e.harness import STEADY, Cluster, get_words
+from tests.e2e.harness import STEADY, Cluster, add_word, get_words
 from tests.support.certificates import Authority
 
 EXPIRY = datetime(2100, 1, 1, tzinfo=UTC)
@@ -60,9 +61,7 @@ def test_metrics_are_documented_and_change_and_probes_follow_the_node(tmp_path: 
             metrics = get_metrics(address)
             return metrics if metrics["raft_operations"] != idle["raft_operations"] else None
 
-        hammer = cluster.start_hammer()
-        busy = cluster.wait_for(find_waiting, "commands wait")
-        assert hammer.wait(60) == 0
+        assert cluster.start_hammer().wait(60) == 0
         host, _, own_port = cluster.nodes["a"].address.partition(":")
         with socket.create_connection((host, int(own_port))) as client:
             client.sendall(b"\x16 is no handshake")
@@ -77,6 +76,13 @@ def test_metrics_are_documented_and_change_and_probes_follow_the_node(tmp_path: 
         assert float(loaded["tls_certificate_expiry_timestamp_seconds"].split()[-1]) == EXPIRY.timestamp()
         assert get(address, "/readyz") == get(address, "/healthz") == (200, "ok")
         assert "healthy, tolerates no failure" in get(address, "/api/status")[1]
+
+        with ThreadPoolExecutor() as pool:
+            cluster.pause("b")  # The next command waits for it.
+            adding = pool.submit(add_word, cluster, "a", "word", timeout=60)
+            busy = cluster.wait_for(find_waiting, "a command waits")
+            cluster.resume("b")
+            adding.result()
 
         later = [busy, loaded]
         for name in ("a", "b"):
