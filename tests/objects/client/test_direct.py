@@ -374,6 +374,16 @@ print(other.get() <= counter.read() == counter.add() - 1 <= before + 11)
     assert run(patch + PRELUDE + WARM + program, address) == ["True", "True"]
 
 
+def test_greenlets_connect_to_a_host_name(host, address):
+    """The lookup runs in another greenlet, whose result must wake the idle event loop."""
+    patch = "import gevent.monkey; gevent.monkey.patch_all()"
+    program = """
+with Counter.connect(address) as counter:
+    print(counter.add())
+"""
+    assert run(patch + PRELUDE + program, address.replace("127.0.0.1", "localhost")) == [str(host.read())]
+
+
 def test_calls_log_no_errors_if_eventlet_has_removed_poll(host, address):
     program = """
 import logging, select

@@ -3,7 +3,6 @@
 import asyncio
 import logging
 import os
-import sys
 from contextlib import AsyncExitStack
 from functools import partial
 from typing import Self
@@ -16,6 +15,7 @@ from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.client.calls import ObjectClient
 from pyraft_lite.objects.client.direct.exchanges import CommandExchange
 from pyraft_lite.objects.client.direct.lane import Lane
+from pyraft_lite.objects.client.greenlets import threads_are_greenlets
 from pyraft_lite.objects.client.sending import Sender
 from pyraft_lite.objects.embedded import NodeClient
 from pyraft_lite.objects.keywords import Duration, to_seconds
@@ -47,7 +47,9 @@ logger = logging.getLogger("node")
 
 def new_worker(kind: type[Base], options: NodeOptions, timeout: Duration, work: LeaderWork | None) -> NodeClient:
     """Returns the client for :meth:`Replicated.node`. The caller must enter it."""
-    _check_gevent()
+    if threads_are_greenlets():
+        advice = "use threaded workers, or run the node as a separate program with serve(), and use connect() here"
+        logger.warning("under gevent, disk writes and busy requests block an embedded node's heartbeats: %s", advice)
     me, seconds = options.raft, to_seconds(timeout)
     named = "" if me.local_id == me.local_address else f" with the id {me.local_id}"
     try:
@@ -56,15 +58,6 @@ def new_worker(kind: type[Base], options: NodeOptions, timeout: Duration, work: 
         logger.warning("other processes cannot share this node: %s", error)
         return NodeClient(kind, options, seconds, work)
     return WorkerClient(kind, options, seconds, work, roster)
-
-
-def _check_gevent() -> None:
-    monkey = sys.modules.get("gevent.monkey")
-    if monkey is not None and monkey.is_module_patched("threading"):
-        advice = "use threaded workers, or run the node as a separate program with serve(), and use connect() here"
-        if sys.version_info >= (3, 14):
-            raise RuntimeError(f"an embedded node cannot start under gevent on Python 3.14 and later: {advice}")
-        logger.warning("under gevent, disk writes and busy requests block an embedded node's heartbeats: %s", advice)
 
 
 class WorkerClient(NodeClient):

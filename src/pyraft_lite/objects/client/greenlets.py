@@ -1,0 +1,42 @@
+"""Support for gevent, which turns threads into greenlets that share one thread of the system."""
+
+import asyncio
+import sys
+import threading
+from collections.abc import Callable
+from contextvars import Context
+from typing import TypeVarTuple
+
+Arguments = TypeVarTuple("Arguments")
+
+
+def threads_are_greenlets() -> bool:
+    """Returns whether gevent has patched the ``threading`` module."""
+    monkey = sys.modules.get("gevent.monkey")
+    return monkey is not None and bool(monkey.is_module_patched("threading"))
+
+
+class GreenletLoop(asyncio.SelectorEventLoop):
+    """An event loop that wakes up when another greenlet schedules a callback.
+
+    All greenlets see it as their running loop. From Python 3.13.12 and 3.14.3, asyncio therefore delivers the result of
+    a thread with a plain ``call_soon``, which an idle loop would not notice.
+    """
+
+    _runner: int | None = None
+
+    def run_forever(self) -> None:
+        self._runner = threading.get_ident()
+        super().run_forever()
+
+    def call_soon(
+        self, callback: Callable[[*Arguments], object], *args: *Arguments, context: Context | None = None
+    ) -> asyncio.Handle:
+        if threading.get_ident() == self._runner:
+            return super().call_soon(callback, *args, context=context)
+        return self.call_soon_threadsafe(callback, *args, context=context)
+
+
+def new_event_loop() -> asyncio.AbstractEventLoop:
+    """Returns an event loop for a new thread."""
+    return GreenletLoop() if threads_are_greenlets() else asyncio.new_event_loop()
