@@ -42,8 +42,10 @@ def test_an_import_below_open_is_rejected_only_if_it_changes_a_name(tmp_path):
     assert "sold for 107" in output
 
 
-def test_gevent_gets_a_warning_with_the_alternative(tmp_path):
+def test_gevent_gets_a_warning_or_an_error_with_the_alternative(tmp_path):
     arguments = program(tmp_path, "from gevent import monkey; monkey.patch_all()", CLASS, HELPER, OPEN)
-    result = subprocess.run([sys.executable, *arguments], capture_output=True, text=True, timeout=3 * WAIT_TIMEOUT)
-    assert "use connect() here" in result.stderr
-    assert (result.returncode, result.stdout) == (0, "sold for 107\n")
+    expected = (1, "") if sys.version_info >= (3, 13, 12) else (0, "sold for 107\n")
+    for _ in ("start", "restart"):
+        result = subprocess.run([sys.executable, *arguments], capture_output=True, text=True, timeout=3 * WAIT_TIMEOUT)
+        assert "use connect() here" in result.stderr
+        assert (result.returncode, result.stdout) == expected

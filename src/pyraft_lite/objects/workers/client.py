@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import os
+import sys
 from contextlib import AsyncExitStack
 from functools import partial
 from typing import Self
@@ -47,9 +48,7 @@ logger = logging.getLogger("node")
 
 def new_worker(kind: type[Base], options: NodeOptions, timeout: Duration, work: LeaderWork | None) -> NodeClient:
     """Returns the client for :meth:`Replicated.node`. The caller must enter it."""
-    if threads_are_greenlets():
-        advice = "use threaded workers, or run the node as a separate program with serve(), and use connect() here"
-        logger.warning("under gevent, disk writes and busy requests block an embedded node's heartbeats: %s", advice)
+    _check_gevent()
     me, seconds = options.raft, to_seconds(timeout)
     named = "" if me.local_id == me.local_address else f" with the id {me.local_id}"
     try:
@@ -58,6 +57,14 @@ def new_worker(kind: type[Base], options: NodeOptions, timeout: Duration, work: 
         logger.warning("other processes cannot share this node: %s", error)
         return NodeClient(kind, options, seconds, work)
     return WorkerClient(kind, options, seconds, work, roster)
+
+
+def _check_gevent() -> None:
+    if threads_are_greenlets():
+        advice = "use threaded workers, or run the node as a separate program with serve(), and use connect() here"
+        if sys.version_info >= (3, 13, 12):
+            raise RuntimeError(f"an embedded node cannot start under gevent on Python 3.13.12 and later: {advice}")
+        logger.warning("under gevent, disk writes and busy requests block an embedded node's heartbeats: %s", advice)
 
 
 class WorkerClient(NodeClient):
