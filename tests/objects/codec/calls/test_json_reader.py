@@ -14,8 +14,11 @@ import pydantic
 import pytest
 from jsonschema import Draft202012Validator
 
+from pyraft_lite import Replicated
 from pyraft_lite.objects.codec.calls.json_scalars import EXAMPLES, write
 from pyraft_lite.objects.codec.calls.json_values import JsonType, canonical, parse
+from pyraft_lite.objects.methods import Method
+from pyraft_lite.objects.server.json_methods import JsonMethod
 from tests.objects.codec.calls.test_json_values import (
     VALUES,
     Colour,
@@ -54,6 +57,25 @@ class Visit:
 @attrs.define
 class Post:
     tags: list[str] = attrs.field(converter=lambda text: text.split(","))
+
+
+@attrs.define
+class Span:
+    start: int
+    _end: int = attrs.field(kw_only=True, converter=abs)
+    length: int = attrs.field(init=False, default=attrs.Factory(lambda self: self._end - self.start, takes_self=True))
+
+    @_end.default
+    def _after_start(self):
+        return self.start + 1
+
+
+@attrs.define
+class Level:
+    height: int
+
+    def __attrs_pre_init__(self, height):
+        assert height > 0
 
 
 @dataclass
@@ -113,6 +135,9 @@ LEAVES = [
     ),
     Case(Line, Line(1), {"count": 1}, {"count": 1, "total": 2}),
     Case(Line, Line(1), {"count": 1, "total": 2}, {"count": 1, "total": 2}),
+    Case(Span, Span(-3), {"start": -3}, {"start": -3, "_end": 2, "length": 5}),
+    Case(Span, Span(1, end=4), {"start": 1, "_end": 4}, {"start": 1, "_end": 4, "length": 3}),
+    Case(Level, Level(1), {"height": 1}, {"height": 1}),
     Case(Post, Post("a,b"), {"tags": ["a", "b"]}, {"tags": ["a", "b"]}),
     Case(Price, Price(2), {"cents": 200}, {"cents": 200}),
     Case(Decimal, Decimal("12345678901234567.89"), Decimal("12345678901234567.89"), "12345678901234567.89"),
@@ -189,6 +214,8 @@ def test_json_and_python_calls_send_the_same_bytes_and_match_the_schemas():
         (datetime, 20260301, "20260301 would be a Unix time"),
         (Colour, "RED", 'write one of "red", "12"'),
         (Line, {}, "'count' is missing"),
+        (Span, {}, "'start' is missing"),
+        (Span, 1, 'write {"start"'),
         (frozenset[Tree], [{"name": "a", "typo": 1}], "'typo' would be lost"),
         (Annotated[list[Line], msgspec.Meta(max_length=0)], [{"count": 1}], "length <= 0"),
         (Point, [1, 2, 3], r"write \[x, y\]"),
@@ -285,3 +312,61 @@ def test_a_converter_that_raises_type_error_on_purpose_rejects_the_call():
     assert received(echo_of(Stock), '"value": {"count": 1}') == Stock(1)
     with pytest.raises(ValueError, match="not a natural number"):
         received(echo_of(Stock), '"value": {"count": -1}')
+
+
+@dataclass
+class Plan:
+    """A recursive record."""
+
+    span: Span
+    steps: "list[Plan]" = field(default_factory=list)
+    spares: Annotated[list[Span], msgspec.Meta(max_length=1)] = field(default_factory=list)
+    rank: int = 3
+
+
+def test_a_default_that_takes_self_has_the_schema_of_any_other_factory():
+    def schemas(factory, seed):
+        fields = {"start": attrs.field(type=int, default=1), "end": attrs.field(type=int, default=factory)}
+        case = nest(Case(attrs.make_class("Range", fields), None, None, None), Random(seed))
+        if "Box" in str(JsonType(case.hint).schema):  # Its titles differ.
+            return None
+        return JsonType(case.hint, "value").schema, JsonType(case.hint).schema
+
+    for seed in range(size(50, 500)):
+        assert schemas(attrs.Factory(id, takes_self=True), seed) == schemas(attrs.Factory(int), seed), seed
+
+
+def test_a_default_that_takes_self_works_in_recursive_and_constrained_fields():
+    method, text = echo_of(Plan), '{"span": {"start": 1}, "steps": [{"span": {"start": 2}, "spares": [{"start": 3}]}]}'
+    assert received(method, f'"value": {text}') == Plan(Span(1), [Plan(Span(2), spares=[Span(3)])])
+    assert json.loads(method.description.result_schema)["$defs"]["Plan"]["description"] == Plan.__doc__
+    with pytest.raises(TypeError, match="length <= 1"):
+        method.method.encode_arguments((Plan(Span(1), spares=[Span(1)] * 2),), {})
+
+
+def test_a_default_that_takes_self_works_next_to_a_model():
+    def pay(self, bill: Bill, value: tuple[Box[Span], Box[list[Span]]]) -> Bill: ...
+
+    method = JsonMethod(Replicated, Method(pay, is_command=True))
+    text = '"bill": {}, "value": [{"item": {"start": 1}}, {"item": []}]'
+    assert received(method, text) == (Box(Span(1)), Box([]))
+    assert fits(method.description.arguments_schema, json.loads(f"{{{text}}}"))
+
+
+def test_pre_init_receives_the_arguments_of_the_constructor():
+    calls = []
+
+    @attrs.define
+    class Order:
+        _owner: str = attrs.field(kw_only=True)
+        item: str = attrs.field(converter=str.upper)
+        count: int = 1
+        tags: list[str] = attrs.Factory(list)
+        total: int = attrs.field(init=False, default=0)
+        note: str = attrs.field(kw_only=True, alias="text", default="")
+
+        def __attrs_pre_init__(self, *args, **kwargs):
+            calls.append((args, kwargs))
+
+    received(echo_of(Order), '"value": {"item": "tea", "_owner": "ada", "total": 2}')
+    assert calls == [(("tea", 1, attrs.NOTHING), {"owner": "ada", "text": ""})]

@@ -1,6 +1,7 @@
 """The adapter for attrs classes."""
 
 import copyreg
+import inspect
 import sys
 from collections.abc import Collection, Mapping
 from dataclasses import MISSING, fields
@@ -80,13 +81,28 @@ class AttrsInfo(ClassInfo):
 
     def _initialize(self, target: Any, values: Mapping[str, Any]) -> None:
         if pre_init := getattr(target, "__attrs_pre_init__", None):
-            pre_init()
+            args, kwargs = self._arguments(values) if inspect.signature(pre_init).parameters else ([], {})
+            pre_init(*args, **kwargs)
         super()._initialize(target, values)
         for name, field in self._declared.items():
             if field.validator is not None and hasattr(target, name):
                 field.validator(target, field, getattr(target, name))
         if (code := getattr(self.kind.__hash__, "__code__", None)) and _HASH in code.co_names:
             object.__setattr__(target, _HASH, None)
+
+    def _arguments(self, values: Mapping[str, Any]) -> tuple[list[Any], dict[str, Any]]:
+        """Returns the arguments as the generated constructor sees them, before factories and converters run."""
+        args, kwargs = [], {}
+        for name, field in self._declared.items():
+            if not field.init:
+                continue
+            has_factory = hasattr(field.default, "takes_self")
+            value = values.get(name, sys.modules["attr"].NOTHING if has_factory else field.default)
+            if field.kw_only:
+                kwargs[field.alias] = value
+            else:
+                args.append(value)
+        return args, kwargs
 
     def _convert(self, target: Any, name: str, value: Any) -> Any:
         field = self._declared.get(name)

@@ -187,7 +187,7 @@ class Schema:
         for hint in info.private_hints():  # Registers the classes of its other attributes.
             self._form(hint, optional)
         if issubclass(kind, dict) and hasattr(kind, "__total__"):
-            return Layout(forms, [name for name, hint in hints.items() if _is_required(kind, name, hint)])
+            return Layout(forms, [name for name, hint in hints.items() if is_required(kind, name, hint)])
         if issubclass(kind, tuple):
             return Layout(forms, [name for name, field in info.fields.items() if field.default is None])
         for name, field in fields.items():
@@ -203,7 +203,7 @@ def _is_wrapper(kind: type) -> bool:
     return not info_of(kind).is_record and (model.is_wrapper(kind) or issubclass(kind, (*TEXTS, Fraction, PurePath)))
 
 
-def _is_required(kind: Any, name: str, hint: Any) -> bool:
+def is_required(kind: Any, name: str, hint: Any) -> bool:
     """Returns whether a ``TypedDict`` requires a key. It cannot tell by itself if its annotations are strings."""
     marker = get_origin(hint)
     return marker is typing.Required or (name in kind.__required_keys__ and marker is not typing.NotRequired)

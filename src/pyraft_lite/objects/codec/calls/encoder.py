@@ -25,6 +25,7 @@ from pyraft_lite.objects.codec.calls.annotations import Schema
 from pyraft_lite.objects.codec.calls.columns import Column, Widened, require
 from pyraft_lite.objects.codec.calls.conversions import convert, is_valid, reject_key, to_base, to_portable
 from pyraft_lite.objects.codec.calls.forms import ANY, MAX_DEPTH, OPEN, Form, Layout, MismatchError, Option
+from pyraft_lite.objects.codec.calls.json_hints import outline_of
 from pyraft_lite.objects.codec.calls.large import MANY, without_collections
 from pyraft_lite.objects.codec.records import info_of, is_cache, post_init_of
 from pyraft_lite.objects.codec.standard import CLASSES, FACTORIES, LEAVES, MAPPINGS, NAMES, SCALARS, SEQUENCES
@@ -373,6 +374,11 @@ def _check_constraints(form: Form, value: Any) -> None:
         convert(value, form.hint)
     except (msgspec.ValidationError, TypeError, OverflowError, UnicodeEncodeError) as error:
         if not is_valid(value, form.hint):  # A conversion cannot carry private fields, patterns or large integers.
+            raise MismatchError(f"{error}: correct the value") from None
+    except NotImplementedError:  # msgspec does not support a default of an attrs class.
+        try:
+            msgspec.convert(value, outline_of(form.hint), from_attributes=True)
+        except msgspec.ValidationError as error:
             raise MismatchError(f"{error}: correct the value") from None
 
 

@@ -1,15 +1,18 @@
 """Takes annotations apart for the JSON mapping. Unlike forms, the parts keep their constraints and stay annotations."""
 
+import re
 from collections import Counter
-from collections.abc import Iterable, Mapping
-from functools import cached_property
-from types import UnionType
-from typing import Annotated, Any, NewType, TypeVar, Union, get_args, get_origin
+from collections.abc import Hashable, Iterable, Mapping
+from dataclasses import MISSING
+from enum import EnumType
+from functools import cache, cached_property
+from types import GenericAlias, UnionType
+from typing import Annotated, Any, Literal, NewType, TypeVar, Union, get_args, get_origin
 
 import msgspec
 from msgspec.inspect import type_info
 
-from pyraft_lite.objects.codec.calls.annotations import CONCRETE, WRAPPERS
+from pyraft_lite.objects.codec.calls.annotations import CONCRETE, WRAPPERS, is_required
 from pyraft_lite.objects.codec.records import info_of
 from pyraft_lite.objects.codec.standard import MAPPINGS, SEQUENCES
 
@@ -46,11 +49,33 @@ class Member:
         return padded[: 2 if self.kind in MAPPINGS else self.kind in SEQUENCES]
 
     @cached_property
+    def outline(self) -> Any:
+        """The annotation to give to msgspec, which rejects any that leads to an attrs default that takes ``self``.
+
+        Stand-ins replace the records on the way to such a default. Other annotations stay as they are.
+        """
+        try:
+            type_info(self.hint)
+        except NotImplementedError:
+            if self.items:
+                return self.with_items(self.kind, map(outline_of, self.items))
+            if self.kind is Literal or isinstance(self.kind, EnumType):  # Its integers are too large.
+                raise
+            return _stand_in(self.hint)
+        return self.hint
+
+    def with_items(self, kind: type, items: Iterable[Any]) -> Any:
+        """Returns the annotation of this collection with a different class and different items."""
+        if kind is tuple and not self.is_fixed:
+            return GenericAlias(kind, (*items, ...))
+        return GenericAlias(kind, tuple(items))
+
+    @cached_property
     def record(self) -> Any:
         """msgspec's description of a record, named tuple or ``TypedDict``; None for other classes."""
         if self.items:
             return None
-        described = type_info(self.hint)
+        described = type_info(self.outline)
         return described if hasattr(described, "fields") else None
 
     @cached_property
@@ -88,6 +113,43 @@ def members_of(hint: Any, constraints: tuple[msgspec.Meta, ...] = ()) -> list[Me
 def union_of(hints: Iterable[Any]) -> Any:
     """Returns the union of annotations."""
     return Union[*hints]
+
+
+def outline_of(hint: Any) -> Any:
+    """Returns the union of the outlines of an annotation's members, with their constraints."""
+    return union_of(each.constrain(each.outline) for each in members_of(hint))
+
+
+@cache  # A schema must have only one class for each record.
+def _stand_in(hint: Any) -> type:
+    """Returns a Struct with the JSON layout of a record, whose fields accept any value."""
+    kind = get_origin(hint) or hint
+    title = kind.__name__ if hint is kind else re.sub(r"[\w<>]+\.", "", repr(hint))
+    fields = [(name, Any, _default_of(kind, name, each)) for name, each in info_of(kind).hints().items()]
+    options: dict[str, Any] = dict.fromkeys(("array_like", "forbid_unknown_fields"), issubclass(kind, tuple))
+    if issubclass(kind, msgspec.Struct):
+        options = {name: getattr(kind.__struct_config__, name) for name in (*options, "tag", "tag_field")}
+        options["rename"] = dict(zip(kind.__struct_fields__, kind.__struct_encode_fields__, strict=True))
+    has_generated_doc = str(kind.__doc__).startswith(f"{kind.__name__}(")
+    namespace = {"__doc__": None if has_generated_doc else kind.__doc__}
+    if hint is kind:
+        namespace["__qualname__"] = kind.__qualname__
+    return msgspec.defstruct(title, fields, module=kind.__module__, namespace=namespace, kw_only=True, **options)
+
+
+def _default_of(kind: type, name: str, hint: Any) -> Any:
+    """Returns the default of a stand-in's field. A schema shows it only if it is constant."""
+    unknown = msgspec.field(default_factory=object)
+    field = info_of(kind).fields.get(name)
+    if field is None:  # The key of a TypedDict.
+        return msgspec.NODEFAULT if is_required(kind, name, hint) else unknown
+    if field.default is None:
+        return msgspec.NODEFAULT
+    if field.constant is MISSING:
+        return unknown
+    if field.factory is not None:
+        return msgspec.field(default_factory=field.factory)
+    return field.constant if isinstance(field.constant, Hashable) else unknown
 
 
 def _substitute(hint: Any, variables: Mapping[Any, Any]) -> Any:

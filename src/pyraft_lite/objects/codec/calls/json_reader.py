@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 
 from pyraft_lite.objects.codec.calls.forms import MismatchError
-from pyraft_lite.objects.codec.calls.json_hints import Member, members_of, union_of
+from pyraft_lite.objects.codec.calls.json_hints import Member, members_of, outline_of
 from pyraft_lite.objects.codec.calls.json_scalars import (
     accepted_form,
     decoder_for,
@@ -37,7 +37,7 @@ class JsonReader:
 
     def __init__(self, hint: Any, records: "dict[Any, _Record]") -> None:
         members = members_of(hint)
-        self._hint = union_of(each.constrain(each.hint) for each in members)
+        self._hint = outline_of(hint)
         self._decoder = decoder_for(self._hint)
         self._containers: list[_Sequence | _Mapping | _Record] = []
         self._scalars: list[Member] = []

@@ -8,7 +8,7 @@ from typing import Annotated, Any, get_origin
 
 import msgspec
 
-from pyraft_lite.objects.codec.calls.json_hints import Member, members_of, union_of
+from pyraft_lite.objects.codec.calls.json_hints import Member, members_of, outline_of, union_of
 from pyraft_lite.objects.codec.standard import MAPPINGS, SEQUENCES, TEXTS
 
 
@@ -17,7 +17,7 @@ def schema_of(hint: Any, prefix: str, *, is_argument: bool) -> dict[str, Any]:
     records: dict[Any, tuple[Member, list[Any]]] = {}
     hints = [_plain(hint, records)]
     for member, fields in records.values():
-        hints += [member.hint, *fields]
+        hints += [member.outline, *fields]
     # A single call, so that all schemas use the same names for their definitions.
     found, named = msgspec.json.schema_components(hints, schema_hook=_schema_of_other, ref_template=prefix + "{name}")
     schemas = iter(found)
@@ -54,17 +54,16 @@ def _plain_member(member: Member, records: dict[Any, tuple[Member, list[Any]]]) 
         records[member.hint] = member, fields
         fields += [_plain(member.fields[field.name], records) for field in member.record.fields]
     if not member.items:
-        return member.hint
+        return member.outline
     kind = dict if member.kind in MAPPINGS else list if member.kind is deque else member.kind
     if kind is not member.kind and not _has_schema(GenericAlias(kind, member.items)):
         return member.hint  # It can still be a result.
-    items = tuple(_plain(each, records) for each in member.items)
-    return GenericAlias(kind, (*items, ...) if kind is tuple and not member.is_fixed else items)
+    return member.with_items(kind, [_plain(each, records) for each in member.items])
 
 
 def _has_schema(hint: Any) -> bool:
     try:
-        msgspec.json.schema(hint, schema_hook=_schema_of_other)
+        msgspec.json.schema(outline_of(hint), schema_hook=_schema_of_other)
     except (TypeError, NotImplementedError, RecursionError):
         return False
     return True
