@@ -117,7 +117,7 @@ class Arguments:
         if not self.names and data == self._head:
             return {}
         if is_exact(data) or self._legacy is None or self._has_renames:
-            decoder = decoder or (CallDecoder if is_exact(data) else PlainDecoder)(self.schema)
+            decoder = decoder or (CallDecoder if is_exact(data) else PlainDecoder)(self.schema, is_admitted=True)
             found = dict(zip(self.names, _unpack(decoder, data), strict=False))
             return found | {name: deepcopy(self._defaults[name]) for name in self.names[len(found) :]}
         try:

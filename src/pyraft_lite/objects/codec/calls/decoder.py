@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 from msgspec.msgpack import Ext
 
+from pyraft_lite.objects.codec.adapters.base import ClassInfo
 from pyraft_lite.objects.codec.adapters.model import ModelInfo
 from pyraft_lite.objects.codec.calls import compiler
 from pyraft_lite.objects.codec.calls.annotations import Schema
@@ -38,6 +39,7 @@ class CallDecoder:
     Args:
         schema: With a member's shape in its place, it only checks whether that member could decode the values.
         is_result: Ignore new fields and names of classes, since clients are upgraded after the nodes.
+        is_admitted: Skip the checks that only new arguments must pass, since the log may be older than those checks.
 
     Attributes:
         has_defaults: A record lacked a field, which got its default.
@@ -46,11 +48,12 @@ class CallDecoder:
     has_defaults = False
     _has_tags = True
 
-    def __init__(self, schema: Schema | Shape, *, is_result: bool = False) -> None:
+    def __init__(self, schema: Schema | Shape, *, is_result: bool = False, is_admitted: bool = False) -> None:
         self._schema = schema
         self._shape = schema.shape if isinstance(schema, Schema) else schema
         self._classes = schema.classes if isinstance(schema, Schema) else None
         self._is_result = is_result
+        self._is_new = not (is_result or is_admitted)
 
     def decode(self, data: bytes) -> list[Any]:
         """The same as :meth:`unpack`, for an array in MessagePack."""
@@ -92,7 +95,7 @@ class CallDecoder:
             raise MismatchError(f"expected {form}, got {name.removeprefix(OWN):.100}")
         if self._is_result and len(options) > 1:  # Prefers an option that has all of the keys.
             with suppress(MismatchError):
-                return CallDecoder(self._schema)._unpack(form, packed, depth)
+                return CallDecoder(self._schema, is_admitted=True)._unpack(form, packed, depth)
         parts = packed[1:] if is_tagged else packed
         for option in options[:-1]:
             with suppress(MismatchError):
@@ -162,8 +165,17 @@ class CallDecoder:
             return kind(*parts) if kind else object()
         unset = parts[3] if parts[3:] else ()
         attributes = self._attributes(layout, depth, *parts[:3], unset=unset)
-        self.has_defaults |= len(attributes.keys() & layout.fields.keys()) + len(unset) < len(layout.fields)
-        return info_of(kind).build(attributes, unset) if kind else object()
+        if absent := layout.fields.keys() - attributes.keys():
+            self.has_defaults |= any(name not in unset for name in absent)
+        if not kind:
+            return object()
+        info = info_of(kind)
+        if self._is_new and info.internals:
+            _check_internals(info, attributes)
+        record = info.build(attributes, unset)
+        if self._is_new and unset:
+            _check_unset(record, layout)
+        return record
 
     def _attributes(
         self, layout: Layout, depth: int, *parts: dict[str, Any], unset: Collection[str] = ()
@@ -192,6 +204,25 @@ class CallDecoder:
             if name not in attributes and not (name in unset and name in layout.late):
                 raise MissingError("this field is required").within(f".{name}")
         return attributes
+
+
+def _check_internals(info: ClassInfo, attributes: dict[str, Any]) -> None:
+    """Rejects internal attributes that the record's library could not read when a snapshot is written."""
+    for name in info.internals:
+        value = attributes.get(name)
+        if value is None or name == info.given_slot:  # That one is rebuilt from the known names.
+            continue
+        if not isinstance(value, dict) or any(type(key) is not str for key in value):
+            raise ValueError(f"{name} must be a dict of names")
+
+
+def _check_unset(record: object, layout: Layout) -> None:
+    """Rejects a record that lacks a field which its constructor always sets, if a snapshot would fail on it."""
+    try:
+        record.__getstate__()
+    except AttributeError as error:
+        if error.name in layout.fields and error.name not in layout.required:
+            raise ValueError(f"the {type(record).__name__} has no value for {error.name}: set the field") from None
 
 
 class PlainDecoder(CallDecoder):
