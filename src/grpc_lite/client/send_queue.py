@@ -8,6 +8,8 @@ import sys
 import termios
 from math import inf
 
+from grpc_lite.signal_handlers import is_from_signal_handler
+
 _ACKNOWLEDGED, _DELIVERED = 120, 192
 """Where Linux's ``struct tcp_info`` has the acknowledged bytes, and how many segments have arrived, in any order."""
 _SIZE = 196
@@ -48,8 +50,10 @@ class SendQueue:
             (acknowledged,) = struct.unpack_from("=Q", info, _ACKNOWLEDGED)
             (delivered,) = struct.unpack_from("=I", info, _DELIVERED)
             (queued,) = struct.unpack("=i", fcntl.ioctl(self._connection.fileno(), termios.TIOCOUTQ, bytes(4)))
-        except (OSError, ValueError, struct.error):  # A closed socket, or a kernel or sandbox that lacks this.
-            return False
+        except (OSError, ValueError, struct.error) as error:
+            if is_from_signal_handler(error):
+                raise
+            return False  # A closed socket, or a kernel or sandbox that lacks this.
         self._acknowledged = acknowledged
         # While the kernel has no room, the event loop keeps more data.
         self._end = self._acknowledged + queued if self._room.poll(0) else inf

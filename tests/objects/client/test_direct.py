@@ -1,6 +1,10 @@
 """Blocking threads do their own I/O, and the event loop takes over whenever that fails."""
 
+import errno
 import gc
+import os
+import signal
+import socket
 import sys
 import threading
 import time
@@ -170,6 +174,133 @@ def test_ctrl_c_at_any_line_leaves_the_client_usable_and_the_outcome_settled(app
         assert app.add() == after + 1
 
 
+class SoftTimeLimitError(Exception):
+    pass
+
+
+@contextmanager
+def handling(handler):
+    previous = signal.signal(signal.SIGUSR1, handler)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGUSR1, previous)
+
+
+@pytest.mark.parametrize(
+    "error",
+    [TimeoutError("limit"), TimeoutError(errno.ETIMEDOUT, "limit"), OSError(), InterruptedError(), RuntimeError()],
+    ids=repr,
+)
+def test_the_exception_of_a_signal_handler_interrupts_the_wait_for_a_response(app, error):
+    def handle(number, frame):
+        if not GATE.is_set():
+            GATE.set()
+            raise error
+
+    def send_signal():
+        wait_for(lambda: ENTERED)
+        while not GATE.wait(0.05):  # A signal that arrives just before the system call does not interrupt it.
+            signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
+
+    before = app.read()
+    with handling(handle), ThreadPoolExecutor() as threads:
+        threads.submit(send_signal)
+        with pytest.raises(type(error)) as raised:
+            app.slow_add()
+    assert raised.value is error
+    assert app.add() == before + 2
+
+
+@contextmanager
+def profiling(profile):
+    previous = sys.getprofile()
+    sys.setprofile(profile)
+    try:
+        yield
+    finally:
+        sys.setprofile(previous)
+
+
+def check_signal_after(builtin, call, error):
+    """Sends a signal when a C function of this name returns, and checks that ``call`` raises the handler's error."""
+
+    def handle(*_):
+        raise error
+
+    def profile(frame, event, function):
+        if event == "c_return" and function.__name__ == builtin:
+            signal.raise_signal(signal.SIGUSR1)
+
+    with handling(handle), pytest.raises(type(error)) as raised, profiling(profile):
+        call()
+    assert raised.value is error
+
+
+@pytest.mark.parametrize("builtin", ["send", "recv"])
+def test_the_exception_of_a_signal_handler_is_not_a_socket_error(app, builtin):
+    check_signal_after(builtin, app.add, TimeoutError(errno.ETIMEDOUT, "limit"))
+    assert app.read() + 1 == app.add()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports the send queue")
+def test_the_exception_of_a_signal_handler_interrupts_a_probe(app):
+    queue = client_of(app)._query_lane.link.connection._queue
+    check_signal_after("getsockopt", queue.look, TimeoutError("limit"))
+
+
+def test_the_exception_of_a_signal_handler_interrupts_the_wakeup_of_the_event_loop(host):
+    check_signal_after("send", host.add, TimeoutError("limit"))
+    assert host.read() + 1 == host.add()
+
+
+def test_the_exception_of_a_signal_handler_interrupts_the_start_of_a_watch(app):
+    check_signal_after("send", app.watch(App.read).__next__, TimeoutError("limit"))
+
+
+def test_the_exception_of_a_signal_handler_interrupts_the_call_that_opens_a_link(host, address):
+    with App.connect(address, timeout=WAIT_TIMEOUT) as app:
+        check_signal_after("send", app.add, RuntimeError("limit"))
+
+
+def test_the_exception_of_a_signal_handler_interrupts_the_wakeup_of_a_thread(app, monkeypatch):
+    monkeypatch.setattr(lane, "LINGER", 1000)
+    commands = client_of(app)._command_lane
+    assert commands.link.acquire(app)
+    with ThreadPoolExecutor() as threads:
+        other = threads.submit(app.add)
+        wait_for(lambda: commands._waiting)
+        (waiting,) = commands._waiting
+        commands.link.release(app)
+        check_signal_after("release", waiting.wake, RuntimeError("limit"))
+        assert other.result() == app.read()
+
+
+def test_the_exception_of_a_signal_handler_is_not_a_write_error_of_a_worker(host, address):
+    with new_worker(address, client_of(host)._options.directory) as worker:
+        warm_up(worker.add)
+        check_signal_after("pwrite", worker.add, TimeoutError("limit"))
+
+
+def test_the_exception_of_a_signal_handler_is_not_a_mismatch_of_the_result(host):
+    check_signal_after("decode", host.read, SoftTimeLimitError())
+
+
+@pytest.mark.parametrize("name", ["send", "recv"])
+def test_a_timeout_of_the_socket_is_retried(app, monkeypatch, name):
+    connection, original = client_of(app)._command_lane.link.connection, getattr(socket.socket, name)
+
+    def time_out(self, *arguments):
+        if self is connection._socket:
+            raise OSError(errno.ETIMEDOUT, os.strerror(errno.ETIMEDOUT))
+        return original(self, *arguments)
+
+    before = app.read()
+    monkeypatch.setattr(socket.socket, name, time_out)
+    assert app.add() == before + 1
+    assert not connection.accepts_calls
+
+
 def test_a_signal_handler_at_any_line_can_make_more_calls_than_a_session_keeps(app, monkeypatch):
     for module in (calls, session):
         monkeypatch.setattr(module, "MAX_UNCONFIRMED", 2)
@@ -315,13 +446,17 @@ def test_a_worker_shares_the_index_of_its_commands_and_takes_over(tmp_path):
         assert worker.add() == worker.local_read() == total + 1
 
 
-def test_calls_with_tls_survive_a_paused_leader(tmp_path, monkeypatch):
+def test_calls_with_tls_survive_a_corrupt_record_and_a_paused_leader(tmp_path, monkeypatch):
     set_probe_interval(monkeypatch, PROBE_INTERVAL)
     for name, value in Authority(tmp_path).variables("node", "127.0.0.1").items():
         monkeypatch.setenv(name, value)
     monkeypatch.setenv("RAFT_TLS_PEER_NAMES", "node")
     with LocalCluster(App, tmp_path) as cluster, App.connect(cluster.addresses, timeout=WAIT_TIMEOUT) as app:
         warm_up(lambda: app.repeat(bytes(30_000), 100))
+        connection = client_of(app)._query_lane.link.connection
+        connection._tls._incoming.write(b"not a record")
+        assert app.repeat(b"x") == b"x"
+        assert not connection.accepts_calls
         with check_linearizability(App):  # It must record the direct calls too.
             warm_up(app.add)
             before = app.read()
@@ -342,6 +477,41 @@ while client._command_lane.link.connection is None:
     counter.add()
 before = counter.read()
 """
+
+
+def test_ctrl_c_after_any_lock_operation_of_a_watch_leaves_the_client_usable(host, address):
+    program = """
+import itertools, signal, threading
+
+def profile(frame, event, function):
+    global left
+    if event == "c_return" and function.__name__ in ("acquire", "__enter__"):
+        left -= 1
+        if left == -1:
+            signal.raise_signal(signal.SIGINT)
+
+warnings.filterwarnings("ignore", "coroutine .* was never awaited")  # Ctrl-C precedes the start of one call.
+signal.signal(signal.SIGINT, signal.default_int_handler)
+counter = Counter.connect(address, timeout=40).open()
+counter.read()  # Starts the event loop.
+for left in itertools.count():
+    watch = counter.watch(Counter.read)
+    try:
+        sys.setprofile(profile)
+        next(watch)
+        break
+    except KeyboardInterrupt:
+        pass
+    finally:
+        sys.setprofile(None)
+    other = threading.Thread(target=next, args=[counter.watch(Counter.read)], daemon=True)
+    other.start()
+    other.join(30)
+    if other.is_alive():
+        os._exit(1)
+print(left)
+"""
+    assert run(PRELUDE + program, address) == ["0"]
 
 
 def test_a_forked_child_drops_the_socket(host, address):

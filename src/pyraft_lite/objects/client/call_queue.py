@@ -3,11 +3,13 @@
 import asyncio
 import threading
 from collections import deque
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Sequence
 from concurrent.futures import CancelledError
 from contextlib import suppress
 from contextvars import copy_context
 from typing import Any
+
+from grpc_lite.signal_handlers import is_from_signal_handler
 
 
 class _Call:
@@ -20,7 +22,46 @@ class _Call:
         self.finished.acquire()
 
     def finish(self, _: object = None) -> None:
-        self.finished.release()
+        try:
+            self.finished.release()
+        except RuntimeError as error:  # Both the task and a stop may wake the thread.
+            if is_from_signal_handler(error):
+                raise
+
+
+class Stop:
+    """A flag that cancels blocking calls. Any thread may set it.
+
+    A ``Future`` or an ``Event`` has a mutex, which stays locked if a signal handler raises at the wrong moment.
+    """
+
+    def __init__(self) -> None:
+        self.calls: dict[_Call, None] = {}
+        self._flag = threading.Lock()  # An atomic test-and-set, for which no thread waits.
+
+    @property
+    def is_set(self) -> bool:
+        return self._flag.locked()
+
+    def set(self) -> bool:
+        """Wakes the waiting threads. Returns False if the flag was already set."""
+        is_first = self._flag.acquire(blocking=False)
+        for call in [*self.calls]:
+            call.finish()
+        return is_first
+
+
+def _wait_unless_stopped(call: _Call, stops: Sequence[Stop]) -> None:
+    try:
+        for stop in stops:
+            stop.calls[call] = None
+        if not any(stop.is_set for stop in stops):
+            call.finished.acquire()
+    finally:
+        for stop in stops:
+            stop.calls.pop(call, None)
+    if any(stop.is_set for stop in stops):
+        raise CancelledError
 
 
 class CallQueue:
@@ -31,16 +72,23 @@ class CallQueue:
         self._calls: deque[_Call] = deque()
         self._is_woken = False
 
-    def run(self, work: Coroutine[Any, Any, Any]) -> Any:
-        """Runs a coroutine on the event loop, and returns its result. Raises CancelledError if the loop stops first."""
+    def run(self, work: Coroutine[Any, Any, Any], stops: Sequence[Stop] = ()) -> Any:
+        """Runs a coroutine on the event loop, and returns its result.
+
+        Raises:
+            CancelledError: The loop has stopped first, or one of ``stops`` is set.
+        """
         call = _Call(work)
         try:
             self._calls.append(call)
             if not self._is_woken or self.loop.is_closed():
                 self._is_woken = True
                 self.loop.call_soon_threadsafe(self._start_calls)
-            call.finished.acquire()
-        except BaseException:  # Ctrl-C, perhaps before the wake-up that other threads rely on.
+            if stops:
+                _wait_unless_stopped(call, stops)
+            else:
+                call.finished.acquire()
+        except BaseException:  # A stop or Ctrl-C, perhaps before the wake-up that other threads rely on.
             with suppress(RuntimeError):  # The event loop is closed.
                 self.loop.call_soon_threadsafe(self._cancel, call)
             raise

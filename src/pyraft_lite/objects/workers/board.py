@@ -17,6 +17,7 @@ from enum import IntEnum
 from pathlib import Path
 
 from grpc_lite.logs import LimitedLog
+from grpc_lite.signal_handlers import is_from_signal_handler
 
 SLOTS = 2 * 1024
 """Two for each process that can record its commands at a time. Any further processes share the last pair."""
@@ -120,4 +121,6 @@ class Board:
         try:
             os.pwrite(self._descriptor, data, offset)
         except OSError as error:  # Only a copy-on-write disk needs room for this.
+            if is_from_signal_handler(error):
+                raise
             _log.write(f"cannot write {self._path}: {error.strerror}; local queries may miss other workers' commands")

@@ -3,12 +3,12 @@
 import asyncio
 import threading
 from collections.abc import Callable, Coroutine
-from contextlib import suppress
 from typing import Any, NamedTuple
 
 import grpc
 
 from grpc_lite import system
+from grpc_lite.signal_handlers import is_from_signal_handler
 from grpc_lite.status import CallError
 from pyraft_lite.objects.client.contexts import Key
 from pyraft_lite.objects.client.session import ClientSession
@@ -63,8 +63,11 @@ class DirectCall:
 
     def wake(self) -> None:
         if self.wakeup is not None:
-            with suppress(RuntimeError):  # The thread has already been woken.
+            try:
                 self.wakeup.release()
+            except RuntimeError as error:  # The thread has already been woken.
+                if is_from_signal_handler(error):
+                    raise
 
     # -- on the event loop --------------------------------------------------------------------------------------------
 

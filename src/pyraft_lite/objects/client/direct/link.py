@@ -52,8 +52,11 @@ class Link:
         self._calls = self._calls + 1 if self._called_at - previous < IDLE_TIMEOUT else 1
         if self._calls >= WARM_UP and has_poll():
             self._calls = 0
-            with suppress(RuntimeError):  # The event loop is closed.
+            try:
                 loop.call_soon_threadsafe(self._start)
+            except RuntimeError:
+                if not loop.is_closed():  # A signal handler has raised it.
+                    raise
         return False
 
     def acquire(self, holder: object) -> bool:
