@@ -16,6 +16,12 @@ def is_from_signal_handler(error: BaseException) -> bool:
     return any(_is_handler(frame) for frame in frames[1:])  # The first frame has caught the exception.
 
 
+def raise_if_from_signal_handler(error: BaseException) -> None:
+    """Raises a caught exception again if a signal handler has raised it."""
+    if is_from_signal_handler(error):
+        raise error
+
+
 def _is_handler(frame: FrameType) -> bool:
     if frame.f_back is None:  # A generator that has finished.
         return False

@@ -19,6 +19,8 @@ from pyraft_lite.objects.client.direct.caller import DirectCaller
 from pyraft_lite.objects.client.direct.lane import Lane
 from pyraft_lite.objects.codec.exceptions import unpack_exception
 from pyraft_lite.objects.codec.records import attributes_of
+from pyraft_lite.objects.codec.state.codec import StateCodec
+from pyraft_lite.objects.codec.state.differences import find_difference
 from pyraft_lite.objects.codec.state.display import JsonWriter
 from pyraft_lite.objects.errors import OutcomeUnknownError
 from pyraft_lite.objects.messages import SWITCHES, Command, ExactResponse, decode_response
@@ -81,6 +83,7 @@ def check_determinism(kind: type[T], client: Client[T], seed: int = 0) -> None:
 
     Raises:
         AssertionError: A command had different outcomes in two processes. The message names the first such command.
+        TypeError: The state cannot be stored, or would not load after a restart.
     """
     run = run_object(kind, client, seed, only=())
     run.profile = replace(run.profile, voters=1)  # One node gives the commands, too.
@@ -93,11 +96,24 @@ def check_determinism(kind: type[T], client: Client[T], seed: int = 0) -> None:
             process = stack.enter_context(ProcessPoolExecutor(1, get_context("spawn")))
             with patch.dict(os.environ, PYTHONHASHSEED=hash_seed):
                 replays.append(process.submit(replay, kind, log))
+    codec = ObjectMachine(kind).codec
     for first, *others in zip(*(each.result() for each in replays), strict=True):
         for other in others:
-            if (other.outcome, other.state) != (first.outcome, first.state):
+            if other.outcome != first.outcome or not _are_equal(codec, first.state, other.state):
                 both = f"{first.describe(kind)}\n{other.describe(kind)}"
                 raise AssertionError(f"a command has different outcomes in two processes:\n{both}")
+
+
+def _are_equal(codec: StateCodec, first: tuple[bytes, ...], second: tuple[bytes, ...]) -> bool:
+    """The encoding of a library's object may have the order of a hash table."""
+    if first == second:
+        return True
+    states = []
+    fields: dict[str, Any] = {}
+    for parts in (first, second):
+        states.append(codec.decode(parts))
+        fields |= codec.stored_attributes(states[-1])
+    return not find_difference(states[0], states[1], [*fields], has_caches=False)
 
 
 def replay(kind: type[Replicated], log: Sequence[Entry]) -> list[ReplayedStep]:
@@ -109,7 +125,7 @@ def replay(kind: type[Replicated], log: Sequence[Entry]) -> list[ReplayedStep]:
         if isinstance(command, Command) and command.number and command.method not in SWITCHES:
             call = Call(machine.methods[command.method], command.arguments)
             outcome = call.outcome(kind, response)
-            encoded = machine.codec.encode_value(outcome), machine.codec.encode(machine.state)
+            encoded = machine.codec.encode_value(outcome), machine.codec.encode_snapshot(machine.state).parts
             outcomes.append(ReplayedStep(f"{call}: {outcome!r}", *encoded))
     return outcomes
 
@@ -188,9 +204,11 @@ class ObjectModel:
         return self._kind.__name__
 
     def initial(self) -> tuple[bytes, ...]:
-        return self._machine.codec.encode(self._kind())
+        return self._machine.codec.encode_snapshot(self._kind()).parts
 
     def step(self, state: tuple[bytes, ...], call: Call, outcome: object, /) -> Hashable:
         self._machine.state = self._machine.codec.decode(state)
         expected = call.outcome(self._kind, self._machine.query(*call))
-        return self._machine.codec.encode(self._machine.state) if outcome in (UNKNOWN, expected) else ILLEGAL
+        if outcome not in (UNKNOWN, expected):
+            return ILLEGAL
+        return self._machine.codec.encode_snapshot(self._machine.state).parts

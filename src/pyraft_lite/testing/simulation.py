@@ -11,16 +11,18 @@ from math import inf
 from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, Generic, NamedTuple, TypeVar, cast
 from unittest.mock import patch
 
 from pyraft_lite.core import Settings
 from pyraft_lite.node.options import NodeOptions
+from pyraft_lite.objects.codec.state.differences import find_difference
 from pyraft_lite.objects.inheritance import service_names
 from pyraft_lite.objects.replicated import Replicated
 from pyraft_lite.objects.server import serving
 from pyraft_lite.objects.server.interruptions import Interruptions
 from pyraft_lite.objects.server.linter import Linter
+from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.sim import Profile, Violation
 from pyraft_lite.sim.explain import find_causes
 from pyraft_lite.sim.faults import Fault
@@ -73,6 +75,7 @@ def simulate(kind: type[T], client: Client[T], seed: int, earlier: type[Replicat
     Raises:
         Violation: The replicas diverged, for example because a command reads a clock, or the cluster did not recover.
         TimeoutError: A call never finished.
+        TypeError: The state cannot be stored, or would not load after a restart.
         ValueError: The name of ``earlier`` is not that of ``kind``, of one of its bases, or of an alias.
         RuntimeError: The caller is inside a running event loop. The simulation needs its own.
         Exception: Any exception that ``client`` raised.
@@ -167,11 +170,11 @@ class Run(Generic[C]):
             if limit.expired():
                 raise TimeoutError(f"a call never finished; {world.describe()}") from None
             raise
-        states = await _settle(world)
+        before = await _settle(world)
         for machine in world.machines:
             machine.kill()
             machine.start()
-        if await _settle(world) != states and not world.machines[0].runs_by_itself:
+        if not before.equals(await _settle(world)) and not world.machines[0].runs_by_itself:
             raise Violation("StateMachineSafety", "the state is different after a restart")
         if loop.errors:
             raise Violation("NoException", str(loop.errors[0])) from loop.errors[0].get("exception")
@@ -218,22 +221,42 @@ def draw_faults(seed: int) -> list[Fault]:
     return draw_plan(draw_profile(seed), Random(seed))
 
 
-async def _settle(world: World) -> Any:
+class _State(NamedTuple):
+    """The state of a node: its encoding, and the state machine that holds it."""
+
+    encoded: object
+    fsm: object
+
+    def equals(self, other: "_State") -> bool:
+        """Equal objects can have different encodings, for example if a query has filled a cache in one of them."""
+        if self.encoded == other.encoded:
+            return True
+        if not (isinstance(self.fsm, ObjectMachine) and isinstance(other.fsm, ObjectMachine)):
+            return False
+        ours, theirs = (each.codec.stored_attributes(each.state) for each in (self.fsm, other.fsm))
+        return not find_difference(self.fsm.state, other.fsm.state, [*ours | theirs])
+
+
+async def _settle(world: World) -> _State:
     """Waits until all nodes have the same entries, and returns their state.
 
     Raises:
         Violation: The cluster does not recover, or the nodes have different states.
+        TypeError: A node could not restart with its state.
     """
     await world.wait_for(lambda: world.is_settled)
+    for machine in world.machines:
+        if isinstance(machine.fsm, ObjectMachine):
+            machine.fsm.check_restart()
     for number, machine in enumerate(world.machines):
         if machine.log_length > MAX_LOG:
             raise Violation("Compaction", f"n{number} keeps {machine.log_length} entries")
-    first, *others = [each.snapshot for each in world.machines]
+    first, *others = [_State(each.state, each.fsm) for each in world.machines]
     for number, other in enumerate(others, 1):
-        if other != first:
+        if not first.equals(other) or world.machines[number].bookkeeping != world.machines[0].bookkeeping:
             found = [f"; {each.text}" for machine in world.machines for each in machine.differences]
             raise Violation("StateMachineSafety", f"the state of n{number} differs from that of n0{''.join(found[:1])}")
-    return world.machines[0].state
+    return first
 
 
 def explain(plan: Sequence[Fault], rerun: Callable[[Collection[int]], object], error: Exception) -> str:

@@ -286,6 +286,11 @@ def test_the_exception_of_a_signal_handler_is_not_a_mismatch_of_the_result(host)
     check_signal_after("decode", host.read, SoftTimeLimitError())
 
 
+def test_the_exception_of_a_signal_handler_interrupts_a_local_query(host):
+    host.local_read()
+    check_signal_after("release", host.local_read, RuntimeError("limit"))
+
+
 @pytest.mark.parametrize("name", ["send", "recv"])
 def test_a_timeout_of_the_socket_is_retried(app, monkeypatch, name):
     connection, original = client_of(app)._command_lane.link.connection, getattr(socket.socket, name)

@@ -127,3 +127,8 @@ def test_a_description_does_not_keep_a_dataclass_alive() -> None:
     del kind
     gc.collect()
     assert reference() is None
+
+
+def test_a_default_with_a_method_get_default_is_an_ordinary_one() -> None:
+    default = type("Priority", (), {"get_default": None})()
+    assert info_of(make_dataclass("Ticket", [("priority", Any, default)])).fields["priority"].constant is default

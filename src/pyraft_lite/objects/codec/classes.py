@@ -5,10 +5,13 @@ import sys
 import warnings
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from copy import copy
 from dataclasses import Field
 from functools import cached_property
+from importlib import import_module
 from itertools import chain, islice
+from pickle import PicklingError, whichmodule  # type: ignore[attr-defined]
 from types import CodeType, FunctionType
 from typing import Any, get_args
 from weakref import ref
@@ -35,11 +38,13 @@ Place = tuple[type | None, str, int]
 class Lost:
     """Base of stand-ins for classes, functions and enum members that a version lacks. Only ignored fields have them."""
 
-    def __new__(cls, *args: object) -> "Lost":
+    def __new__(cls, *args: object, **keywords: object) -> "Lost":
         return super().__new__(cls)
 
     def __class_getitem__(cls, name: str) -> "Lost":
         return cls()
+
+    def __setstate__(self, state: object) -> None: ...
 
     def extend(self, items: object) -> None: ...
 
@@ -57,6 +62,7 @@ class Names:
         self._root = root
         self._home = home or root.__module__
         self._factories: dict[CodeType, list[tuple[FunctionType, Place]]] = {}
+        self._searched: set[type] = set()  # The classes whose factories are known.
         self._lost: list[tuple[ref[type], str]] = []  # The stand-ins, each with the error for its use.
 
     def of(self, value: Any) -> tuple[str | None, str]:
@@ -68,23 +74,48 @@ class Names:
         module, name = value.__module__, value.__qualname__
         if STANDARD.get(name) is value:
             return None, name
-        if _look_up(module, name) is not value and self._annotated.get(name) is not value:
+        if not self.has_name(value):
             if generic_of(value) is not value:
                 return self.of(generic_of(value))
-            raise TypeError(f"{name} has no name by which it can be found: define it at the top of a module")
+            raise _nameless(name)
         return "" if module == self._home else module, name
 
-    def find(self, module: str | None, name: str) -> Any:
-        """Returns the class or function with this name. If there is none, returns a stand-in."""
+    def has_name(self, value: Any) -> bool:
+        """Returns whether the name of a class or function leads back to it."""
+        name = value.__qualname__
+        return _look_up(value.__module__, name) is value or self._annotated.get(name) is value
+
+    def of_global(self, value: object, name: str) -> tuple[str, str]:
+        """The same as :meth:`of`, for an object whose ``__reduce__`` has returned this name."""
+        module = getattr(value, "__module__", None) or type(value).__module__
+        if _look_up(module, name) is not value:
+            with suppress(PicklingError):
+                module = whichmodule(value, name)
+        if _look_up(module, name) is not value:
+            raise _nameless(name)
+        return "" if module == self._home else module, name
+
+    def find(self, module: str | None, name: str, *, may_import: bool = False) -> Any:
+        """Returns the class, function or other global with this name. If there is none, returns a stand-in."""
         if module is None:
             return STANDARD[name]
-        found = _look_up(module or self._home, name) or self._annotated.get(name)
-        for each in () if found else lineage_of(self._root):  # It may have moved.
-            found = found or _look_up(each.__module__, name)
+        found = _look_up(module or self._home, name)
         if found is None:
-            alternatives = ", or import its module at startup, or keep the old name as an alias if it was renamed"
+            found = self._find_moved(name)
+        alternatives = ", or keep the old name as an alias if it was renamed"
+        if found is None and may_import and module and module not in sys.modules:
+            try:
+                import_module(module)
+            except Exception as error:  # Only a field that this version ignores may need the module.
+                alternatives += f" (importing {module} failed: {error})"
+            found = _look_up(module, name)
+        if found is None:
             return self.stand_in(f"{module}.{name}" if module else name, alternatives)
         return found
+
+    def _find_moved(self, name: str) -> Any:
+        candidates = [self._annotated.get(name), *(_look_up(each.__module__, name) for each in lineage_of(self._root))]
+        return next((each for each in candidates if callable(each)), None)
 
     def stand_in(self, name: str, alternatives: str = "") -> type:
         """Returns a placeholder for something that this version lacks. ``check_lost`` fails if the state keeps it."""
@@ -97,6 +128,13 @@ class Names:
     def has_lost(self) -> bool:
         """A stand-in was needed."""
         return bool(self._lost)
+
+    def replace_lost(self) -> Lost:
+        """Returns a placeholder for an object that a stand-in has kept from being built, such as a sorted list."""
+        kind = type("Unbuilt", (Lost,), {})
+        self._lost.append((ref(kind), self._lost[-1][1]))
+        placeholder: Lost = kind()
+        return placeholder
 
     def without_lost(self) -> "Names":
         """Returns a copy without the stand-ins of other states, which a failed restore's traceback may keep alive."""
@@ -123,17 +161,24 @@ class Names:
         Raises:
             TypeError: The class declares fields wrongly as renamed or removed.
         """
+        if kind in self._searched:
+            return
         _ = info_of(kind).changes
         for name in [*attributes_of(kind())] if kind is self._root else stored_fields(kind):
             for depth, factory in enumerate(self._factories_of(kind, name)):
                 if isinstance(factory, FunctionType):
                     place = None if kind is self._root else kind, name, depth
                     self._factories.setdefault(factory.__code__, []).append((factory, place))
+        self._searched.add(kind)
 
     def place_of(self, factory: FunctionType) -> Place | None:
         """Returns where new objects have a factory. Few have a name."""
         found = self._factories.get(factory.__code__, ())
         return next((place for each, place in found if _variables_of(each) == _variables_of(factory)), None)
+
+    def known_factory_at(self, place: Place) -> FunctionType:
+        """The reverse of :meth:`place_of`. Unlike :meth:`factory_at`, it constructs nothing."""
+        return next(factory for known in [*self._factories.values()] for factory, at in known if at == place)
 
     def factory_at(self, kind: type | None, name: str, depth: int) -> Callable[[], Any] | None:
         """Returns the factory that new objects have at a place; None if this version has a plain dictionary there."""
@@ -196,6 +241,10 @@ def check_declaration(kind: type) -> None:
                 raise TypeError(text)
             warnings.warn(text, RuntimeWarning, stacklevel=2)  # It runs, but nodes do not compare the field.
     info_of(kind).check_as_state()
+
+
+def _nameless(name: str) -> TypeError:
+    return TypeError(f"{name} has no name by which it can be found: define it at the top of a module")
 
 
 def _look_up(module: str, name: str) -> Any:

@@ -10,11 +10,13 @@ from itertools import count
 from traceback import walk_tb
 from typing import Any
 
+from grpc_lite.signal_handlers import raise_if_from_signal_handler
 from pyraft_lite.objects import errors
+from pyraft_lite.objects.codec.adapters.base import Unnoticed
 from pyraft_lite.objects.codec.classes import Names
 from pyraft_lite.objects.codec.records import attributes_of
-from pyraft_lite.objects.codec.state.decoder import Decoder
-from pyraft_lite.objects.codec.state.encoder import Encoder
+from pyraft_lite.objects.codec.state.data_only import DataDecoder, DataEncoder
+from pyraft_lite.objects.codec.state.rebuilding import builtin_base_of
 from pyraft_lite.objects.messages import ExactResponse, Raised
 
 MAX_ATTRIBUTE_BYTES = 256 * 1024
@@ -66,7 +68,7 @@ def pack_exception(kind: type, error: BaseException, home: str = "") -> Raised |
         module, name = names.of(type(error))
         args, attributes = _contents_of(error, type(error))
         for slot in ("name", "filename"):  # Built-in classes have them outside of their arguments.
-            if hasattr(_builtin_base(type(error)), slot) and getattr(error, slot) is not None:
+            if hasattr(builtin_base_of(type(error)), slot) and getattr(error, slot) is not None:
                 attributes.setdefault(slot, getattr(error, slot))
         packed = [_pack(names, each) or _pack(names, str(each)) for each in args]
         return Raised(module or "", name, packed, {name: _pack(names, each) for name, each in attributes.items()})
@@ -76,12 +78,12 @@ def pack_exception(kind: type, error: BaseException, home: str = "") -> Raised |
 
 def _contents_of(error: Exception, kind: type) -> tuple[Sequence[Any], dict[str, Any]]:
     """Returns the arguments and attributes of an exception of the class ``kind``, without its own ``__reduce__``."""
-    _, args, *state = _builtin_base(kind).__reduce__(error)
+    _, args, *state = builtin_base_of(kind).__reduce__(error)
     return args, {**attributes_of(error), **(state[0] if state else {})}
 
 
 def _pack(names: Names, value: Any) -> tuple[bytes, ...]:
-    """Encodes a value as the state is encoded; returns nothing if it cannot be stored, or is too large."""
+    """Encodes a value; returns nothing if it is not plain data, or is too large."""
     chunks = count()
 
     def check() -> None:
@@ -89,7 +91,7 @@ def _pack(names: Names, value: Any) -> tuple[bytes, ...]:
             raise TypeError("too large")
 
     try:
-        parts = Encoder(names, check).encode(value)
+        parts = DataEncoder(names, check).encode(value)
     except (TypeError, RecursionError):
         return ()
     return parts if sum(map(len, parts)) <= MAX_ATTRIBUTE_BYTES else ()
@@ -113,8 +115,10 @@ def unpack_exception(kind: type, response: ExactResponse, home: str = "") -> Exc
     if raised is None and home not in ("", kind.__module__):  # A legacy response, from the method of a base.
         raised = Raised("", response.error, [()] * len(response.details), {})
     if raised is not None:
-        with suppress(Exception):  # The class is not imported here, or cannot be rebuilt.
+        try:
             error = _rebuild(kind, home, raised, response.details, type(error), lost)
+        except Exception as failure:  # The class is not imported here, or cannot be rebuilt.
+            raise_if_from_signal_handler(failure)
     if response.trace:
         note = f"\nThese attributes could not be sent: {', '.join(lost)}" if lost else ""
         cause = errors.RemoteTraceback(f"on the node (most recent call last):\n{response.trace}{note}")
@@ -132,12 +136,14 @@ def _rebuild(kind: type, home: str, raised: Raised, details: Sequence[Any], lega
     for position, parts in enumerate(raised.args):
         try:
             args.append(_unpack(Names(kind, home), parts))
-        except Exception:
+        except Exception as failure:
+            raise_if_from_signal_handler(failure)
             args.append(details[position])
     for name, parts in raised.attributes.items():
         try:
             attributes[name] = _unpack(Names(kind, home), parts)
-        except Exception:
+        except Exception as failure:
+            raise_if_from_signal_handler(failure)
             lost.append(name)
     error = _construct(own, legacy, args, attributes)
     str(error)  # Fails if the text needs a lost attribute.
@@ -145,7 +151,7 @@ def _rebuild(kind: type, home: str, raised: Raised, details: Sequence[Any], lega
 
 
 def _unpack(names: Names, parts: Sequence[bytes]) -> Any:
-    value = Decoder(names, parts).decode()
+    value = DataDecoder(names, parts).decode()
     if names.has_lost:
         raise LookupError("a class is not imported here")
     return value
@@ -153,24 +159,12 @@ def _unpack(names: Names, parts: Sequence[bytes]) -> Any:
 
 def _construct(own: Any, legacy: Any, args: Sequence[Any], attributes: dict[str, Any]) -> Exception:
     """Makes an exception without its own constructor, which may have different parameters."""
-    base = _builtin_base(own)
+    base = builtin_base_of(own)
     error: Exception = base.__new__(own if issubclass(own, legacy) else _both(own, legacy), *args)
     base.__init__(error, *args)
     for name, value in attributes.items():
         BaseException.__setattr__(error, name, value)
     return error
-
-
-def _builtin_base(kind: type) -> Any:
-    """Returns the built-in class that has the memory layout of an exception."""
-    return kind if kind.__module__ == "builtins" else _builtin_base(kind.__base__ or Exception)
-
-
-class _Unnoticed:
-    __slots__ = ()
-
-    def __init_subclass__(cls) -> None:
-        """Keeps the hooks of the program, such as a registry, from seeing a subclass."""
 
 
 @lru_cache(1024)
@@ -179,4 +173,4 @@ def _both(own: Any, legacy: Any) -> type:
         return _construct, (own, legacy, *_contents_of(error, own))
 
     names = {"__module__": own.__module__, "__qualname__": own.__qualname__, "__reduce__": reduce}
-    return type(own.__name__, (_Unnoticed, legacy) if issubclass(legacy, own) else (_Unnoticed, own, legacy), names)
+    return type(own.__name__, (Unnoticed, legacy) if issubclass(legacy, own) else (Unnoticed, own, legacy), names)

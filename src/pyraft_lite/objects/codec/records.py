@@ -117,13 +117,18 @@ def has_only_attributes(value: Any) -> bool:
     kind = type(value)
     if issubclass(kind, msgspec.Struct):
         return True
-    try:
-        value.__reduce_ex__(4)  # Fails for objects with hidden parts.
-    except Exception:
+    if any(getattr(kind, name) is not getattr(object, name) for name in ("__new__", "__reduce__", "__reduce_ex__")):
         return False
-    own = (getattr(kind, name, None) for name in ("__getstate__", "__setstate__"))
-    return (
-        all(getattr(kind, name) is getattr(object, name) for name in ("__new__", "__reduce__", "__reduce_ex__"))
-        and not any(hasattr(kind, name) for name in ("__getnewargs__", "__getnewargs_ex__"))
-        and all(each in (None, object.__getstate__) or each.__module__ == "dataclasses" for each in own)
-    )
+    if hasattr(kind, "__getnewargs__") or hasattr(kind, "__getnewargs_ex__"):
+        return False
+    for name in ("__getstate__", "__setstate__"):
+        hook = getattr(kind, name, None)
+        if hook not in (None, object.__getstate__) and getattr(hook, "__module__", None) != "dataclasses":
+            return False
+    try:
+        value.__reduce_ex__(4)
+    except AttributeError:  # The hook of a frozen dataclass fails if a slot is unset.
+        return True
+    except Exception:  # The object has hidden parts.
+        return False
+    return True

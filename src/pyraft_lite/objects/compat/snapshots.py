@@ -1,15 +1,17 @@
 """The snapshots of cluster versions 1 and 2, which nodes still read, and write while a member needs them."""
 
+import re
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple, get_args, get_origin
 
 import msgspec
 
 from pyraft_lite.core.errors import StorageError
+from pyraft_lite.objects.codec.calls.forms import OWN, decode_shape
 from pyraft_lite.objects.codec.classes import lineage_of
 from pyraft_lite.objects.codec.hints import hints_of
 from pyraft_lite.objects.codec.records import fields_of
-from pyraft_lite.objects.codec.state.codec import StateCodec
+from pyraft_lite.objects.codec.state.codec import Encoded, StateCodec
 from pyraft_lite.objects.compat.entries import Announcement, to_announcement, to_member
 from pyraft_lite.objects.messages import ClusterVersion, Member
 from pyraft_lite.objects.methods import methods_of
@@ -34,12 +36,14 @@ class Decoded(NamedTuple):
     filled: Iterable[str] = ()
 
 
-def encode_state(version: ClusterVersion, state: Any, codec: StateCodec, check: Callable[[], object]) -> list[bytes]:
-    """Returns the head of a snapshot, followed by the parts of the state."""
+def encode_state(
+    version: ClusterVersion, state: Any, codec: StateCodec, check: Callable[[], object]
+) -> tuple[bytes, Encoded]:
+    """Returns the head of a snapshot, and the state."""
     if version is ClusterVersion.FIRST:
         fields = {name: getattr(state, name) for name in fields_of(type(state))}
-        return [_encode([*fields]), _encode(fields)]
-    return [_encode(_SECOND_HEAD), *codec.encode(state, check, marks=False)]
+        return _encode([*fields]), Encoded((_encode(fields),), {})
+    return _encode(_SECOND_HEAD), codec.encode_snapshot(state, check, marks=False)
 
 
 def encode_announcements(members: dict[str, Member], timers: dict[str, int]) -> bytes:
@@ -68,6 +72,20 @@ def possible_writers(kind: type, members: Iterable[Member]) -> list[type]:
     methods = methods_of(kind)
     announced = {name for member in members for name in member.commands} & methods.keys()
     return [each for each in lineage_of(kind) if all(methods_of(each).get(x) is methods[x] for x in announced)]
+
+
+def announced_fields(members: Iterable[Member]) -> dict[str, set[str]]:
+    """Returns the fields of the classes in commands' arguments. Snapshots up to 0.13 list a model's nowhere else."""
+    found: dict[str, set[str]] = {}
+    for shape in {shape for member in members for shape in member.shapes.values()}:
+        try:
+            layouts = decode_shape(shape).layouts
+        except msgspec.MsgspecError:  # From a later release, or from ``raftadmin apply_log``.
+            continue
+        for key, layout in layouts.items():
+            name = re.sub(r" \d+$", "", key.removeprefix(OWN))  # Classes with the same name are numbered.
+            found.setdefault(name, set()).update(layout.fields)
+    return found
 
 
 # -- cluster version 1 -------------------------------------------------------------------------------------------------

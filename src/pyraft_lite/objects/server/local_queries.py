@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
+from grpc_lite.signal_handlers import raise_if_from_signal_handler
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.messages import decode_response
 from pyraft_lite.objects.methods import Method
@@ -54,10 +55,10 @@ class LocalQueries:
                 return None
             found = self._machine.query_here(method, arguments, applied)
         finally:
-            try:  # noqa: SIM105  # Ctrl-C could interrupt ``suppress`` before the release.
+            try:
                 self._lock.release()
-            except RuntimeError:  # This thread does not have it.
-                pass
+            except RuntimeError as error:  # This thread does not have it.
+                raise_if_from_signal_handler(error)
         if suspensions != self._suspensions:  # The state may have changed halfway.
             return None
         return (method.result_of(self._kind, decode_response(found)),) if isinstance(found, bytes) else found

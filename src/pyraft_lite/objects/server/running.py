@@ -9,6 +9,7 @@ from typing import Any
 
 from grpc_lite import system
 from grpc_lite.logs import LimitedLog
+from grpc_lite.signal_handlers import raise_if_from_signal_handler
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.codec.exceptions import format_frames
 from pyraft_lite.objects.errors import CommandError, raising_frame
@@ -115,6 +116,7 @@ class Runner:
         try:
             result = self._queries.run(method.name, method.function, state, arguments)
         except (Exception, CallInterrupted) as error:  # Not SystemExit, which a signal handler may raise here.
+            raise_if_from_signal_handler(error)
             self._count(method, began, errors=1)
             return self._fail(method, type(state), error, 0, EXACT)
         self._count(method, began)

@@ -5,6 +5,7 @@ idempotency keys and the class's name; and the parts of the state, which end wit
 """
 
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Any, NamedTuple
 
 import msgspec
@@ -13,6 +14,7 @@ from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.codec.classes import Names
 from pyraft_lite.objects.codec.state.codec import StateCodec
 from pyraft_lite.objects.codec.state.decoder import Decoder
+from pyraft_lite.objects.codec.state.field_changes import Writer
 from pyraft_lite.objects.compat import snapshots as legacy
 from pyraft_lite.objects.inheritance import service_names
 from pyraft_lite.objects.messages import ClusterVersion, Member
@@ -64,17 +66,19 @@ class ObjectSnapshot:
         timers = join_timers(timers, filled)
         self._unchecked = type(state) if version is ClusterVersion.FIRST else None
         if version is ClusterVersion.EXACT_CALLS:
-            head, *parts = _encode(_HEAD), *codec.encode(state, check, marks=True)
+            head, encoded = _encode(_HEAD), codec.encode_snapshot(state, check, marks=True)
             cluster = _encode(_Cluster(members, timers, keys, (type(state).__module__, type(state).__name__)))
         else:
-            head, *parts = legacy.encode_state(version, state, codec, check)
+            head, encoded = legacy.encode_state(version, state, codec, check)
             cluster = legacy.encode_announcements(members, timers)
-        self.parts = (head, _encode(time), _encode(sessions), cluster, *parts)
+        self.parts = (head, _encode(time), _encode(sessions), cluster, *encoded.parts)
+        self._check_loads = partial(codec.check_new_classes, encoded)
 
     def persist(self, sink: Sink) -> None:
         """Writes the snapshot. First checks that it can be restored, since the log before it will be deleted."""
         if self._unchecked is not None:
             legacy.check_state(self._unchecked, self.parts[-1])
+        self._check_loads()
         sink.write(b"\xdd" + len(self.parts).to_bytes(4, "big"))
         for part in self.parts:
             sink.write(part)
@@ -84,7 +88,7 @@ class ObjectSnapshot:
         head, _, _, _, *parts = self.parts
         if self._unchecked is not None:
             return legacy.decode_state(kind, _decode(head), msgspec.Raw(parts[0]))
-        return Decoder(_WithoutFactories(kind), parts, object.__new__(kind)).decode()
+        return Decoder(_WithoutFactories(kind), parts, object.__new__(kind), Writer(is_current=True)).decode()
 
 
 class _WithoutFactories(Names):
@@ -108,7 +112,8 @@ def read_snapshot(snapshot: bytes, kind: type, codec: StateCodec) -> Contents:
     defaults: Iterable[str]
     if _decode(head) == _HEAD:
         version, found = ClusterVersion.EXACT_CALLS, _decode(cluster, type=_Cluster)
-        state = codec.decode(parts, marks=True, writers=_writers(kind, found))
+        announced = legacy.announced_fields(found.members.values())
+        state = codec.decode(parts, marks=True, writers=_writers(kind, found), announced=announced)
         defaults = codec.filled
     else:
         version, members, timers, state, defaults = legacy.decode(kind, codec, head, cluster, parts)

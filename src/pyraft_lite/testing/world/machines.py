@@ -157,6 +157,14 @@ class Machine:
             return frozen(self.fsm)
 
     @property
+    def bookkeeping(self) -> tuple[bytes, ...]:
+        """The parts of :attr:`snapshot` that :attr:`state` omits, such as the sessions."""
+        if not isinstance(self.fsm, ObjectMachine):
+            return ()
+        with patch.object(self.fsm, "filled", {}):
+            return self.fsm.snapshot().parts[:4]
+
+    @property
     def runs_by_itself(self) -> bool:
         """Whether a replicated class has timed commands, which change the state without a client."""
         return isinstance(self.fsm, ObjectMachine) and any(each.every for each in self.fsm.methods.values())

@@ -24,9 +24,11 @@ from msgspec.msgpack import Ext, encode
 
 from pyraft_lite import Replicated, command, query
 from pyraft_lite.objects.codec.classes import Names
+from pyraft_lite.objects.codec.records import info_of
 from pyraft_lite.objects.codec.standard import CLASSES
 from pyraft_lite.objects.codec.state import encoder as tags
 from pyraft_lite.objects.codec.state.decoder import Decoder
+from pyraft_lite.objects.codec.state.field_changes import Writer
 from pyraft_lite.objects.errors import UpgradeNeededError
 from pyraft_lite.objects.messages import Command
 from pyraft_lite.pb.raft_calls_pb2 import CallRequest
@@ -158,7 +160,7 @@ REFERENCES = [each for target in TARGETS for each in references_to(*target)]
 RECORDS = [Note, Frozen, Slotted, Model, Open, Struct, Row]
 HINTS = [Any, object, type, list[Any], deque[Any], defaultdict[str, Any], ZoneInfo, Colour, Note | Slotted, *RECORDS]
 HOOKS = ["__class__", "__dict__", "__reduce_ex__", "__reduce__", "__getstate__", "__setstate__", "__getnewargs_ex__"]
-ATTRIBUTES = [*HOOKS, GIVEN, EXTRA, PRIVATE, "item", "_hidden", "_other", 1, None]
+ATTRIBUTES = [*HOOKS, GIVEN, EXTRA, PRIVATE, "item", "_hidden", "_other", "other", "", 1, None]
 
 
 class RecordingNames(Names):
@@ -188,7 +190,8 @@ def send(echo, value):
         parts = tags.Encoder(names).encode(method.decode_arguments(data))
         others = names.named - {*CLASSES.values(), *method.arguments.schema.classes.values()}
         assert {each.__name__ for each in others} <= {"compile", "timezone"}, value
-        Decoder(names, parts).decode()
+        models = {kind: [*info_of(kind).fields] for kind in method.arguments.schema.classes.values()}
+        Decoder(names, parts, writer=Writer(declared=models)).decode()
         accepted += 1
     return accepted
 

@@ -334,7 +334,7 @@ def test_attributes_that_cannot_be_stored_are_made_again_from_the_fields():
 
 
 class Scores(Counter):
-    """Has a base class whose constructor copies its argument, so objects cannot be stored."""
+    """Has a base class whose constructor copies its argument, so objects are not plain data."""
 
 
 def test_an_attribute_that_loses_its_elements_is_named(caplog):

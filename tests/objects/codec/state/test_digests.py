@@ -275,7 +275,7 @@ def test_fields_that_cannot_be_walked_are_not_compared(monkeypatch):
     doubled, people = (), [Person(str(number)) for number in range(30)]
     for person in people:
         doubled, person.next = (doubled, doubled), [*people]
-    for value in (doubled, people, {*people}, {Person(str(number)) for number in range(2000)}, iter([])):
+    for value in (doubled, people, {*people}, {Person(str(number)) for number in range(2000)}, (_ for _ in ())):
         found = outcome(Box(value, 1), Box(value, 2))
         assert found == SKIPPED | {"other": "different"}
 

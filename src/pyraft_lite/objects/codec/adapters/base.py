@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import MISSING
 from functools import cached_property
 from itertools import repeat
+from types import GetSetDescriptorType, MemberDescriptorType
 from typing import Any, NamedTuple
 from weakref import ref
 
@@ -36,6 +37,15 @@ def make_field(value: Any = MISSING, factory: Any = MISSING, missing: Any = MISS
     if factory is missing:
         return Field(None)
     return Field(lambda _: factory(), factory() if factory in (list, dict, set, frozenset, tuple) else MISSING, factory)
+
+
+class Unnoticed:
+    """The first base of a generated subclass."""
+
+    __slots__ = ()
+
+    def __init_subclass__(cls) -> None:
+        """Keeps the hooks of the program, such as a registry, from seeing the subclass."""
 
 
 class ClassInfo:
@@ -85,6 +95,24 @@ class ClassInfo:
     def origin(self) -> Any:
         """``Page`` if the class is ``Page[Item]``, whose instances are equal to its own; otherwise the class."""
         return self._kind()
+
+    @property
+    def type_arguments(self) -> tuple[Any, ...]:
+        """``(Item,)`` if the class is ``Page[Item]``."""
+        return ()
+
+    @cached_property
+    def shadowed(self) -> frozenset[str]:
+        """The names for which an assignment would pass through a descriptor on its way to ``__dict__``."""
+        if not self.kind.__dictoffset__:
+            return frozenset()
+        members = {name: each for base in reversed(self.kind.__mro__) for name, each in [*vars(base).items()]}
+        return frozenset(name for name, each in members.items() if _guards_dictionary(each))
+
+    @cached_property
+    def has_shadowed_fields(self) -> bool:
+        """Whether a field has a descriptor, as a deprecated field of a model does."""
+        return not self.shadowed.isdisjoint(self.fields)
 
     @cached_property
     def fields(self) -> dict[str, Field]:
@@ -195,6 +223,17 @@ class ClassInfo:
         """Returns the attributes of an instance as the program reads them, wherever the library keeps them."""
         return self.attributes(value)
 
+    def undeclared_attributes(self, value: Any) -> dict[str, Any]:
+        """Returns the attributes that ``attributes`` omits, and that a snapshot stores separately."""
+        return {}
+
+    def assign(self, target: Any, name: Any, value: Any) -> None:
+        """Restores an attribute, without the conversions and checks that its value has already passed."""
+        if name in self.shadowed or not isinstance(name, str):
+            vars(target)[name] = value
+        else:
+            object.__setattr__(target, name, value)
+
     def build(self, attributes: Mapping[str, Any], unset: Collection[str] = ()) -> Any:
         """Returns an instance with these attributes, without validation. See ``fill``."""
         kind: Any = self._kind()
@@ -244,14 +283,15 @@ class ClassInfo:
     def fill(self, target: Any, attributes: Mapping[str, Any], unset: Collection[str] = ()) -> None:
         """Sets the attributes of an empty instance. Other fields get their defaults, except those in ``unset``."""
         fields = self.fields
+        assign: Any = self.assign if self.is_model and self.has_shadowed_fields else object.__setattr__
         for name, field in fields.items():
             if name in attributes:
-                object.__setattr__(target, name, attributes[name])
+                assign(target, name, attributes[name])
             elif field.default is not None and name not in unset:
-                object.__setattr__(target, name, self.default_for(target, name))
+                assign(target, name, self.default_for(target, name))
         for name, value in attributes.items():
             if name not in fields and name not in self.internals:
-                object.__setattr__(target, name, value)
+                assign(target, name, value)
 
     def default_for(self, target: Any, name: str) -> Any:
         """Returns the default of a field that a stored record lacks. Warns once if it is not the same each time."""
@@ -273,3 +313,17 @@ class ClassInfo:
             The stored attributes and the stored internals; None if the state is up to date.
         """
         return None if state.keys() == self.fields.keys() else (state, {})
+
+
+def _guards_dictionary(member: Any) -> bool:
+    """Returns False for a slot, and for a setter that uses a different attribute, as one added by an upgrade does."""
+    setter = getattr(type(member), "__set__", None)
+    if setter is None or type(member) in (MemberDescriptorType, GetSetDescriptorType):
+        return False
+    is_property = type(member) is property and member.fset is not None
+    if is_property:
+        setter = member.fset
+    used_names = getattr(getattr(setter, "__code__", None), "co_names", ())
+    if "__dict__" in used_names or "vars" in used_names:
+        return True
+    return not is_property and "setattr" not in used_names

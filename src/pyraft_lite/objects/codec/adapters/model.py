@@ -15,6 +15,9 @@ MODEL = "a pydantic model"
 MODEL_MODULE = "pydantic.main"
 """The module whose functions create models."""
 
+CORE_MODULE = "pydantic_core"
+"""The module that exports the time zone of parsed times."""
+
 _GIVEN, _EXTRA, _PRIVATE = "__pydantic_fields_set__", "__pydantic_extra__", "__pydantic_private__"
 
 
@@ -36,6 +39,10 @@ class ModelInfo(ClassInfo):
     @property
     def origin(self) -> Any:
         return getattr(self.kind, "__pydantic_generic_metadata__", {}).get("origin") or self.kind
+
+    @property
+    def type_arguments(self) -> tuple[Any, ...]:
+        return tuple(getattr(self.kind, "__pydantic_generic_metadata__", {}).get("args", ()))
 
     def _read_fields(self) -> dict[str, Field]:
         return {name: _field(info) for name, info in self.kind.model_fields.items()}
@@ -69,7 +76,8 @@ class ModelInfo(ClassInfo):
 
     def build_all(self, columns: Mapping[str, list[Any]]) -> list[Any]:
         kind = self.kind
-        if kind.__private_attributes__ or kind.__pydantic_root_model__ or kind.model_config.get("extra") == "allow":
+        has_more_than_fields = kind.__private_attributes__ or kind.model_config.get("extra") == "allow"
+        if has_more_than_fields or kind.__pydantic_root_model__ or self.has_shadowed_fields:
             return self._build_each(columns)
         return super().build_all(columns)
 
@@ -102,7 +110,7 @@ def _add_private_defaults(model: Any, private: dict[str, Any]) -> None:
         if name not in private and info.default_factory is not None:
             takes_data = getattr(info, "default_factory_takes_validated_data", False)
             private[name] = info.default_factory(vars(model) | private) if takes_data else info.default_factory()
-        elif name not in private and info.default is not sys.modules["pydantic_core"].PydanticUndefined:
+        elif name not in private and info.default is not sys.modules[CORE_MODULE].PydanticUndefined:
             private[name] = info.get_default()
 
 
@@ -117,7 +125,8 @@ def _field(info: Any) -> Field:
 
 def as_model_field(default: Any) -> Field | None:
     """Returns the field that ``pydantic.Field()`` declares in a dataclass; None for any other default."""
-    return _field(default) if hasattr(default, "get_default") else None
+    field_class = getattr(sys.modules.get("pydantic.fields"), "FieldInfo", ())
+    return _field(default) if isinstance(default, field_class) else None
 
 
 def is_secret(kind: type) -> bool:

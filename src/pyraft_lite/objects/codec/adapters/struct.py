@@ -2,11 +2,12 @@
 
 from collections.abc import Collection, Mapping
 from copy import deepcopy
+from functools import cached_property, lru_cache
 from typing import Any
 
 import msgspec
 
-from pyraft_lite.objects.codec.adapters.base import ClassInfo, Field, make_field
+from pyraft_lite.objects.codec.adapters.base import ClassInfo, Field, Unnoticed, make_field
 from pyraft_lite.objects.codec.hints import evaluating
 
 
@@ -36,9 +37,52 @@ class StructInfo(ClassInfo):
     def attributes(self, value: Any) -> dict[str, Any]:
         return {name: getattr(value, name) for name in value.__struct_fields__}
 
+    def undeclared_attributes(self, value: Any) -> dict[str, Any]:
+        kind = type(value)
+        if not kind.__dictoffset__:
+            return {}
+        return {
+            name: x for name, x in vars(value).items() if not isinstance(getattr(kind, name, None), cached_property)
+        }
+
+    def visible_attributes(self, value: Any) -> dict[str, Any]:
+        return self.attributes(value) | self.undeclared_attributes(value)
+
+    def assign(self, target: Any, name: Any, value: Any) -> None:
+        if name in target.__struct_fields__:
+            msgspec.structs.force_setattr(target, name, value)
+        else:
+            vars(target)[name] = value
+
     def build(self, attributes: Mapping[str, Any], unset: Collection[str] = ()) -> Any:
         kind, fields = self.kind, {name: each for name, each in attributes.items() if name in self.fields}
         new = kind(**(deepcopy(fields) if hasattr(kind, "__post_init__") else fields))  # That method may change them.
         for name, each in attributes.items():
             (msgspec.structs.force_setattr if name in fields else setattr)(new, name, each)
         return new
+
+
+def build_with_hook(kind: Any, fields: Mapping[str, Any]) -> Any:
+    """Returns a Struct with these fields, even if its ``__post_init__`` assigns different values."""
+    new = kind(**fields)
+    for name, each in fields.items():
+        msgspec.structs.force_setattr(new, name, each)
+    return new
+
+
+def build_without_hook(kind: Any, fields: Mapping[str, Any]) -> Any:
+    """Returns a Struct without running its ``__post_init__``, which msgspec only allows by way of a subclass."""
+    try:
+        new = _without_hook(kind)(**fields)
+        _set_class(new, kind)
+    except TypeError:  # It has no fields, or its metaclass rejects the subclass.
+        return build_with_hook(kind, fields)
+    return new
+
+
+_set_class = vars(object)["__class__"].__set__
+
+
+@lru_cache(1024)
+def _without_hook(kind: Any) -> Any:
+    return type(kind)(f"Restored{kind.__name__}", (Unnoticed, kind), {"__post_init__": lambda _: None})

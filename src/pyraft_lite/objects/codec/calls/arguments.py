@@ -17,6 +17,7 @@ from typing import Any, get_args, get_origin
 import msgpack
 import msgspec
 
+from grpc_lite.signal_handlers import raise_if_from_signal_handler
 from pyraft_lite.objects.codec.calls import conversions
 from pyraft_lite.objects.codec.calls.annotations import Schema
 from pyraft_lite.objects.codec.calls.canonical import encode_canonical
@@ -191,6 +192,7 @@ def _unpack(decoder: CallDecoder, data: bytes) -> list[Any]:
     except MismatchError:
         raise
     except Exception as error:
+        raise_if_from_signal_handler(error)
         raise ValueError(f"cannot decode the arguments: {error!r:.200}") from None
 
 

@@ -13,7 +13,7 @@ from msgspec.msgpack import Ext
 
 from pyraft_lite.objects.codec.calls.conversions import to_portable
 from pyraft_lite.objects.codec.standard import LEAVES, SCALARS
-from pyraft_lite.objects.codec.state.encoder import in_order
+from pyraft_lite.objects.codec.state.ordering import in_order
 
 BATCH = 500
 """Values that one C call handles, during which it holds the GIL (G20)."""

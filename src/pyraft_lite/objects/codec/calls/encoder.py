@@ -19,6 +19,7 @@ from typing import Any, cast
 import msgspec
 from msgspec.msgpack import Ext
 
+from grpc_lite.signal_handlers import raise_if_from_signal_handler
 from pyraft_lite.objects.codec.adapters.base import ClassInfo
 from pyraft_lite.objects.codec.calls import compiler
 from pyraft_lite.objects.codec.calls.annotations import Schema
@@ -29,7 +30,8 @@ from pyraft_lite.objects.codec.calls.json_hints import outline_of
 from pyraft_lite.objects.codec.calls.large import MANY, without_collections
 from pyraft_lite.objects.codec.records import info_of, is_cache, post_init_of
 from pyraft_lite.objects.codec.standard import CLASSES, FACTORIES, LEAVES, MAPPINGS, NAMES, SCALARS, SEQUENCES
-from pyraft_lite.objects.codec.state.encoder import are_scalars, can_pack, in_order
+from pyraft_lite.objects.codec.state.encoder import are_scalars, can_pack
+from pyraft_lite.objects.codec.state.ordering import in_order
 
 _encode = msgspec.msgpack.Encoder().encode
 _CONTAINERS = list, tuple, dict, set, frozenset, deque
@@ -319,6 +321,7 @@ class CallEncoder:
         except MismatchError:
             raise
         except Exception as error:
+            raise_if_from_signal_handler(error)
             raise _unexpected(form, value, error) from None
         if type(converted) is kind:
             raise _unexpected(form, value)

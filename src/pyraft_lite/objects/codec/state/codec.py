@@ -1,10 +1,10 @@
 """Stores the state of a replicated object: all its attributes, and those of the objects in them."""
 
 import logging
-from collections.abc import Callable, Iterator, Sequence, Set, Sized
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence, Set, Sized
 from contextlib import suppress
 from io import IOBase
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -12,20 +12,38 @@ from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.codec.classes import Lost, Names, home_of
 from pyraft_lite.objects.codec.records import attributes_of, fields_of, info_of, post_init_of, qualify
-from pyraft_lite.objects.codec.state.decoder import Decoder
-from pyraft_lite.objects.codec.state.encoder import Encoder, find_path
+from pyraft_lite.objects.codec.state.appendix import find_appendix
+from pyraft_lite.objects.codec.state.bounded import InconclusiveError
+from pyraft_lite.objects.codec.state.data_only import DataEncoder
+from pyraft_lite.objects.codec.state.decoder import Decoder, Notes
+from pyraft_lite.objects.codec.state.differences import find_difference
+from pyraft_lite.objects.codec.state.encoder import Encoder
+from pyraft_lite.objects.codec.state.field_changes import Writer
+from pyraft_lite.objects.codec.state.paths import find_unstorable
+from pyraft_lite.objects.codec.state.trial import Problem, find_problems, load_copy
 
 logger = logging.getLogger("node")
+
+
+SEARCH_UNITS = 100_000
+"""The budget per field for finding the path of a value that has failed to load."""
+
+
+class Encoded(NamedTuple):
+    """The parts of a state, and the samples of its :class:`Encoder`."""
+
+    parts: tuple[bytes, ...]
+    samples: dict[type, object]
 
 
 class StateCodec:
     """Encodes and decodes objects of the same class as ``example``, a new one.
 
-    An attribute that ``__post_init__`` makes and that cannot be stored, such as a logger, is made again for a decoded
-    object.
+    An attribute that ``__post_init__`` makes and that is not plain data, such as a logger, is made again for a decoded
+    object. So is one that the ``__init__`` of a class without fields makes, until its value changes.
 
     Attributes:
-        filled: The fields that got their defaults in the last decoded object; see :class:`Decoder`.
+        filled: The fields that got their defaults in the last decoded object; see :class:`Notes`.
         present: All fields of that object, of its named tuples, and of the records that its marks name.
         valued: The fields that held more than their defaults in the last object that was encoded with marks.
 
@@ -38,7 +56,9 @@ class StateCodec:
         self._names = Names(self._kind)
         self._names.add_factories(self._kind)
         self._made = self._find_made(example)
-        self._sizes = {name: _sizes_of(value) for name, value in self._made.items()}
+        self._initial = self._encode_made(example)
+        self._sizes = {name: _sizes_of(value) for name, value in self._made.items() if name not in self._initial}
+        self._loaded: set[type] = set()  # The classes of which this process has decoded an instance.
         self._constants = self._encode_constants()
         self.filled: set[str] = set()
         self.present: set[str] = set()
@@ -52,21 +72,85 @@ class StateCodec:
         Raises:
             TypeError: A value cannot be stored, or a command has changed the class.
         """
+        return self._encode(state, check, marks=marks, lists_fields=False).parts
+
+    def encode_snapshot(self, state: Base, check: Callable[[], object] = bool, *, marks: bool = False) -> Encoded:
+        """The same as :meth:`encode`, with the fields of models, without which a decoder has to guess them."""
+        return self._encode(state, check, marks=marks, lists_fields=True)
+
+    def _encode(self, state: Base, check: Callable[[], object], *, marks: bool, lists_fields: bool) -> Encoded:
         for name, value in self._encode_constants().items():
             if value != self._constants.get(name):
                 raise TypeError(f"a command has changed {name}, which belongs to the class: make it a field")
-        attributes = {
-            name: value for name, value in _state_of(state).items() if self._made.get(name, self) is not value
-        }
+        attributes = self.stored_attributes(state)
         valued: set[str] = set()
+        samples: dict[type, object] = {}
+        encoder = Encoder(self._names, check, marks=marks, valued=valued, samples=samples)
         try:
-            parts = Encoder(self._names, check, marks=marks, valued=valued).encode_root(state, attributes)
+            parts = encoder.encode_root(state, attributes, lists_fields=lists_fields)
         except (TypeError, RecursionError) as error:
-            raise TypeError(f"{find_path(self._names, state, attributes)}: {error}") from None
+            raise TypeError(f"{find_unstorable(self._names, state, attributes)}: {error}") from None
         if marks:
             self.valued = valued
         self._check_made(state, parts)
-        return parts
+        return Encoded(parts, samples)
+
+    def stored_attributes(self, state: Base) -> dict[str, Any]:
+        """Returns the attributes that a snapshot stores."""
+        stored, current = {}, self._encode_made(state)
+        for name, value in _state_of(state).items():
+            if name in self._initial and name in current:
+                is_recreated = current[name] == self._initial[name]
+            else:
+                is_recreated = self._made.get(name, self) is value
+            if not is_recreated:
+                stored[name] = value
+        return stored
+
+    def _encode_made(self, state: Base) -> dict[str, tuple[bytes, ...]]:
+        """Encodes the attributes that may be state although they are not plain data, such as a sorted list."""
+        encoded: dict[str, tuple[bytes, ...]] = {}
+        if fields_of(self._kind) or post_init_of(self._kind):
+            return encoded
+        for name in self._made:
+            with suppress(TypeError, RecursionError):
+                encoded[name] = Encoder(self._names).encode_root(state, {name: getattr(state, name, None)})
+        return encoded
+
+    def check_new_classes(self, encoded: Encoded) -> None:
+        """Loads a state on trial if it has a class that may fail to load, and that this process has never loaded.
+
+        Raises:
+            TypeError: It does not load.
+        """
+        if not self._loaded.issuperset(encoded.samples):
+            with suppress(InconclusiveError):
+                load_copy(self._names, *encoded, self._kind)
+            self._loaded.update(encoded.samples)
+
+    def check_restart(self, state: Base) -> str:
+        """Stores a state, and loads it on trial. Returns the path of a value that comes back changed, or "".
+
+        Raises:
+            TypeError: It cannot be stored, or does not load.
+        """
+        encoded = self.encode_snapshot(state)
+        try:
+            restored = load_copy(self._names, *encoded, self._kind)
+        except InconclusiveError:
+            return ""
+        except TypeError as error:
+            problem = next(self.find_problems(state, SEARCH_UNITS), None)
+            text = f"{problem.path}: {problem.reason}" if problem else f"{self._kind.__name__}: {error}"
+            raise TypeError(text) from error.__cause__
+        if not encoded.samples:  # No code of the program or of a library has had a say.
+            return ""
+        return find_difference(state, restored, [*_state_of(restored)])
+
+    def find_problems(self, state: Base, units: int, keys: Collection[Any] = ()) -> Iterator[Problem]:
+        """Yields values that would not survive a restart; see :func:`trial.find_problems`."""
+        fields = {name: each for name, each in _state_of(state).items() if self._made.get(name, self) is not each}
+        return find_problems(self._names, state, fields, units, keys)
 
     def _check_made(self, state: Base, parts: Sequence[bytes]) -> None:
         """Warns if ``__post_init__`` does not restore what commands have put into an attribute. Checks that once."""
@@ -82,11 +166,19 @@ class StateCodec:
     def encode_value(self, value: Any) -> tuple[bytes, ...]:
         return Encoder(self._names).encode(value)
 
-    def decode(self, parts: Sequence[msgspec.Raw | bytes], *, marks: bool = False, writers: Sequence[type] = ()) -> Any:
+    def decode(
+        self,
+        parts: Sequence[msgspec.Raw | bytes],
+        *,
+        marks: bool = False,
+        writers: Sequence[type] = (),
+        announced: Mapping[str, Set[str]] | None = None,
+    ) -> Any:
         """Returns the object. A field that it lacks has its default. ``marks`` tells whether the parts have marks.
 
         Args:
             writers: The class and those of its bases that may have written the parts.
+            announced: See :class:`Writer`.
 
         Raises:
             StorageError: This version of the program lacks a class or field of the object.
@@ -98,16 +190,20 @@ class StateCodec:
         for name in new:  # So that the missing ones show.
             object.__delattr__(state, name)
         attributes = new.keys() - fields_of(self._kind).keys()
-        marked = self._decode_marks(parts[-1], attributes, home_of(self._kind, writers, ())) if marks else {}
-        self.filled = set()
-        tuples: set[type] = set()
+        home = home_of(self._kind, writers, ())
+        marked = self._decode_marks(parts[-1], attributes, home) if marks else {}
+        declared = self._decode_declared(parts, home)
+        writer, notes = Writer(classes=writers, marks=marked, declared=declared, announced=announced or {}), Notes()
         try:
-            Decoder(self._names, parts, state, marked, writers, self.filled, tuples).decode()
+            Decoder(self._names, parts, state, writer, notes).decode()
         except Exception as error:
             if not isinstance(error, StorageError):  # The program's ``__hash__`` may have failed on a stand-in.
                 self._names.check_lost()
             raise
         self._names.check_lost()
+        self.filled = notes.filled
+        self._loaded |= notes.classes
+        tuples = {kind for kind in notes.classes if issubclass(kind, tuple)}
         nested = (marked.keys() - {self._kind}) | tuples
         self.present = {*new, *fields_of(self._kind)}  # With ``init=False``, a new object may lack a field.
         self.present.update(qualify(kind, name) for kind in nested for name in info_of(kind).fields)
@@ -119,18 +215,25 @@ class StateCodec:
                 object.__delattr__(state, name)
             object.__setattr__(state, name, value)
         if missing and post_init_of(self._kind):
-            self._make_again(state, missing, Decoder(self._names, parts, state, marked, writers))
+            self._make_again(state, missing, Decoder(self._names, parts, state, writer))
         return state
 
     def _decode_marks(self, part: msgspec.Raw | bytes, attributes: Set[str], home: str) -> dict[type, set[str]]:
         """Returns the marked fields by class, except those that are plain attributes of this version's root."""
         found: dict[type, set[str]] = {}
         for name, fields in msgspec.msgpack.decode(part):
-            kind = self._names.find(home if name[0] == "" else name[0], name[1]) if name else self._kind
+            kind = self._find(name[0], name[1], home) if name else self._kind
             marked = {*fields} if name else {*fields} - attributes
             if not issubclass(kind, Lost):  # A reference would keep the stand-in alive.
                 found[kind] = found.get(kind, marked) & marked  # Two names may be aliases of one class.
         return found
+
+    def _decode_declared(self, parts: Sequence[msgspec.Raw | bytes], home: str) -> dict[type, list[str]]:
+        listed = {self._find(module, name, home): fields for module, name, fields in find_appendix(parts).fields}
+        return {kind: fields for kind, fields in listed.items() if not issubclass(kind, Lost)}
+
+    def _find(self, module: str | None, name: str, home: str) -> Any:
+        return self._names.find(home if module == "" else module, name, may_import=True)
 
     def _make_again(self, state: Any, missing: Set[str], decoder: Decoder) -> None:
         """Runs ``__post_init__``, which may make an index of the fields, but must change nothing that is stored."""
@@ -169,7 +272,7 @@ class StateCodec:
         return found
 
 
-class _WithoutOpaque(Encoder):
+class _WithoutOpaque(DataEncoder):
     def _opaque(self, value: object) -> list[Any]:
         raise TypeError("outside of the fields, a regular expression or a buffer belongs to the code, or is a cache")
 

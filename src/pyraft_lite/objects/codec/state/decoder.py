@@ -1,49 +1,53 @@
 """Decodes a state that ``encoder`` has encoded, perhaps in an older version.
 
-Nothing that the data names is called, but ``__new__`` and ``__setstate__`` of classes, and data types of the standard
-library.
+Like ``pickle``, it imports the modules and calls the functions that the data names. So the data is code, and must come
+from a node or an administrator. ``data_only`` has the restricted decoder that clients use.
 """
 
-import copyreg
 import re
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping, Sequence, Set
-from functools import cached_property, partial
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field
+from enum import Enum
+from functools import partial
 from itertools import chain, islice
-from typing import Any, NamedTuple
+from pathlib import PurePath
+from typing import Any
 from zoneinfo import ZoneInfo
 
 import msgspec
 
 from pyraft_lite.core.errors import StorageError
+from pyraft_lite.objects.codec.adapters.struct import build_with_hook, build_without_hook
+from pyraft_lite.objects.codec.adapters.time_zones import is_zone_lookup
 from pyraft_lite.objects.codec.classes import Lost, Names, home_of
 from pyraft_lite.objects.codec.records import (
     fields_of,
     info_of,
-    post_init_of,
     qualify,
 )
-from pyraft_lite.objects.codec.standard import TEXTS, compile_pattern
+from pyraft_lite.objects.codec.standard import compile_pattern
 from pyraft_lite.objects.codec.state import encoder as tags
+from pyraft_lite.objects.codec.state.appendix import find_appendix
+from pyraft_lite.objects.codec.state.field_changes import StoredFields, Writer, match_fields, update_fields
+from pyraft_lite.objects.codec.state.rebuilding import initialize_exception, set_contents, set_state
 
 _CONTAINERS = frozenset((list, dict))
 _set_attribute: Callable[[Any, Any, Any], None] = object.__setattr__
 
 
-class StoredFields(NamedTuple):
-    """The attributes of some objects of a class.
+@dataclass
+class Notes:
+    """What a decoder has met.
 
     Attributes:
-        kind: The class.
-        names: The names of the attributes; None for those of removed fields.
-        defaults: The fields that the class did not have then.
-        is_simple: All attributes are used, none is in a slot, and there are no defaults.
+        filled: The fields that the parts lack, and that got their defaults: ``tags`` for a field of the root, otherwise
+            ``Row.points``.
+        classes: The classes of the decoded objects, except for the built-in containers and enums.
     """
 
-    kind: type
-    names: Sequence[str | None]
-    defaults: Sequence[str]
-    is_simple: bool
+    filled: set[str] = field(default_factory=set)
+    classes: set[type] = field(default_factory=set)
 
 
 class Decoder:
@@ -53,11 +57,8 @@ class Decoder:
         names: The names of the program's classes.
         parts: What the encoder returned.
         target: Receives the attributes of the root.
-        marks: The fields that have their defaults, by class.
-        writers: The root and those of its bases that may have written the parts.
-        filled: Receives the fields that the parts lack, and that get their defaults: ``tags`` for a field of the root,
-            otherwise ``Row.points``.
-        tuples: Receives the classes of the named tuples in the parts, which the marks do not list.
+        writer: What is known about the version of the program that wrote the parts.
+        notes: Receives what the decoder has met.
     """
 
     def __init__(
@@ -65,15 +66,11 @@ class Decoder:
         names: Names,
         parts: Sequence[msgspec.Raw | bytes],
         target: object = None,
-        marks: Mapping[type, Set[str]] | None = None,
-        writers: Sequence[type] = (),
-        filled: set[str] | None = None,
-        tuples: set[type] | None = None,
+        writer: Writer | None = None,
+        notes: Notes | None = None,
     ) -> None:
-        self._filled = set() if filled is None else filled
-        self._tuples = set() if tuples is None else tuples
-        self._writers = writers
-        self._names, self._root, self._marks = names, type(target), marks or {}
+        self._writer, self._notes = writer or Writer(), notes or Notes()
+        self._names, self._root = names, type(target)
         self._parts = parts
         self._home = ""  # The module that the data names "", if a base of the root has written it.
         self._target = target  # An empty object whose contents come next.
@@ -109,9 +106,20 @@ class Decoder:
             StorageError: This version of the program lacks a field of the state.
         """
         try:
-            return self._decode(self._part(0))
+            value = self._decode(self._part(0))
+            self._set_undeclared()
+            return value
         finally:
             vars(self).clear()  # Frees the memory, which would else need a garbage collection: it refers to itself.
+
+    def _set_undeclared(self) -> None:
+        for number in find_appendix(self._parts).attributes:
+            for owner, attributes in map(self._decode, self._part(number)):
+                target = self._objects[owner]
+                info = info_of(type(target))
+                for name, each in attributes:
+                    if name in info.fields or hasattr(target, "__dict__"):  # This version may lack ``dict=True``.
+                        info.assign(target, name, each)
 
     def _decode(self, value: Any) -> Any:
         kind = type(value)
@@ -200,9 +208,13 @@ class Decoder:
         return made
 
     def _find(self, module: str | None, name: str) -> Any:
-        return self._names.find(self._home if module == "" else module, name)
+        return self._names.find(self._home if module == "" else module, name, may_import=True)
 
     def _member(self, kind: Any, name: str | int) -> Any:
+        if not issubclass(kind, Enum | Lost):
+            raise StorageError(
+                f"the snapshot has a member of {kind.__qualname__}, which is not an enum in this version"
+            )
         try:
             return kind[name] if isinstance(name, str) else kind(name)
         except (KeyError, ValueError):
@@ -212,7 +224,7 @@ class Decoder:
     def _factory(self, kind: type | None, name: str, depth: int) -> Any:
         owner = kind or self._root
         renamed, removed = info_of(owner).changes
-        if name in self._marks.get(owner, ()) and name not in {*fields_of(owner), *renamed, *removed}:
+        if name in self._writer.marks.get(owner, ()) and name not in {*fields_of(owner), *renamed, *removed}:
             return self._names.stand_in(f"the factory of {owner.__qualname__}.{name}")
         return self._names.factory_at(kind, name, depth)
 
@@ -221,16 +233,21 @@ class Decoder:
 
     def _new_fields(self, kind: type | None, known: Sequence[str], names: Sequence[str]) -> StoredFields:
         if kind is None:
-            self._home = home_of(self._root, self._writers, known)
-        stored = _match_fields(self._marks, kind or self._root, known, names)
+            self._home = home_of(self._root, self._writer.classes, known)
+        stored = match_fields(self._writer, kind or self._root, known, names)
+        self._note_class(stored.kind)
         self._note_filled(kind, stored.defaults)
         return stored
 
+    def _note_class(self, kind: type) -> None:
+        if not issubclass(kind, Lost):  # A reference would keep the stand-in alive.
+            self._notes.classes.add(kind)
+
     def _note_filled(self, kind: type | None, names: Sequence[str]) -> None:
-        self._filled.update(qualify(kind, name) if kind else name for name in names)
+        self._notes.filled.update(qualify(kind, name) if kind else name for name in names)
 
     def _object(self, stored: StoredFields, value: list[Any], start: int) -> Any:
-        kind, names, defaults, is_simple = stored
+        kind, names, defaults, is_simple, assign = stored
         if is_simple and self._target is None and _CONTAINERS.isdisjoint(map(type, value)):
             new: Any = object.__new__(kind)
             self._objects.append(new)
@@ -242,9 +259,7 @@ class Decoder:
             number = len(self._objects)
             self._objects.append(None)
             attributes = {name: each for name, each in zip(names, values, strict=True) if name is not None}
-            self._objects[number] = struct = kind(**attributes)
-            for field, each in attributes.items():  # ``__post_init__`` may have changed them.
-                msgspec.structs.force_setattr(struct, field, each)
+            self._objects[number] = struct = self._struct(kind, attributes, is_complete=not defaults)
             return struct
         found = self._begin(kind)
         if is_simple:
@@ -252,92 +267,76 @@ class Decoder:
         else:
             for name, each in zip(names, values, strict=True):
                 if name is not None:
-                    object.__setattr__(found, name, each)
+                    assign(found, name, each)
         for name in defaults:
             object.__setattr__(found, name, info_of(kind).default_for(found, name))
         return found
 
+    def _struct(self, kind: Any, fields: dict[str, Any], *, is_complete: bool) -> Any:
+        """Runs ``__post_init__`` only if it may have something to add: it could also change or reject the fields."""
+        if not hasattr(kind, "__post_init__"):
+            return kind(**fields)
+        if is_complete and not kind.__dictoffset__:
+            return build_without_hook(kind, fields)
+        return build_with_hook(kind, fields)
+
     def _reduced(self, value: list[Any]) -> Any:
         number = len(self._objects)
         self._objects.append(None)
-        kind, args = self._decode(value[1]), self._decode(value[2])
-        is_call = value[0] == tags.CALL or kind in TEXTS  # ``Path()`` has no arguments, but needs its ``__init__``.
-        call: Any = compile_pattern if kind is re.compile else kind
+        build, args = self._decode(value[1]), self._decode(value[2])
         try:
-            self._objects[number] = found = call(*args) if is_call else kind.__new__(kind, *args)
-        except TypeError as error:  # From a NamedTuple, for example.
-            text = f"the snapshot has a {kind.__qualname__} that this version of the program cannot construct: {error}"
-            raise StorageError(text) from None
-        if isinstance(found, tuple):
-            self._tuples.add(kind)
-            if added := getattr(kind, "_fields", ())[len(args) :]:
-                self._note_filled(kind, added)
+            found = self._call(build, args) if value[0] == tags.CALL else self._new(build, args)
+        except Exception as error:
+            found = self._replace(build, error)
+        self._objects[number], kind = found, type(found)
+        if kind not in self._notes.classes:
+            self._note_class(kind)
+        if kind is build and issubclass(kind, tuple) and (added := getattr(kind, "_fields", ())[len(args) :]):
+            self._note_filled(kind, added)
         if value[3] is value[4] is value[5] is None:  # Complete, as a ``datetime`` is.
             return found
-        state, items, pairs = map(self._decode, value[3:])  # A generator would need one more frame per level.
-        if state is not None and (added := _set_state(found, state, self._marks)):
-            self._note_filled(kind, added)
-        if items:
-            found.extend(items)
-        if pairs:
-            rest = iter(pairs)
-            for key, each in zip(rest, rest, strict=True):
-                found[key] = each
+        parts = [*map(self._decode, value[3:])]  # A generator would need one more frame per level.
+        try:
+            self._complete(found, *parts)
+        except Exception as error:
+            self._objects[number] = found = self._replace(kind, error)
         return found
 
+    def _call(self, build: Any, args: Sequence[Any]) -> Any:
+        found = compile_pattern(*args) if build is re.compile else build(*args)
+        if found is None and is_zone_lookup(build):
+            raise StorageError(f"the snapshot needs the time zone {args[0]}: upgrade this machine's tzdata")
+        return found
 
-def _match_fields(
-    marks: Mapping[type, Set[str]], kind: type, known: Sequence[str], names: Sequence[str]
-) -> StoredFields:
-    """Compares the fields that a class had with those of today."""
-    declared = fields_of(kind)
-    renamed, removed = info_of(kind).changes
-    today: list[str | None] = [renamed.get(name, name) for name in names]
-    new = declared.keys() - {renamed.get(name, name) for name in (*known, *names)}
-    # If there are new fields, a marked field may be one of them by a different name.
-    if kind in marks and info_of(kind).is_record and not new:
-        made = getattr(getattr(post_init_of(kind), "__code__", None), "co_names", ())  # Attributes of this version.
-        removed = removed | {name for name in marks[kind] if name not in made}
-    for place, name in enumerate(names):
-        if (name in known or name in removed) and today[place] not in declared:
-            if name not in removed and not issubclass(kind, Lost):
-                text = f"the snapshot has the field {kind.__qualname__}.{name}, which this version of the program lacks"
-                raise StorageError(f"{text}; install a newer version, or declare the field as removed or renamed")
-            today[place] = None
-    defaults = [name for name in declared if name in new]
-    for name in defaults:
-        if declared[name].default is None:
-            raise StorageError(f"the field {kind.__qualname__}.{name} is new: it needs a default")
-    has_slots = bool(copyreg._slotnames(kind))  # type: ignore[attr-defined]
-    is_simple = None not in today and not has_slots and not defaults and info_of(kind).is_fillable
-    return StoredFields(kind, today, defaults, is_simple)
+    def _new(self, kind: Any, args: Sequence[Any]) -> Any:
+        if not args and issubclass(kind, PurePath):  # It needs its ``__init__``.
+            return kind()
+        found = kind.__new__(kind, *args)
+        if issubclass(kind, BaseException):
+            initialize_exception(found, args)
+        return found
 
+    def _complete(self, target: Any, state: Any, items: Any, pairs: Any, setter: Any = None) -> None:
+        if setter is not None:
+            set_contents(target, None, items or (), pairs or ())
+            self._set_state_with(setter, target, state)
+        elif items or pairs:
+            set_contents(target, state, items or (), pairs or ())
+        else:
+            set_state(target, state)
+        if type(state) is dict and (added := update_fields(self._writer, target, state)):
+            self._note_filled(type(target), added)
 
-def _set_state(target: Any, state: Any, marks: Mapping[type, Set[str]]) -> Sequence[str]:
-    """Sets the state of an object as ``copy`` does. Returns the fields that got their defaults."""
-    if hasattr(target, "__setstate__"):
-        target.__setstate__(state)
-        return _update_fields(target, state, marks) if type(state) is dict else ()
-    for attributes in state if type(state) is tuple else (state,):
-        for name, each in (attributes or {}).items():
-            object.__setattr__(target, name, each)
-    return ()
+    def _set_state_with(self, setter: Any, target: Any, state: Any) -> None:
+        if state is not None:
+            setter(target, state)
 
-
-def _update_fields(target: Any, state: dict[str, Any], marks: Mapping[type, Set[str]]) -> Sequence[str]:
-    """Applies today's fields to a record that its library has restored.
-
-    Returns the fields that got their defaults.
-    """
-    kind = type(target)
-    info = info_of(kind)
-    if getattr(target.__setstate__, "__module__", "") not in info.state_modules:
-        return ()
-    if (outdated := info.take_outdated(target, state)) is None:
-        return ()
-    state, others = outdated
-    known = [name for name in state if not isinstance(getattr(kind, name, None), cached_property)]
-    stored = _match_fields(marks, kind, [name for name in known if not (others and name.startswith("_"))], [*state])
-    values = zip(stored.names, state.values(), strict=True)
-    info.fill(target, {name: each for name, each in values if name is not None} | others)
-    return stored.defaults
+    def _replace(self, build: Any, error: Exception) -> Lost:
+        """Returns a stand-in for an object that has failed, if other stand-ins may be the cause. Otherwise raises."""
+        if isinstance(error, StorageError | MemoryError):
+            raise error
+        if self._names.has_lost:
+            return self._names.replace_lost()
+        name = getattr(build, "__qualname__", type(build).__qualname__)
+        text = f"the snapshot has a {name} that this version of the program cannot construct"
+        raise StorageError(f"{text}: {type(error).__name__}: {error}") from error

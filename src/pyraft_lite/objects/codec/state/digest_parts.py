@@ -4,19 +4,24 @@ import copyreg
 import sys
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from datetime import timezone
 from enum import Enum, EnumType, Flag
 from functools import lru_cache, partial
 from ipaddress import IPv6Address, IPv6Interface, IPv6Network
 from operator import attrgetter
+from pathlib import PurePath
 from types import FunctionType
 from typing import Any, NamedTuple
 
 from fastcrc import crc64
 from msgspec import UNSET
 
-from pyraft_lite.objects.codec.records import fields_of, generic_of, info_of, is_cache
+from pyraft_lite.objects.codec.libraries import is_standard
+from pyraft_lite.objects.codec.records import attributes_of, fields_of, generic_of, info_of, is_cache
 from pyraft_lite.objects.codec.standard import LEAVES, MAPPINGS, SEQUENCES, unfrozen
+from pyraft_lite.objects.codec.state.foreign import PublicValue, StoredForms, is_foreign, public_value_of
+from pyraft_lite.objects.codec.state.reduction import NEW_OBJECT, reduce_data, reducer_for
 
 Met = dict[Any, set[str]]
 """The classes and functions that a walk has met, each with the undeclared attributes of its instances."""
@@ -24,6 +29,10 @@ Met = dict[Any, set[str]]
 _IMMUTABLE = (int, float, str, bytes, tuple, frozenset, range, timezone)
 _STORE_ATTRIBUTES = [each.__reduce__ for each in (object, set, frozenset, deque, OrderedDict)]
 _MAX_ATTRIBUTES = 256
+_STORED_FORM = 500  # The cost of a foreign object.
+
+_NEW_RULE = "(0.14)"
+"""Counts as an attribute of a class that previous releases digest differently. Their nodes then skip the field."""
 
 _LEAVES: dict[type, Callable[[Any], Sequence[Any]]] = {
     **{kind: write for kind, (write, _) in LEAVES.items()},
@@ -60,8 +69,8 @@ def canonical(kind: type) -> type:
     return found
 
 
-def rule_for(kind: Any, met: Met) -> Rule:
-    """Returns the rule for a canonical class. The rule adds the classes and attributes that it meets to ``met``."""
+def rule_for(kind: Any, met: Met) -> Rule | None:
+    """Returns the rule for a canonical class, if it is a standard type or a record. Adds the class to ``met``."""
     name = kind.__qualname__
     if kind in _LEAVES:
         return Rule(name, 25, kind is bytearray, _LEAVES[kind])
@@ -71,22 +80,40 @@ def rule_for(kind: Any, met: Met) -> Rule:
         return Rule("definition", 15, False, partial(_definition_parts, met))
     if kind is partial:
         return Rule(name, 5, True, _getter(["func", "args", "keywords"]))
-    attributes = met.setdefault(kind, set())
+    met.setdefault(kind, set())
     if issubclass(kind, Enum):  # Combined flags have no name, and Python renames members of HTTPStatus.
         return Rule(name, 5, False, _getter(["_value_" if issubclass(kind, Flag | int) else "_name_"]))
-    container = next((each for each in kind.__mro__ if each in (*SEQUENCES, *MAPPINGS)), None)
-    is_mutable = not (issubclass(kind, _IMMUTABLE) or _is_frozen(kind))
+    is_mutable = _is_mutable(kind)
     info = info_of(kind)
+    if info.is_model and info.has_shadowed_fields:  # Reading a deprecated field would issue a warning.
+        return Rule(name, 8, is_mutable, partial(_raw_attributes, [*compared_fields(kind), *info.extra_slots]))
     if info.is_model:
         return Rule(name, 8, is_mutable, _getter([*compared_fields(kind), *info.extra_slots]))
     methods = kind.__getstate__, kind.__reduce__
     libraries = (None, "dataclasses", *info.state_modules)
     if fields_of(kind) and all(getattr(each, "__module__", None) in libraries for each in methods):
-        return Rule(name, 8, is_mutable, _getter(compared_fields(kind)), container)
+        return Rule(name, 8, is_mutable, _getter(compared_fields(kind)), _container_of(kind))
+    return None
+
+
+def rule_for_other(kind: Any, root: type, attributes: set[str], forms: StoredForms) -> Rule:
+    """Returns the rule for any other class in a state of the class ``root``.
+
+    Args:
+        attributes: Receives the attributes that the rule meets.
+        forms: Receives what a snapshot stores besides the rule's parts.
+    """
+    name, container, is_mutable = kind.__qualname__, _container_of(kind), _is_mutable(kind)
+    if is_foreign(kind, root):
+        attributes.add(_NEW_RULE)
+        public = public_value_of(kind)
+        if public.is_complete:
+            return Rule(name, 60, is_mutable, public.parts, public.container)
+        return Rule(name, _STORED_FORM, is_mutable, partial(_foreign_parts, forms, public), public.container)
     if container is None:
-        return Rule(name, 60, is_mutable, partial(_reduced_parts, attributes))
+        return Rule(name, 60, is_mutable, partial(_reduced_parts, attributes, forms))
     if container in (Counter, defaultdict) or kind.__reduce__ not in _STORE_ATTRIBUTES:
-        return Rule(name, 5, is_mutable, None, container)
+        return Rule(name, 5, is_mutable, partial(_add_attributes, forms), container)
     return Rule(name, 20, is_mutable, lambda value: [_state_of(value, value.__getstate__(), attributes)], container)
 
 
@@ -107,6 +134,14 @@ def version_of(definition: Any) -> int:
         members: Any = definition.__members__.items()
         names += [(name, each.name, isinstance(each.value, int) and each.value) for name, each in members]
     return crc64.xz(ascii(names).encode())
+
+
+def _container_of(kind: type) -> type | None:
+    return next((each for each in kind.__mro__ if each in (*SEQUENCES, *MAPPINGS)), None)
+
+
+def _is_mutable(kind: type) -> bool:
+    return not (issubclass(kind, _IMMUTABLE) or _is_frozen(kind))
 
 
 def _is_frozen(kind: Any) -> bool:
@@ -132,13 +167,47 @@ def _definition_parts(met: Met, value: Any) -> list[str]:
     return [definition.__qualname__]
 
 
-def _reduced_parts(attributes: set[str], value: Any) -> list[Any]:
+def _raw_attributes(names: Sequence[str], value: object) -> list[Any]:
+    attributes = attributes_of(value)
+    return [attributes.get(name, getattr(type(value), name, UNSET)) for name in names]
+
+
+def _foreign_parts(forms: StoredForms, public: PublicValue, value: object) -> Sequence[Any]:
+    forms.add(value)
+    return public.parts(value)
+
+
+def _add_attributes(forms: StoredForms, container: object) -> tuple[()]:
+    if attributes := attributes_of(container):
+        forms.add(attributes)
+    return ()
+
+
+def _reduced_parts(attributes: set[str], forms: StoredForms, value: Any) -> list[Any]:
     """Returns the parts that a snapshot stores of an object without declared fields."""
-    build, args, state = [*value.__reduce_ex__(4), None][:3]
-    if build is copyreg.__newobj__:  # type: ignore[attr-defined]
-        build, args = args[0], args[1:]
-    if build is not type(value):
-        raise TypeError(f"an object of the class {type(value).__qualname__} cannot be stored")
+    kind = type(value)
+    if kind not in copyreg.dispatch_table:
+        with suppress(TypeError):
+            return _data_parts(attributes, forms, value)
+    attributes.add(_NEW_RULE)
+    if is_standard(kind):  # Its parts may have caches, and depend on the version of Python.
+        forms.add(value)
+        return []
+    if issubclass(kind, PurePath):
+        return [str(value)]
+    parts = reducer_for(kind)(value)
+    if isinstance(parts, str):
+        return [parts]
+    _, args, state, items, pairs = (*parts, None, None, None)[:5]
+    return [*args, _state_of(value, state, attributes), [*(items or ())], [*(pairs or ())]]
+
+
+def _data_parts(attributes: set[str], forms: StoredForms, value: Any) -> list[Any]:
+    build, args, state, items, pairs = (*reduce_data(value), None, None, None)[:5]
+    if build is NEW_OBJECT:
+        args = args[1:]
+    if items or pairs:
+        forms.add(value)
     if isinstance(value, AttributeError):  # Its state has more entries since Python 3.12.
         state = vars(value)
     return [*args, _state_of(value, state, attributes)]

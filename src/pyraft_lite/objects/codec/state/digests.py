@@ -20,10 +20,22 @@ from pyraft_lite.objects.codec.classes import Names, lineage_of
 from pyraft_lite.objects.codec.records import attributes_of, fields_of, is_cache
 from pyraft_lite.objects.codec.standard import MAPPINGS, SCALARS, SEQUENCES
 from pyraft_lite.objects.codec.state.codec import StateCodec
-from pyraft_lite.objects.codec.state.digest_parts import Met, Rule, canonical, compared_fields, rule_for, version_of
+from pyraft_lite.objects.codec.state.digest_parts import (
+    Met,
+    Rule,
+    canonical,
+    compared_fields,
+    rule_for,
+    rule_for_other,
+    version_of,
+)
 from pyraft_lite.objects.codec.state.encoder import _pack_any
+from pyraft_lite.objects.codec.state.foreign import StoredForms
 
 _ROOT = "(root)"
+
+_FORMS = "(stored forms):objects of a library"
+"""The entry of a last part's ``versions`` that has the checksum of its ``StoredForms``, and whether it is complete."""
 
 BUDGET = 50_000
 """The cost of one slice."""
@@ -97,6 +109,7 @@ class Round:
         parts = {}
         for name, steps in [*self.unfinished.items()]:
             walk = self._walks[name]
+            walk.forms.start_slice()
             try:
                 is_last = False
                 while walk.cost < self._allowed and not is_last:
@@ -137,11 +150,24 @@ def compare(own: Slice, theirs: Slice, kind: type) -> tuple[list[str], dict[str,
             skipped[name] = ours.error or other.error
         elif (ours.digest, ours.is_last) != (other.digest, other.is_last):
             owner = _owner_of(kind, name)
-            if changed := next((each for each in other.versions if _has_changed(each, ours, other, owner, kind)), None):
+            classes = (each for each in other.versions if each != _FORMS)
+            if changed := next((each for each in classes if _has_changed(each, ours, other, owner, kind)), None):
                 skipped[name] = f"the nodes have different versions of {changed.partition(':')[2]}"
             else:
                 different.append(name)
+        elif reason := _compare_forms(ours, other):
+            skipped[name] = reason
     return different, skipped
+
+
+def _compare_forms(own: Part, theirs: Part) -> str:
+    """Returns why parts with equal digests may still differ, or "". See ``foreign.py``."""
+    ours, other = own.versions.get(_FORMS), theirs.versions.get(_FORMS)
+    if ours != other:
+        return "objects of a library in it differ, but perhaps only in their caches"
+    if ours is not None and not ours[1]:
+        return "objects of a library in it are too large to compare, or cannot be stored"
+    return ""
 
 
 def _has_changed(name: str, own: Part, theirs: Part, owner: type, root: type) -> bool:
@@ -194,6 +220,7 @@ class _Walk:
         self.cost = 0
         self.held: Part | None = None  # Reported within a large set, where each node is at different elements.
         self._root, self._owner = root, owner
+        self.forms = StoredForms(root)
         self._digest = 0
         self._met: Met = {}
         self._rules: dict[type, Rule] = dict.fromkeys(SCALARS, _SCALAR)
@@ -208,6 +235,8 @@ class _Walk:
             _name_of(each, self._owner, type(self._root)): (version_of(each), crc64.xz(_pack_any(sorted(attributes))))
             for each, attributes in self._met.items()
         }
+        if is_last and self.forms.checksum is not None:
+            versions[_FORMS] = self.forms.checksum, int(self.forms.is_complete)
         return Part(self._digest, dict(sorted(versions.items())), is_last)
 
     def run(self, name: str) -> _Steps:
@@ -304,7 +333,8 @@ class _Walk:
             if (base := canonical(kind)) is not kind:
                 return self._rule(base)
             origin = _name_of(kind, self._owner, type(self._root))
-            self._rules[kind] = rule_for(kind, self._met)._replace(origin=origin)
+            rule = rule_for(kind, self._met) or rule_for_other(kind, type(self._root), self._met[kind], self.forms)
+            self._rules[kind] = rule._replace(origin=origin)
         return self._rules[kind]
 
     def _spend(self, cost: int) -> None:

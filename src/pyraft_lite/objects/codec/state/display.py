@@ -5,6 +5,7 @@ It never calls a ``__repr__`` or a serializer of the application, which could re
 
 import json
 import re
+from array import array
 from base64 import b64encode
 from collections.abc import Callable, Iterable, Iterator
 from datetime import date, datetime, time, timedelta, timezone
@@ -12,7 +13,7 @@ from enum import Enum
 from fractions import Fraction
 from functools import lru_cache, partial
 from math import isfinite
-from types import BuiltinFunctionType, FunctionType, NoneType
+from types import BuiltinFunctionType, FunctionType, ModuleType, NoneType
 from typing import Any
 from uuid import UUID
 
@@ -20,9 +21,11 @@ import msgspec
 
 from pyraft_lite.objects.codec.adapters.model import is_secret, is_url
 from pyraft_lite.objects.codec.adapters.named_tuple import NamedTupleInfo
+from pyraft_lite.objects.codec.libraries import package_of
 from pyraft_lite.objects.codec.records import info_of
-from pyraft_lite.objects.codec.standard import SEQUENCES, TEXTS, unfrozen
-from pyraft_lite.objects.codec.state.encoder import in_order
+from pyraft_lite.objects.codec.standard import LEAVES, SEQUENCES, TEXTS, unfrozen
+from pyraft_lite.objects.codec.state.ordering import in_order
+from pyraft_lite.objects.codec.state.reduction import is_data, reducer_for
 
 FLAT_DEPTH, MAX_DEPTH = 80, 100
 """A value at the first depth becomes a list of pieces, which end at the second. jq 1.6 parses 128 levels."""
@@ -46,6 +49,7 @@ class JsonWriter:
     def __init__(self, levels: int = 0) -> None:
         self._levels = levels
         self._paths: dict[int, Any] = {}  # Where each object was written, by id: the path of its parent, and a key.
+        self._written: list[object] = []  # Keeps the ids of temporary objects from being used again.
         self._pieces: list[Any] = []
         self._pieces_path: Any = ()
 
@@ -62,6 +66,7 @@ class JsonWriter:
             return [_reference((self._pieces_path, len(self._pieces) - 1))]
         if type(value) not in (tuple, frozenset, _Contents):  # These have no identity, and may be temporary.
             self._paths[id(value)] = path
+            self._written.append(value)
         return self._items(*_children(value), path, depth)
 
     def _flatten(self, value: Any, path: Any) -> Iterator[str]:
@@ -96,7 +101,7 @@ def _children(value: Any) -> tuple[bool, Iterable[tuple[Any, Any]]]:
     if type(value) is _Contents:
         return _contents(value.container)
     info = info_of(type(value))
-    attributes = {"$class": type(value).__qualname__, **info.visible_attributes(value)}
+    attributes = {"$class": type(value).__qualname__, **_attributes_of(value)}
     if isinstance(value, _SPECIAL) and not isinstance(info, NamedTupleInfo):
         if names := next((names.split() for kind, names in _HIDDEN.items() if isinstance(value, kind)), None):
             attributes |= {name: getattr(value, name) for name in names}
@@ -104,7 +109,28 @@ def _children(value: Any) -> tuple[bool, Iterable[tuple[Any, Any]]]:
             return _contents(value)
         else:
             attributes["$items"] = _Contents(value)
-    return False, zip(map(_name, attributes), attributes.values(), strict=True)
+    return False, zip(map(_name, map(str, attributes)), attributes.values(), strict=True)
+
+
+def _attributes_of(value: Any) -> dict[str, Any]:
+    """An object that a function restores may belong to the process, as a logger does. Only its stored parts show."""
+    kind = type(value)
+    info = info_of(kind)
+    if info.is_record or kind in (dict, list, tuple, set, frozenset) or kind in LEAVES or is_data(value):
+        return info.visible_attributes(value)
+    if isinstance(value, _SPECIAL):
+        return {name: each for name, each in info.visible_attributes(value).items() if not callable(each)}
+    if kind is array or (package_of(kind) == "numpy" and hasattr(kind, "tolist")):
+        return {"$items": value.tolist()}
+    try:
+        parts = reducer_for(kind)(value)
+    except Exception:  # It is not stored: a ``__setstate__`` has created it.
+        return {}
+    if isinstance(parts, str):
+        return {"$name": parts}
+    _, args, state, items, pairs = (*parts, None, None, None)[:5]
+    found = {"$args": args or None, "$state": state, "$items": [*(items or pairs or ())] or None}
+    return {name: each for name, each in found.items() if each is not None}
 
 
 def _contents(value: Any) -> tuple[bool, Iterable[tuple[Any, Any]]]:
@@ -169,6 +195,7 @@ _name = lru_cache(1024)(_string)
 
 _SCALARS: dict[type, Callable[[Any], str]] = {
     NoneType: lambda _: "null",
+    ModuleType: lambda module: _string(module.__name__),  # Its attributes lead to the whole process.
     bool: lambda value: "true" if value else "false",
     int: _integer,
     float: lambda value: float.__repr__(value) if isfinite(value) else f'"{json.dumps(value)}"',

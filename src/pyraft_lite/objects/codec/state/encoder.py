@@ -9,6 +9,9 @@ begin. So have classes, constants and the names of attributes, which are defined
 Objects may refer to each other in long chains, which recursion could not follow. So the contents of an object on a low
 level follow after the value, in the order in which these objects begin.
 
+An object that is more than its attributes is stored as ``pickle`` would store it: see ``reduction``. An ``appendix``
+may follow the chunks.
+
 From cluster version 4, a last part has the marks: for each record class, the fields that have their defaults in all its
 objects. A version of the class that lacks such a field can ignore it.
 """
@@ -16,44 +19,53 @@ objects. A version of the class that lacks such a field can ignore it.
 import copyreg
 import re
 from collections import defaultdict, deque
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Sized
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from enum import Enum
 from functools import partial
-from heapq import merge
 from itertools import chain, islice
 from math import copysign
+from operator import getitem
 from sys import getrefcount
-from types import BuiltinFunctionType, FunctionType
-from typing import Any
+from types import FunctionType
+from typing import Any, NamedTuple
+from weakref import getweakrefcount
 from zoneinfo import ZoneInfo
 
 import msgspec
 
 from pyraft_lite.objects.codec.adapters.base import ClassInfo
+from pyraft_lite.objects.codec.adapters.time_zones import PublicName
 from pyraft_lite.objects.codec.classes import Names
 from pyraft_lite.objects.codec.records import (
     attributes_of,
     fields_of,
     fixed_defaults,
-    has_only_attributes,
+    generic_of,
     info_of,
     qualify,
     stored_fields,
 )
-from pyraft_lite.objects.codec.standard import LEAVES, SCALARS, STANDARD
+from pyraft_lite.objects.codec.standard import LEAVES, SCALARS
+from pyraft_lite.objects.codec.state.appendix import Appendix, encode_appendix
+from pyraft_lite.objects.codec.state.defaults import is_mutable, is_same
+from pyraft_lite.objects.codec.state.ordering import CHUNK, chunks_of, in_order
+from pyraft_lite.objects.codec.state.reduction import (
+    NEW_OBJECT,
+    Reducer,
+    has_known_hooks,
+    is_stored_by_attributes,
+    reducer_for,
+)
 
 # The tags. Higher numbers are definitions. All numbers are part of the format.
 REFERENCE, LIST, TUPLE, SET, FROZENSET, PAIRS, INTEGER, TEXT = range(8)
 NAME, MEMBER, ZONE, FACTORY, SHAPE, NEW, CALL, CHUNKS, DICT, EMPTY, WITH_CONTENTS = range(8, 19)
 FIRST_DEFINITION = 32
 
-_OPAQUE = re.Pattern, memoryview, msgspec.Raw, msgspec.msgpack.Ext, msgspec.UnsetType  # They do not reduce to parts.
+OPAQUE = re.Pattern, memoryview, msgspec.Raw, msgspec.msgpack.Ext, msgspec.UnsetType  # They do not reduce to parts.
 _PLAIN = frozenset(SCALARS)
 are_scalars = _PLAIN.issuperset
-
-_CHUNK = 1000
-"""Items of a container that are encoded together. Other threads run in between, and little memory is needed."""
 
 _LEVELS = 50
 """Levels from which on the contents of objects are encoded later."""
@@ -61,6 +73,8 @@ _LEVELS = 50
 _MAX_LEVELS, _MAX_OBJECTS = 150, 110
 """Levels of objects that must be whole from the beginning, such as tuples. Decoding them needs no deeper recursion.
 The second limit omits the levels within a reduced object, and admits all that a call can carry."""
+
+_SINGLETONS = {type(each): each for each in (None, ..., NotImplemented)}
 
 _pack = msgspec.msgpack.Encoder().encode
 _CANNOT_PACK = (OverflowError, UnicodeEncodeError)
@@ -75,11 +89,21 @@ class Encoder:
         marks: Whether ``encode_root`` appends the marks.
         valued: Receives the opposite of the marks, the fields that hold more than their defaults: ``tags`` for a field
             of the root, otherwise ``Row.points``.
+        samples: Receives an instance of each class whose own code takes part in decoding, which may therefore fail.
     """
 
     def __init__(
-        self, names: Names, check: Callable[[], object] = bool, *, marks: bool = False, valued: set[str] | None = None
+        self,
+        names: Names,
+        check: Callable[[], object] = bool,
+        *,
+        marks: bool = False,
+        valued: set[str] | None = None,
+        samples: dict[type, object] | None = None,
     ) -> None:
+        self._samples = {} if samples is None else samples
+        self._undeclared: deque[tuple[int, dict[str, Any]]] = deque()  # For the appendix.
+        self._aliases: dict[type, _Call | None] = {}  # How to get each class that has no name.
         self._valued = set() if valued is None else valued
         self._has_marks = marks
         self._fields_of = fields_of if marks else stored_fields
@@ -108,9 +132,11 @@ class Encoder:
             set: lambda value: self._reference(value) or self._items(SET, in_order(value)),
             frozenset: lambda value: self._items(FROZENSET, in_order(value)),
             dict: self._dict,
-            ZoneInfo: lambda value: self._define(("zone", value.key), ZONE, value.key),
+            ZoneInfo: self._zone,
+            PublicName: lambda value: self._define(value, NAME, *value),
+            _Call: self._call,
             FunctionType: self._function,
-            **dict.fromkeys(_OPAQUE, lambda value: self._reference(value) or self._opaque(value)),
+            **dict.fromkeys(OPAQUE, lambda value: self._reference(value) or self._opaque(value)),
         }
 
     def encode(self, value: Any) -> tuple[bytes, ...]:
@@ -122,25 +148,55 @@ class Encoder:
         with closing(self):
             return self._finish(self._encode(value))
 
-    def encode_root(self, value: object, attributes: Mapping[str, Any]) -> tuple[bytes, ...]:
-        """Returns an encoded object that has only these attributes. The decoder must know its class."""
+    def encode_root(
+        self, value: object, attributes: Mapping[str, Any], *, lists_fields: bool = False
+    ) -> tuple[bytes, ...]:
+        """Returns an encoded object that has only these attributes. The decoder must know its class.
+
+        Args:
+            lists_fields: Whether the appendix lists the fields of models, for a different version of the program.
+        """
         self._numbers[id(value)], self._count = 0, 1
         names, kind = tuple(attributes), type(value)
         with closing(self):
             self._unmark(kind, attributes)
             root = self._define((kind, names), SHAPE, None, tuple(self._fields_of(kind)), names, *attributes.values())
-            parts = self._finish(root)
+            parts = self._finish(root, lists_fields=lists_fields)
             return (*parts, self._encode_marks(kind, names)) if self._has_marks else parts
 
     def close(self) -> None:
         """Frees the memory at once. The encoder refers to itself, so this would else need a garbage collection."""
         vars(self).clear()
 
-    def _finish(self, encoded: Any) -> tuple[bytes, ...]:
+    def _finish(self, encoded: Any, *, lists_fields: bool = False) -> tuple[bytes, ...]:
+        first = _pack_any(self._with_contents(encoded))
+        appendix = Appendix(attributes=self._chunked(LIST, self._encode_undeclared(), list)[2:])
+        if lists_fields:
+            models = dict.fromkeys(generic_of(kind) for kind in self._marked if info_of(kind).is_model)
+            named = filter(self._names.has_name, models)
+            appendix.fields = [(*self._names.of(kind), [*fields_of(kind)]) for kind in named]
+        return first, *self._chunks, *encode_appendix(appendix)
+
+    def _with_contents(self, encoded: Any) -> Any:
         """Adds the contents that were left for later."""
-        if self._later:
-            encoded = [WITH_CONTENTS, encoded, *self._chunked(LIST, self._encode_later(), list)[2:]]
-        return _pack_any(encoded), *self._chunks
+        if not self._later:
+            return encoded
+        return [WITH_CONTENTS, encoded, *self._chunked(LIST, self._encode_later(), list)[2:]]
+
+    def _encode_undeclared(self) -> Iterator[Any]:
+        """Omits attributes that cannot be stored, such as a lock, which ``__post_init__`` creates again."""
+        while self._undeclared:
+            number, attributes = self._undeclared.popleft()
+            stored = tuple(pair for pair in attributes.items() if self._can_store(pair[1]))
+            yield self._with_contents(self._encode((number, stored)))
+
+    def _can_store(self, value: object) -> bool:
+        try:
+            if type(value) not in _PLAIN:
+                _Probe(self._names, self._numbers).encode(value)
+        except (TypeError, RecursionError):
+            return False
+        return True
 
     def _encode_later(self) -> Iterator[Any]:
         while self._later:
@@ -172,23 +228,36 @@ class Encoder:
 
     def _rule_for(self, kind: type, value: Any) -> Callable[[Any], Any]:
         if issubclass(kind, type):
-            return self._named
+            return self._class
         if issubclass(kind, Enum):
             return self._member
         if kind is object:
             raise TypeError("a plain object() is not the same object after a restart: use None or a member of an Enum")
-        if not has_only_attributes(value):
-            return self._reduced
-        self._names.add_factories(kind)
+        if not self._is_stored_by_attributes(value):
+            if not has_known_hooks(kind):
+                self._samples[kind] = value
+            return partial(self._reduced, self._reducer_for(kind))
+        self._add_factories(kind)
         info = info_of(kind)
+        if not (is_mutable(kind) or info.is_frozen):  # In a cycle, its ``__hash__`` runs before it is complete.
+            self._samples[kind] = value
         if not info.is_fillable:
             return partial(self._unfillable, info)
         caches_hash = info.hash_cache in info.attributes(value)
         has_extras = hasattr(kind, "__slots__") or hasattr(kind, "__class_getitem__") or caches_hash
         read: Callable[[Any], Any] = info.attributes if has_extras else vars  # The second is faster.
-        if _is_mutable(kind):  # Else a set or dictionary needs the contents at once.
+        if is_mutable(kind):  # Else a set or dictionary needs the contents at once.
             self._contents[kind] = lambda value: self._shaped(kind, read(value))
         return lambda value: self._reference(value) or self._shaped(kind, read(value))
+
+    def _is_stored_by_attributes(self, value: object) -> bool:
+        return is_stored_by_attributes(value)
+
+    def _add_factories(self, kind: type) -> None:
+        self._names.add_factories(kind)
+
+    def _reducer_for(self, kind: type) -> Reducer:
+        return reducer_for(kind)
 
     def _reference(self, value: object) -> list[int] | None:
         """Returns a reference to an object that has a number; else gives it one."""
@@ -219,7 +288,7 @@ class Encoder:
     # -- containers ---------------------------------------------------------------------------------------------------
 
     def _items(self, tag: int, values: Sequence[Any]) -> Any:
-        if len(values) <= _CHUNK:
+        if len(values) <= CHUNK:
             return [tag, *values] if are_scalars(map(type, values)) else [tag, *map(self._encode, values)]
         return self._chunked(tag, self._encode_items(values) if tag == LIST else map(self._encode, values), list)
 
@@ -227,10 +296,11 @@ class Encoder:
         """Encodes the values of a list or dictionary. To remember them all would take 100 MB for a million.
 
         ``map`` counts in C, where an unshared value has two references: the container's, and its own. A debugger can
-        only add more, and then the value is remembered.
+        only add more, and then the value is remembered. A ``__getstate__`` may also follow a weak reference to it.
         """
         for references, value in _with_counts(values):
-            self._unshared = value if references == 2 and _CAN_TRUST_COUNTS else None
+            is_unshared = references == 2 and _CAN_TRUST_COUNTS and not getweakrefcount(value)
+            self._unshared = value if is_unshared else None
             yield self._encode(value)
 
     def _dict(self, value: dict[Any, Any]) -> Any:
@@ -239,19 +309,19 @@ class Encoder:
         if not _can_be_keys(value):
             return self._pairs(value)
         if _has_only_scalars(value.values()):
-            return value if len(value) <= _CHUNK else self._chunked(DICT, iter(value.items()), dict)
+            return value if len(value) <= CHUNK else self._chunked(DICT, iter(value.items()), dict)
         items = zip(value, self._encode_items(value.values()), strict=True)
-        return dict(items) if len(value) <= _CHUNK else self._chunked(DICT, items, dict)
+        return dict(items) if len(value) <= CHUNK else self._chunked(DICT, items, dict)
 
     def _pairs(self, value: dict[Any, Any]) -> Any:
         each = chain.from_iterable(value.items())
         return (
-            self._items(PAIRS, [*each]) if len(value) <= _CHUNK else self._chunked(PAIRS, map(self._encode, each), list)
+            self._items(PAIRS, [*each]) if len(value) <= CHUNK else self._chunked(PAIRS, map(self._encode, each), list)
         )
 
     def _chunked(self, tag: int, items: Iterator[Any], kind: Callable[[Iterator[Any]], Any]) -> list[int]:
         numbers = []
-        while chunk := kind(islice(items, _CHUNK)):
+        while chunk := kind(islice(items, CHUNK)):
             self._check()
             packed = _pack_any(chunk)
             self._chunks.append(packed)
@@ -282,10 +352,49 @@ class Encoder:
         """Encodes a record that is constructed from its attributes, so they cannot refer to it."""
         if reference := self._reference(value):
             return reference
+        if type(value).__dictoffset__:
+            self._note_undeclared(info, value)
         self._unfinished.add(id(value))
         encoded = self._shaped(type(value), info.attributes(value))
         self._unfinished.remove(id(value))
         return encoded
+
+    def _note_undeclared(self, info: ClassInfo, value: object) -> None:
+        """Leaves the other attributes of the latest object for the appendix."""
+        if attributes := info.undeclared_attributes(value):
+            self._undeclared.append((self._count - 1, attributes))
+
+    def _class(self, kind: type) -> list[Any]:
+        if reference := self._defined(kind):
+            return reference
+        if kind not in self._aliases:
+            self._aliases[kind] = self._alias_for(kind)
+        if alias := self._aliases[kind]:
+            return self._call(alias)
+        return self._named(kind)
+
+    def _alias_for(self, kind: type) -> "_Call | None":
+        """Returns the call that yields a class without a name, such as ``Page[Item]``."""
+        if kind in _SINGLETONS:
+            return _Call(type, (_SINGLETONS[kind],))
+        info = info_of(kind)
+        if info.type_arguments and not self._names.has_name(kind) and self._can_store(info.type_arguments):
+            return _Call(getitem, (info.origin, info.type_arguments))
+        if registered := copyreg.dispatch_table.get(type(kind)):
+            parts = registered(kind)
+            return None if isinstance(parts, str) else _Call(*parts[:2])
+        return None
+
+    def _call(self, call: "_Call") -> list[Any]:
+        if reference := self._reference(call):
+            return reference
+        self._temporary.append(call)
+        return [CALL, self._encode(call.function), self._encode(call.args), None, None, None]
+
+    def _zone(self, zone: ZoneInfo) -> list[Any]:
+        if zone.key is None:
+            raise TypeError("a ZoneInfo from a file has no name by which it can be found: use ZoneInfo(name)")
+        return self._define(("zone", zone.key), ZONE, zone.key)
 
     def _named(self, value: Any) -> list[Any]:
         """Encodes a class or function by its name."""
@@ -294,41 +403,46 @@ class Encoder:
     def _member(self, value: Enum) -> list[Any]:
         if reference := self._defined(id(value)):
             return reference
-        is_member = value.name in type(value).__members__  # Else it is a combination of flags.
-        return self._define(id(value), MEMBER, type(value), value.name if is_member else value.value)
+        if value.name in type(value).__members__:
+            return self._define(id(value), MEMBER, type(value), value.name)
+        if isinstance(value.value, str):  # From ``_missing_``. The decoder would take it for a name.
+            return self._call(_Call(type(value), (value.value,)))
+        return self._define(id(value), MEMBER, type(value), value.value)  # Such as a combination of flags.
 
-    def _reduced(self, value: Any) -> Any:
-        """Encodes the parts into which ``copy`` would take an object."""
-        if reference := self._reference(value):
-            return reference
+    def _reduced(self, reduce: Reducer, value: Any) -> Any:
+        """Encodes the parts into which a reducer takes an object."""
+        if id(value) in self._numbers:
+            return self._reference(value)
         kind, tag = type(value), CALL
         try:
-            build, args, *rest = value.__reduce_ex__(4)
-        except (TypeError, ValueError):
-            build = None
-        else:
-            if build is copyreg.__newobj__:  # type: ignore[attr-defined]
-                build, tag, args = args[0], NEW, args[1:]
-            elif isinstance(value, BaseException) or not args:
-                tag = NEW
-        if build is not kind or (tag == CALL and STANDARD.get(kind.__name__) is not kind):
+            parts = reduce(value)
+            if not isinstance(parts, str):
+                build, args, state, items, pairs, set_state = (*parts, None, None, None, None)[:6]
+                lists = [items and [*items], pairs and [each for pair in pairs for each in pair]]
+        except Exception as error:
             text = f"an object of the class {kind.__qualname__} cannot be stored"
-            raise TypeError(f"{text}: use a dataclass or another kind of data")
+            raise TypeError(f"{text}: use a dataclass or another kind of data ({error})") from error
+        if isinstance(parts, str):
+            return self._encode(PublicName(*self._names.of_global(value, parts)))
+        if build is NEW_OBJECT:
+            build, tag, args = args[0], NEW, args[1:]
+        self._reference(value)
         if self._marked.get(kind, True):
-            self._unmark(kind, attributes_of(value))
-        state, items, pairs = [*rest, None, None, None][:3]
-        lists = [items and [*items], pairs and [each for pair in pairs for each in pair]]
-        self._temporary.append((args, state, lists))
+            self._unmark(kind, attributes_of(value) if fields_of(kind) else {})
+        self._temporary.append((build, args, state, lists))
         self._unfinished.add(id(value))
         was_whole, self._is_whole = self._is_whole, True  # The object may copy its arguments.
         self._inner_levels += (inner := 1 + (type(state) is dict and "__dict__" in state))
-        encoded = [tag, self._named(kind), self._encode(args)]
+        encoded = [tag, self._class(kind) if build is kind else self._encode(build), self._encode(args)]
         self._unfinished.remove(id(value))
         encoded.append(self._encode(state))
         self._is_whole, self._inner_levels = was_whole, self._inner_levels - inner
-        if items is None and pairs is None:
-            return [*encoded, None, None]
-        return [*encoded, *(each if each is None else self._rules[list](each) for each in lists)]
+        for each in lists:
+            encoded.append(None if each is None else self._rules[list](each))  # noqa: PERF401
+        if set_state is not None:
+            self._temporary.append(set_state)
+            encoded.append(self._encode(set_state))
+        return encoded
 
     def _opaque(self, value: Any) -> list[Any]:
         build = re.compile if type(value) is re.Pattern else type(value)
@@ -349,7 +463,7 @@ class Encoder:
 
     def _compare(self, kind: type, name: str, value: object, default: object) -> None:
         try:
-            is_default = _is_same(value, default, self._mutable[kind, name])
+            is_default = is_same(value, default, self._mutable[kind, name])
         except Exception:  # The default has a cycle, or the user's ``__len__`` or ``__getstate__`` has failed.
             is_default = False
         if not is_default:
@@ -373,66 +487,24 @@ class Encoder:
         return self._numbers.get(id(value), 0) < 0
 
 
-def _is_mutable(kind: Any) -> bool:
-    return kind.__hash__ in (None, object.__hash__)
+class _Call(NamedTuple):
+    """Is decoded as the result of a call."""
+
+    function: Any
+    args: tuple[Any, ...]
 
 
-def _is_same(value: Any, default: Any, mutable: list[object]) -> bool:
-    """Compares types and values at any depth, without the user's ``__eq__``. Adds the mutable parts to a list."""
-    kind = type(value)
-    if kind is not type(default):
-        return False
-    if kind in _PLAIN:
-        return repr(value) == repr(default) if kind is float else bool(value == default)  # For -0.0 and NaN.
-    if kind in (list, dict, set) and not (value or default):
-        mutable.append(value)
-        return True
-    if isinstance(value, _CONSTANTS):
-        return getattr(value, "__code__", value) is getattr(default, "__code__", default)
-    if isinstance(value, Sized) and len(value) != len(default):
-        return False
-    if _is_mutable(kind):
-        if value is default and value:  # A command may have changed the default itself.
-            return False
-        mutable.append(value)
-    return all(_is_same(*pair, mutable) for pair in zip(_parts_of(value), _parts_of(default), strict=True))
+class _Probe(Encoder):
+    """Tests whether a value can be stored, apart from the objects that a different encoder has already numbered."""
 
+    def __init__(self, names: Names, numbered: Collection[int]) -> None:
+        super().__init__(names)
+        self._numbered = numbered
 
-def _parts_of(value: Any) -> Any:
-    kind = type(value)
-    if kind in (list, tuple, dict):
-        return value.items() if kind is dict else value
-    if kind in (set, frozenset):
-        return in_order(value)
-    if info_of(kind).is_model or has_only_attributes(value):
-        return attributes_of(value).items()
-    return [tuple(each) if isinstance(each, Iterator) else each for each in value.__reduce_ex__(4)]
+    def _encode(self, value: Any) -> Any:
+        return None if id(value) in self._numbered else super()._encode(value)
 
-
-def find_path(names: Names, value: Any, attributes: Mapping[str, Any]) -> str:
-    """Returns where in an object the value is that cannot be stored."""
-    path, children = type(value).__name__, [(f".{name}", each) for name, each in attributes.items()]
-    seen = set()
-    while children and len(path) < _LONGEST_PATH:
-        step, child = children.pop(0)
-        if id(child) in seen:
-            continue
-        seen.add(id(child))
-        try:
-            Encoder(names).encode(child)
-        except (TypeError, RecursionError):
-            path += step
-            children = _children(child)
-    return path
-
-
-def _children(value: Any) -> list[tuple[str, Any]]:
-    """Returns the values in a value, with the expressions that lead to them."""
-    if isinstance(value, dict):
-        return [(f"[{key!r:.100}]", each) for key, each in value.items()]
-    if isinstance(value, list | tuple | set | frozenset):
-        return [(f"[{number}]", each) for number, each in enumerate(value)]
-    return [(f".{name}", each) for name, each in attributes_of(value).items()] if has_only_attributes(value) else []
+    def _note_undeclared(self, info: ClassInfo, value: object) -> None: ...
 
 
 def _pack_any(value: Any) -> bytes:
@@ -444,23 +516,16 @@ def _pack_any(value: Any) -> bytes:
 
 
 def _has_only_scalars(values: Collection[Any]) -> bool:
-    if len(values) > _CHUNK:
-        return all(map(_has_only_scalars, _chunks_of(values)))
+    if len(values) > CHUNK:
+        return all(map(_has_only_scalars, chunks_of(values)))
     return are_scalars(map(type, values))
 
 
 def _can_be_keys(values: Collection[Any]) -> bool:
     """Returns whether a dictionary with these keys stands for itself."""
-    if len(values) > _CHUNK:
-        return all(map(_can_be_keys, _chunks_of(values)))
+    if len(values) > CHUNK:
+        return all(map(_can_be_keys, chunks_of(values)))
     return are_scalars(map(type, values)) and can_pack([*values])
-
-
-def _chunks_of(values: Iterable[Any]) -> Iterator[list[Any]]:
-    """Other threads can run between two chunks, but not while C code handles a million values."""
-    rest = iter(values)
-    while chunk := [*islice(rest, _CHUNK)]:
-        yield chunk
 
 
 def can_pack(value: Any) -> bool:
@@ -484,36 +549,6 @@ def _escape(value: Any) -> Any:
     return value
 
 
-def in_order(values: set[Any] | frozenset[Any]) -> list[Any]:
-    """Returns the elements of a set in an order that is the same on all nodes."""
-    if len(values) <= _CHUNK and {*map(type, values)} == {str}:  # Common, and merging would take most of the time.
-        return sorted(values)
-    kinds = {kind for chunk in _chunks_of(values) for kind in {*map(type, chunk)}}
-    key = None if len(kinds) == 1 and are_scalars(kinds) else _text_of
-    return [*merge(*(sorted(chunk, key=key) for chunk in _chunks_of(values)), key=key)]
-
-
-def _text_of(value: Any, levels: int = 3) -> str:
-    """Returns a text by which elements are sorted. It does not go deep, since they may refer to each other."""
-    kind: Any = type(value)
-    parts: Iterable[Any]
-    if isinstance(value, tuple | frozenset):
-        parts = value
-    elif _sorts_by_attributes(value):
-        parts = attributes_of(value).values()
-    else:
-        return kind.__name__ if isinstance(value, _CONTAINERS) else repr(value)
-    texts = [_text_of(each, levels - 1) for each in parts] if levels else []
-    return f"{kind.__name__}{sorted(texts) if isinstance(value, frozenset) else texts}"
-
-
-def _sorts_by_attributes(value: object) -> bool:
-    """The choice is part of the format, including that for elements that are classes themselves."""
-    if isinstance(value, type):
-        return info_of(value).lists_fields and info_of(value).is_fillable
-    return info_of(type(value)).lists_fields or type(value).__repr__ is object.__repr__
-
-
 def _with_counts(values: Iterable[Any]) -> Iterator[tuple[int, Any]]:
     return zip(map(getrefcount, values), values, strict=True)
 
@@ -521,9 +556,3 @@ def _with_counts(values: Iterable[Any]) -> Iterator[tuple[int, Any]]:
 _PROBES: list[Iterable[object]] = [[[], *[[]] * 2], dict(enumerate([[], *[[]] * 2])).values()]  # Unshared, then shared.
 _CAN_TRUST_COUNTS = all([count == 2 for count, _ in _with_counts(each)] == [True, False, False] for each in _PROBES)
 """Whether this interpreter counts references as ``_encode_items`` expects. Otherwise every object is remembered."""
-
-_LONGEST_PATH = 200
-
-_CONTAINERS = (list, dict, set, deque)
-
-_CONSTANTS = (type, Enum, ZoneInfo, FunctionType, BuiltinFunctionType)

@@ -1,0 +1,208 @@
+"""Loads values of a running program on trial, so that their author learns of a failure long before a restart.
+
+A trial works on copies, and runs only the hooks of ``pickle``. It never constructs the replicated class, runs no
+``__post_init__``, and gives up before it copies an object that has a finalizer.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
+from itertools import chain, islice
+from types import FunctionType
+from typing import Any, NamedTuple
+
+from pyraft_lite.core.errors import StorageError
+from pyraft_lite.objects.codec.adapters.struct import build_without_hook
+from pyraft_lite.objects.codec.classes import Names
+from pyraft_lite.objects.codec.records import info_of, post_init_of
+from pyraft_lite.objects.codec.standard import MAPPINGS, SCALARS, SEQUENCES
+from pyraft_lite.objects.codec.state.bounded import BoundedEncoder, Budget, InconclusiveError
+from pyraft_lite.objects.codec.state.decoder import Decoder
+from pyraft_lite.objects.codec.state.field_changes import Writer
+from pyraft_lite.objects.codec.state.paths import LONGEST_PATH, is_transparent, subscript
+from pyraft_lite.objects.codec.state.rebuilding import builtin_base_of
+
+TRIALS_PER_CLASS = 3
+"""Instances of one class that a search loads in each field."""
+
+
+class Problem(NamedTuple):
+    """A value that would not survive a restart."""
+
+    field: str
+    path: str
+    kind: type
+    reason: str
+
+
+def load_copy(names: Names, parts: Sequence[bytes], samples: Mapping[type, object], root: type | None = None) -> Any:
+    """Decodes what this process has encoded.
+
+    Args:
+        samples: The encoder's.
+        root: The replicated class, if the parts have a whole state.
+
+    Raises:
+        TypeError: The parts do not load.
+        InconclusiveError: Only a real restore can tell.
+    """
+    names = names.without_lost()
+    incomplete: set[type] = set()
+    for kind in (*samples, root):  # The parts may not name these classes.
+        _check_finalizer(kind)
+    target = None if root is None else builtin_base_of(root).__new__(root)
+    try:
+        value = _CopyDecoder(names, parts, target, samples, incomplete).decode()
+        names.check_lost()
+    except (InconclusiveError, MemoryError):
+        raise
+    except Exception as error:
+        if incomplete:
+            raise InconclusiveError from error
+        reason = str(error) if isinstance(error, StorageError) else f"{type(error).__name__}: {error}"
+        raise TypeError(f"it would not load after a restart: {reason}") from error
+    return value
+
+
+class _CopyDecoder(Decoder):
+    """Decodes a copy beside the original. ``incomplete`` receives the classes whose copies may lack attributes."""
+
+    def __init__(
+        self,
+        names: Names,
+        parts: Sequence[bytes],
+        target: object,
+        samples: Mapping[type, object],
+        incomplete: set[type],
+    ) -> None:
+        super().__init__(names, parts, target, Writer(is_current=True))
+        self._samples, self._incomplete = samples, incomplete
+        self._interned: set[type] = set()
+
+    def _find(self, module: str | None, name: str) -> Any:
+        found = super()._find(module, name)
+        _check_finalizer(found)
+        return found
+
+    def _factory(self, kind: type | None, name: str, depth: int) -> Any:
+        return self._names.known_factory_at((kind, name, depth))
+
+    def _struct(self, kind: Any, fields: dict[str, Any], *, is_complete: bool) -> Any:
+        if not hasattr(kind, "__post_init__"):
+            return kind(**fields)
+        if kind.__dictoffset__:
+            self._incomplete.add(kind)
+        return build_without_hook(kind, fields)
+
+    def _complete(self, target: Any, state: Any, items: Any, pairs: Any, setter: Any = None) -> None:
+        if self._samples.get(type(target)) is target:  # Its class has returned the original, which must not change.
+            self._interned.add(type(target))
+        if type(target) not in self._interned:
+            super()._complete(target, state, items, pairs, setter)
+
+
+def _check_finalizer(kind: object) -> None:
+    if isinstance(kind, type) and isinstance(getattr(kind, "__del__", None), FunctionType):
+        raise InconclusiveError
+
+
+def find_problems(
+    names: Names, root: object, fields: Mapping[str, Any], units: int, keys: Collection[Any] = ()
+) -> Iterator[Problem]:
+    """Yields values that cannot be written or loaded. In a large state, it looks only at the newest items.
+
+    Args:
+        units: The ``Budget`` for each field.
+        keys: The keys at which dictionaries have probably changed.
+    """
+    for name, value in fields.items():
+        with suppress(InconclusiveError):
+            yield from _Search(names, root, name, Budget(units), keys).visit(value, f"{type(root).__name__}.{name}")
+
+
+class _Search:
+    """Walks through the standard containers and the plain objects of a field, and tries each other value by itself."""
+
+    def __init__(self, names: Names, root: object, field: str, budget: Budget, keys: Collection[Any]) -> None:
+        self._names, self._field, self._budget, self._keys = names, field, budget, keys
+        self._max_items = budget.units // 2  # One long list must not use up the budget.
+        self._seen = {id(root)}
+        self._enclosing = {id(root)}
+        self._is_transparent: dict[type, bool] = {}
+        self._trials: Counter[type] = Counter()
+
+    def visit(self, value: Any, path: str) -> Iterator[Problem]:
+        if type(value) in SCALARS or id(value) in self._seen or len(path) > LONGEST_PATH:
+            return
+        self._seen.add(id(value))
+        kind = type(value)
+        if kind not in self._is_transparent:
+            self._is_transparent[kind] = kind in MAPPINGS or kind in SEQUENCES or is_transparent(value)
+            if self._is_transparent[kind]:
+                yield from self._try(kind, path)
+        if not self._is_transparent[kind]:
+            self._trials[kind] += 1
+            if self._trials[kind] <= TRIALS_PER_CLASS:
+                yield from self._try(value, path)
+            return
+        self._enclosing.add(id(value))
+        for step, child in islice(self._children_of(value), self._max_items):
+            self._budget.spend(1)
+            yield from self.visit(child, path + step)
+        self._enclosing.remove(id(value))
+
+    def _children_of(self, value: Any) -> Iterator[tuple[str, Any]]:
+        kind = type(value)
+        if kind is defaultdict:
+            yield ".default_factory", value.default_factory
+        if kind in MAPPINGS:
+            named = [(key, value[key]) for key in self._keys if key in value]
+            for key, each in chain(named, reversed(value.items())):
+                if type(key) not in SCALARS:
+                    yield ".keys()", key
+                yield subscript(key), each
+        elif kind in (set, frozenset):
+            yield from (("[...]", each) for each in value)
+        elif kind in SEQUENCES:
+            yield from zip(map(subscript, reversed(range(len(value)))), reversed(value), strict=True)
+        else:
+            info = info_of(kind)
+            recreated = info.undeclared_attributes(value) if post_init_of(kind) else {}
+            for name, each in info.visible_attributes(value).items():
+                if name not in recreated:
+                    yield f".{name}", each
+
+    def _try(self, value: Any, path: str) -> Iterator[Problem]:
+        samples: dict[type, object] = {}
+        owners = [kind for kind, is_plain in self._is_transparent.items() if is_plain]
+        encoder = _PartEncoder(self._names, self._budget, samples, self._enclosing, owners)
+        try:
+            load_copy(self._names, encoder.encode(value), samples)
+        except (InconclusiveError, RecursionError):
+            return
+        except TypeError as error:
+            yield Problem(self._field, path, type(value), str(error))
+
+
+class _PartEncoder(BoundedEncoder):
+    """Gives up on a value that refers to an enclosing one, since a snapshot would enter that cycle somewhere else."""
+
+    def __init__(
+        self, names: Names, budget: Budget, samples: dict[type, object], enclosing: set[int], owners: list[type]
+    ) -> None:
+        super().__init__(names, budget, samples)
+        self._enclosing, self._owners = enclosing, owners
+
+    def _encode(self, value: Any) -> Any:
+        if id(value) in self._enclosing:
+            raise InconclusiveError
+        return super()._encode(value)
+
+    def _add_factories(self, kind: type) -> None:
+        self._owners.append(kind)
+
+    def _function(self, value: FunctionType) -> list[Any]:
+        if not self._names.has_name(value) and not self._names.place_of(value):  # It may be in a field's default.
+            for kind in self._owners:
+                self._names.add_factories(kind)
+        return super()._function(value)

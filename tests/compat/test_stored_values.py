@@ -1,0 +1,54 @@
+"""0.13.0, from the repository's history, and today's code open each other's snapshots of everyday values."""
+
+import os
+import pickle
+import subprocess
+import sys
+
+from pyraft_lite.objects.codec.state.digests import compare
+from pyraft_lite.objects.server.machine import ObjectMachine
+from tests.compat.test_mixed_cluster import sources_of
+from tests.docs.walk_through import ROOT
+from tests.objects.codec.state.test_codec import machine_with
+from tests.objects.codec.state.test_digests import Box, slices
+from tests.objects.codec.state.test_reduction import CORPUS
+from tests.objects.codec.state.test_rollback import save
+
+PROGRAM = """
+from tests.objects.codec.state.test_reduction import *
+
+def attempt(function):
+    try:
+        return function()
+    except Exception:
+        return None
+
+def read(case, snapshot):
+    return attempt(lambda: case.read(ObjectMachine(Box).load(snapshot)[0].state.value))
+
+results = []
+for case, (snapshot, theirs) in zip(CORPUS, pickle.load(sys.stdin.buffer)):
+    own, digests = attempt(lambda: save(machine_with(Box(case.make())))), slices(Box(case.make()))[0]
+    results.append((own, digests, compare(digests, theirs, Box)[0], read(case, own), read(case, snapshot)))
+pickle.dump(results, sys.stdout.buffer)
+"""
+
+RECOVERED = ("User(", "MultiDict(", "QueryDict(", "Former(", "after(Stock(", "[after(Priced(", "after(Summed(")
+"""The values that 0.13.0 wrote in full, but could not load."""
+
+
+def test_the_releases_share_snapshots_and_report_no_divergence(tmp_path):
+    path = os.pathsep.join(map(str, (sources_of("3dd708b", tmp_path), ROOT)))
+    ours = [(save(machine_with(Box(case.make()))), slices(Box(case.make()))[0]) for case in CORPUS]
+    environment = os.environ | {"PYTHONPATH": path}
+    output = subprocess.check_output([sys.executable, "-c", PROGRAM], input=pickle.dumps(ours), env=environment)
+    for case, (_, digests), result in zip(CORPUS, ours, pickle.loads(output), strict=True):
+        snapshot, their_digests, their_verdict, after_restart, after_rollback = result
+        expected = case.read(case.make())
+        assert compare(digests, their_digests, Box)[0] == their_verdict == [], case
+        if after_restart is not None:
+            assert after_rollback in (after_restart, expected), case
+        if case.source.startswith(RECOVERED):
+            assert after_restart != expected, case
+        if after_restart == expected or case.source.startswith(RECOVERED):
+            assert case.read(ObjectMachine(Box).load(snapshot)[0].state.value) == expected, case

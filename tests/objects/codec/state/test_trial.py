@@ -1,0 +1,173 @@
+"""The author of a value that would not survive a restart learns of it at once."""
+
+import threading
+from collections import defaultdict
+from dataclasses import dataclass, field
+from random import Random
+from typing import Any
+
+import msgspec
+import pytest
+from sortedcontainers import SortedList
+from starlette.datastructures import URL
+
+from pyraft_lite import Replicated, command, query
+from pyraft_lite.objects.server.linter import FIRST_CALLS, TRIAL_UNITS
+from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.testing import check_determinism, simulate
+from tests.objects.codec.state.test_rollback import save
+from tests.objects.server.test_machine import Log
+
+EFFECTS = []
+
+
+class Unloadable(str):
+    def __new__(cls, text="a", *, language):
+        return super().__new__(cls, text)
+
+
+class Forgetful:
+    def __init__(self):
+        self.name, self.balance = "a", 5
+
+    def __getstate__(self):
+        return {"name": self.name, "balance": 0}
+
+
+class Counted:
+    def __getstate__(self):
+        return 1
+
+    def __setstate__(self, state):
+        EFFECTS.append("loaded")
+
+
+class Hooked(msgspec.Struct, order=True, frozen=True, gc=False, tag=True, kw_only=True, cache_hash=True):
+    size: int = 0
+
+    def __post_init__(self):
+        EFFECTS.append("struct")
+
+
+class Finalized:
+    def __del__(self):
+        EFFECTS.append("finalized")
+
+
+class Singleton:
+    def __new__(cls):
+        return SINGLETON
+
+
+SINGLETON = object.__new__(Singleton)
+
+
+@dataclass
+class Row:
+    value: Any = None
+    hits: Any = field(default_factory=lambda: defaultdict(lambda: 1))
+
+
+MAKERS = {
+    "lock": threading.Lock,
+    "lambda": lambda: lambda: 1,
+    "unloadable": lambda: Unloadable(language="en"),
+    "forgetful": Forgetful,
+    "counted": Counted,
+    "hooked": lambda: SortedList([Hooked()]),
+    "finalized": lambda: SortedList([(1, Finalized())]),
+    "singleton": Singleton,
+    "url": lambda: URL("https://example.com"),
+}
+
+
+@dataclass
+class Table(Replicated):
+    rows: dict[int, Row] = field(default_factory=dict)
+
+    def __post_init__(self):
+        EFFECTS.append("root")
+
+    @command
+    def put(self, key: int, name: str) -> None:
+        self.rows[key] = Row(MAKERS[name]())
+
+    @query
+    def host(self) -> str:
+        return self.rows[1].value.hostname
+
+
+def putting(name):
+    async def client(table: Table, random: Random) -> None:
+        await table.put(1, name)
+
+    return client
+
+
+def run_in_memory(name):
+    with Table.in_memory() as table:
+        table.put(1, name)
+
+
+TOOLS = {
+    "in_memory": run_in_memory,
+    "simulate": lambda name: simulate(Table, putting(name), 0),
+    "check_determinism": lambda name: check_determinism(Table, putting(name)),
+}
+
+
+@pytest.mark.filterwarnings("ignore:after the command put")
+@pytest.mark.parametrize("tool", TOOLS)
+def test_a_tool_raises_if_the_snapshot_does_not_load(tool):
+    with pytest.raises(TypeError, match=r"^Table\.rows\[1\]\.value: it would not load after a restart: .*'language'"):
+        TOOLS[tool]("unloadable")
+
+
+@pytest.mark.parametrize("tool", TOOLS)
+def test_a_tool_warns_if_the_snapshot_differs(tool):
+    with pytest.warns(RuntimeWarning, match=r"^Table\.rows\[1\]\.value\.balance is different after a restart"):
+        TOOLS[tool]("forgetful")
+
+
+def test_a_simulation_accepts_a_query_that_fills_the_cache_of_a_library(recwarn):
+    async def client(table: Table, random: Random) -> None:
+        await table.put(1, "url")
+        await table.host()
+
+    assert simulate(Table, client, 0).rows[1].value == "https://example.com"
+    assert [each for each in recwarn if "Table" in str(each.message)] == []
+
+
+@pytest.mark.parametrize("name", ["lock", "lambda", "unloadable"])
+@pytest.mark.parametrize("key", [7, -1])
+def test_a_node_warns_once_with_the_path_and_writes_no_snapshot(caplog, name, key):
+    log = Log(ObjectMachine(Table))
+    log.machine.state.rows = {number: Row() for number in range(2 * TRIAL_UNITS)}
+    for number in (1, 2):
+        log.call(number, "put", key, name)
+    (warning,) = caplog.messages
+    assert f"after the command put, Table.rows[{key}].value cannot survive a restart" in warning
+    with pytest.raises(TypeError):
+        save(log.machine)
+
+
+def test_a_node_stops_loading_on_trial():
+    log = Log(ObjectMachine(Table))
+    EFFECTS.clear()
+    for number in range(1, 20):
+        log.call(number, "put", 1, "counted")
+        save(log.machine)
+    assert EFFECTS.count("loaded") == FIRST_CALLS + 1
+
+
+@pytest.mark.parametrize(("name", "effects"), [("hooked", ["struct"]), ("finalized", []), ("singleton", [])])
+def test_a_trial_has_no_effects(caplog, name, effects):
+    log = Log(ObjectMachine(Table))
+    SINGLETON.items = items = []
+    EFFECTS.clear()
+    log.call(1, "put", 1, name)
+    save(log.machine)
+    log.machine.check_restart()
+    assert (EFFECTS, caplog.messages) == (effects, [])
+    assert SINGLETON.items is items
+    log.machine.state.rows.clear()  # Runs the finalizer before the next test.
