@@ -141,3 +141,8 @@ def test_a_session_keeps_no_paths(monkeypatch):
     log = Log(ObjectMachine(Stage))
     assert log.call(1, "fail") == log.call(1, "fail") == ("KeyError", "a")
     assert b"test_exceptions.py" not in b"".join(log.machine.snapshot().parts)
+
+
+def test_a_parsed_time_arrives_with_its_offset(raised_by):
+    time = pydantic.TypeAdapter(pydantic.AwareDatetime).validate_python("2030-01-01T09:00:00+02:00")
+    assert raised_by(SoldOutError(time)).show.isoformat() == time.isoformat()

@@ -18,6 +18,7 @@ from weakref import ref
 
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.base import Base
+from pyraft_lite.objects.codec.libraries import is_library
 from pyraft_lite.objects.codec.records import (
     attributes_of,
     fields_of,
@@ -59,7 +60,7 @@ class Names:
     """
 
     def __init__(self, root: type, home: str = "") -> None:
-        self._root = root
+        self.root = root
         self._home = home or root.__module__
         self._factories: dict[CodeType, list[tuple[FunctionType, Place]]] = {}
         self._searched: set[type] = set()  # The classes whose factories are known.
@@ -82,8 +83,11 @@ class Names:
 
     def has_name(self, value: Any) -> bool:
         """Returns whether the name of a class or function leads back to it."""
-        name = value.__qualname__
-        return _look_up(value.__module__, name) is value or self._annotated.get(name) is value
+        return _look_up(value.__module__, value.__qualname__) is value or self.is_annotated(value)
+
+    def is_annotated(self, kind: Any) -> bool:
+        """Returns whether the annotation of a field names a class."""
+        return self._annotated.get(kind.__qualname__) is kind
 
     def of_global(self, value: object, name: str) -> tuple[str, str]:
         """The same as :meth:`of`, for an object whose ``__reduce__`` has returned this name."""
@@ -100,21 +104,25 @@ class Names:
         if module is None:
             return STANDARD[name]
         found = _look_up(module or self._home, name)
-        if found is None:
-            found = self._find_moved(name)
+        if found is not None:
+            return found
+        moved = self._find_moved(name)
         alternatives = ", or keep the old name as an alias if it was renamed"
-        if found is None and may_import and module and module not in sys.modules:
+        # The former module of a class that has moved may be a script, which must not run again.
+        if may_import and module and module not in sys.modules and (moved is None or is_library(module, self.root)):
             try:
                 import_module(module)
             except Exception as error:  # Only a field that this version ignores may need the module.
                 alternatives += f" (importing {module} failed: {error})"
             found = _look_up(module, name)
         if found is None:
+            found = moved
+        if found is None:
             return self.stand_in(f"{module}.{name}" if module else name, alternatives)
         return found
 
     def _find_moved(self, name: str) -> Any:
-        candidates = [self._annotated.get(name), *(_look_up(each.__module__, name) for each in lineage_of(self._root))]
+        candidates = [self._annotated.get(name), *(_look_up(each.__module__, name) for each in lineage_of(self.root))]
         return next((each for each in candidates if callable(each)), None)
 
     def stand_in(self, name: str, alternatives: str = "") -> type:
@@ -164,10 +172,10 @@ class Names:
         if kind in self._searched:
             return
         _ = info_of(kind).changes
-        for name in [*attributes_of(kind())] if kind is self._root else stored_fields(kind):
+        for name in [*attributes_of(kind())] if kind is self.root else stored_fields(kind):
             for depth, factory in enumerate(self._factories_of(kind, name)):
                 if isinstance(factory, FunctionType):
-                    place = None if kind is self._root else kind, name, depth
+                    place = None if kind is self.root else kind, name, depth
                     self._factories.setdefault(factory.__code__, []).append((factory, place))
         self._searched.add(kind)
 
@@ -182,14 +190,14 @@ class Names:
 
     def factory_at(self, kind: type | None, name: str, depth: int) -> Callable[[], Any] | None:
         """Returns the factory that new objects have at a place; None if this version has a plain dictionary there."""
-        kind = kind or self._root
+        kind = kind or self.root
         today = info_of(kind).changes[0].get(name, name)
         return next(islice(self._factories_of(kind, today), depth, None), None)
 
     def _factories_of(self, kind: type, name: str) -> Iterator[Callable[[], Any]]:
         """Yields the factory of a dictionary in new objects, that of the dictionaries which it makes, and so on."""
         default = field.default if (field := stored_fields(kind).get(name)) else None
-        value = getattr(kind(), name, None) if kind is self._root else default and default(None)
+        value = getattr(kind(), name, None) if kind is self.root else default and default(None)
         for _ in range(_DEEPEST):
             factory = value.default_factory if isinstance(value, defaultdict) else None
             if factory is None:
@@ -201,7 +209,7 @@ class Names:
     def _annotated(self) -> dict[str, type]:
         """The classes in annotations, by name. They may be defined in a function."""
         found: dict[str, type] = {}
-        waiting: list[Any] = [self._root]
+        waiting: list[Any] = [self.root]
         while waiting:
             hint = waiting.pop()
             waiting += get_args(hint)

@@ -5,6 +5,7 @@ import linecache
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
+from datetime import timezone, tzinfo
 from functools import lru_cache
 from itertools import count
 from traceback import walk_tb
@@ -17,6 +18,7 @@ from pyraft_lite.objects.codec.classes import Names
 from pyraft_lite.objects.codec.records import attributes_of
 from pyraft_lite.objects.codec.state.data_only import DataDecoder, DataEncoder
 from pyraft_lite.objects.codec.state.rebuilding import builtin_base_of
+from pyraft_lite.objects.codec.state.reduction import Reducer, is_data, reduce_data
 from pyraft_lite.objects.messages import ExactResponse, Raised
 
 MAX_ATTRIBUTE_BYTES = 256 * 1024
@@ -91,10 +93,23 @@ def _pack(names: Names, value: Any) -> tuple[bytes, ...]:
             raise TypeError("too large")
 
     try:
-        parts = DataEncoder(names, check).encode(value)
+        parts = _AttributeEncoder(names, check).encode(value)
     except (TypeError, RecursionError):
         return ()
     return parts if sum(map(len, parts)) <= MAX_ATTRIBUTE_BYTES else ()
+
+
+class _AttributeEncoder(DataEncoder):
+    """Sends a library's time zone as a ``timezone`` if its offset is fixed, as in a time that a model has parsed."""
+
+    def _reducer_for(self, kind: type) -> Reducer:
+        return _reduce_zone if issubclass(kind, tzinfo) else super()._reducer_for(kind)
+
+
+def _reduce_zone(zone: tzinfo) -> Any:
+    if not is_data(zone) and (offset := zone.utcoffset(None)) is not None:
+        return timezone, (offset,)
+    return reduce_data(zone)
 
 
 def format_frames(error: BaseException) -> str:

@@ -29,8 +29,8 @@ _ADVICE = {
 }
 
 _HARMLESS = re.compile(
-    r"logging|loguru|structlog|prometheus_client|opentelemetry|statsd|datadog|sentry_sdk"
-    r"|(_py_)?warnings|traceback|importlib|zoneinfo|weakref|[bp]db"
+    r"(logging|loguru|structlog|prometheus_client|opentelemetry|statsd|datadog|sentry_sdk"
+    r"|(_py_)?warnings|traceback|importlib|zoneinfo|pytz|dateutil\.tz|weakref|[bp]db)(\..+)?"
 )
 """Packages whose clocks and files do not reach the state."""
 
@@ -68,7 +68,10 @@ class ImpurityProfiler:
         stack = [*takewhile(lambda each: each.f_code is not Watchdog.run.__code__, (x for x, _ in walk_stack(frame)))]
         callbacks = [getattr(each, "__code__", None) for each in gc.callbacks]
         if any(
-            _HARMLESS.fullmatch(_package_of(x)) or x.f_code.co_name == "__del__" or x.f_code in callbacks for x in stack
+            _HARMLESS.fullmatch(str(x.f_globals.get("__name__")))
+            or x.f_code.co_name == "__del__"
+            or x.f_code in callbacks
+            for x in stack
         ):
             return
         advice = _advice_for(name)

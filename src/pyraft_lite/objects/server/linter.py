@@ -99,8 +99,10 @@ class Linter:
         """Raises TypeError if a node could not restart with a state, and warns if the state would change."""
         if path := codec.check_restart(state):
             file = getattr(inspect.getmodule(type(state)), "__file__", None) or "<unknown>"
-            text = f"{path} is different after a restart: check how its class is pickled, or use a dataclass"
-            self._warn(file, 0, text)
+            text = (
+                f"{path} is different after a restart: fix how it is pickled, or, for a cache, prefix its name with _"
+            )
+            self._warn(file, getattr(type(state), "__firstlineno__", 1), text)
 
     def warn_of_idle_clock(self, method: Method, kind: str) -> None:
         """Reports that a query of a ``kind`` that cannot advance the clock has read it."""

@@ -72,7 +72,7 @@ class ObjectSnapshot:
             head, encoded = legacy.encode_state(version, state, codec, check)
             cluster = legacy.encode_announcements(members, timers)
         self.parts = (head, _encode(time), _encode(sessions), cluster, *encoded.parts)
-        self._check_loads = partial(codec.check_new_classes, encoded)
+        self._check_loads = partial(codec.check_loads, encoded)
 
     def persist(self, sink: Sink) -> None:
         """Writes the snapshot. First checks that it can be restored, since the log before it will be deleted."""

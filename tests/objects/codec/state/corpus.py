@@ -139,12 +139,34 @@ class RecentWithHook(Recent):
         vars(self).update(state)
 
 
+class Reinitialized(list):
+    def __setstate__(self, state):
+        self.__init__()
+        vars(self).update(state)
+
+
+class FormattedError(Exception):
+    def __init__(self, key):
+        super().__init__(f"no {key}")
+
+    def __reduce__(self):
+        return FormattedError, self.args
+
+
 class Summed(dict):
     total = 0
 
     def __setitem__(self, key, value):
         super().__setitem__(key, value)
         self.total += value
+
+
+class Resummed(Summed):
+    def __getstate__(self):
+        return {"version": 1}
+
+    def __setstate__(self, state):
+        self.total = 0
 
 
 class Votes(collections.Counter):
@@ -285,6 +307,9 @@ BEYOND_PICKLE = [
     Value("after(RecentWithHook(2), 'v.update(a=1, b=2)')", change="v['c'] = 3"),
     Value("after(Votes('lunch'), 'v[1] += 1')", "v, v.title", "v.title = 'tea'"),
     Value("after(Index(), 'v[1].append(2)')", change="v[3].append(4)"),
+    Value("after(Reinitialized([1, 2]), 'v.name = 1')"),
+    Value("FormattedError(1)"),
+    Value("after(Resummed(), 'v[1] = 2')", "v, v.total"),
     Value("FrozenError(code=404)"),
     Value("Late()", "hasattr(v, 'later')"),
 ]

@@ -17,6 +17,7 @@ from pyraft_lite import Replicated
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.codec.state.digests import compare
 from pyraft_lite.objects.codec.state.display import JsonWriter
+from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.server.machine import ObjectMachine
 from tests.objects.codec.state.corpus import BEYOND_PICKLE, LIKE_PICKLE, ZONES, Value
 from tests.objects.codec.state.test_codec import Dog, Place, machine_with, restored
@@ -74,6 +75,11 @@ def test_a_zone_is_stored_by_its_public_name(case):
     data = b"".join(ObjectMachine(Box).codec.encode_value(case.make()))
     assert len(data) < 140
     assert not any(private in data for private in (b"._", b"tz.tz", b"_offset", b"zoneinfo/"))
+
+
+def test_zones_with_the_same_offset_differ():
+    times = Value("[pendulum.datetime(2030, 1, 1, tz=name) for name in ('Europe/Paris', 'Africa/Lagos')]").make()
+    assert outcome(*map(Box, times)) == DIFFERENT
 
 
 def test_an_unknown_zone_does_not_make_a_time_naive():
@@ -164,3 +170,11 @@ def test_a_class_without_fields_stores_a_library_object_once_it_has_changed():
     machine.state.bids.add(5)
     assert restored(machine).bids == [5]
     assert b"numpy" not in save(machine)
+
+
+@pytest.mark.parametrize("source", ["MultiDict({'a': '1'})", "QueryDict('a=1')"])
+def test_form_data_as_an_argument_is_rejected_with_a_way_out(source):
+    def submit(self, form: dict[str, str]) -> None: ...
+
+    with pytest.raises(TypeError, match=r"form: a \w+ can have several values per key: send dict"):
+        Method(submit, is_command=True).encode_arguments([Value(source).make()], {})

@@ -269,7 +269,7 @@ class ItemPage(Page[{argument}]):
 
 
 @pytest.mark.parametrize(("name", "argument"), [("Article", "Article"), ("Item", "Item | None")])
-def test_only_a_named_subclass_of_a_generic_model_survives_a_change_of_its_argument(name, argument):
+def test_a_generic_model_that_no_annotation_names_survives_a_change_of_its_argument(name, argument):
     """A bare ``Page`` would not do as a substitute: it validates differently."""
     old = start(f"{PAGE.format(name='Item', argument='Item')}{TASK}page: Any = None")
     new = f"{PAGE.format(name=name, argument=argument)}{TASK}page: Any = None"
@@ -278,5 +278,4 @@ def test_only_a_named_subclass_of_a_generic_model_survives_a_change_of_its_argum
     run("state.page = Page[Item](items=[Item(size=3)])", old)
     generic = save(old)
     run("assert state.page == ItemPage(items=[Item(size=3)])", start(new, named))
-    with pytest.raises(StorageError, match=r"needs Page\[Item\]"):
-        start(new, generic)
+    run("assert type(state.page) is Page[Item]", start(new, generic))

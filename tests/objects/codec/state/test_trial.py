@@ -12,6 +12,7 @@ from sortedcontainers import SortedList
 from starlette.datastructures import URL
 
 from pyraft_lite import Replicated, command, query
+from pyraft_lite.objects.codec.state.codec import ALWAYS_TRIED_BYTES
 from pyraft_lite.objects.server.linter import FIRST_CALLS, TRIAL_UNITS
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.testing import check_determinism, simulate
@@ -34,12 +35,38 @@ class Forgetful:
         return {"name": self.name, "balance": 0}
 
 
+@dataclass
+class Fragile:
+    size: int
+
+    def __setstate__(self, state):
+        self.size, self._inverse = state["size"], 1 / state["size"]
+
+
 class Counted:
     def __getstate__(self):
         return 1
 
     def __setstate__(self, state):
-        EFFECTS.append("loaded")
+        print("loaded")
+
+
+class Registered(Counted):
+    def __setstate__(self, state):
+        self.register()
+
+    def register(self):
+        EFFECTS.append("registered")
+
+
+class Numbered:
+    count = 0
+
+    def __init__(self):
+        Numbered.count += 1
+
+    def __reduce__(self):
+        return Numbered, ()
 
 
 class Hooked(msgspec.Struct, order=True, frozen=True, gc=False, tag=True, kw_only=True, cache_hash=True):
@@ -73,7 +100,11 @@ MAKERS = {
     "lambda": lambda: lambda: 1,
     "unloadable": lambda: Unloadable(language="en"),
     "forgetful": Forgetful,
+    "fragile": lambda: Fragile(1),
+    "broken": lambda: Fragile(0),
     "counted": Counted,
+    "registered": Registered,
+    "numbered": lambda: object.__new__(Numbered),
     "hooked": lambda: SortedList([Hooked()]),
     "finalized": lambda: SortedList([(1, Finalized())]),
     "singleton": Singleton,
@@ -119,7 +150,7 @@ TOOLS = {
 @pytest.mark.filterwarnings("ignore:after the command put")
 @pytest.mark.parametrize("tool", TOOLS)
 def test_a_tool_raises_if_the_snapshot_does_not_load(tool):
-    with pytest.raises(TypeError, match=r"^Table\.rows\[1\]\.value: it would not load after a restart: .*'language'"):
+    with pytest.raises(TypeError, match=r"^Table\.rows\[1\]\.value: the stored value does not load: .*'language'"):
         TOOLS[tool]("unloadable")
 
 
@@ -151,16 +182,31 @@ def test_a_node_warns_once_with_the_path_and_writes_no_snapshot(caplog, name, ke
         save(log.machine)
 
 
-def test_a_node_stops_loading_on_trial():
+@pytest.mark.parametrize(("size", "calls"), [(0, FIRST_CALLS), (ALWAYS_TRIED_BYTES, 1)])
+def test_a_class_that_has_loaded_is_tried_again_in_a_small_state_or_after_a_warning(size, calls):
     log = Log(ObjectMachine(Table))
-    EFFECTS.clear()
+    log.machine.state.rows[0] = Row(bytes(size))
+    for number in range(calls):
+        log.call(number + 1, "put", 1, "fragile")
+    save(log.machine)
+    log.call(calls + 1, "put", 1, "broken")
+    with pytest.raises(TypeError, match="Fragile raised ZeroDivisionError"):
+        save(log.machine)
+
+
+def test_a_node_stops_loading_a_large_state_on_trial(capsys):
+    log = Log(ObjectMachine(Table))
+    log.machine.state.rows[0] = Row(bytes(ALWAYS_TRIED_BYTES))
     for number in range(1, 20):
         log.call(number, "put", 1, "counted")
         save(log.machine)
-    assert EFFECTS.count("loaded") == FIRST_CALLS + 1
+    assert capsys.readouterr().out.count("loaded") == FIRST_CALLS + 1
 
 
-@pytest.mark.parametrize(("name", "effects"), [("hooked", ["struct"]), ("finalized", []), ("singleton", [])])
+@pytest.mark.parametrize(
+    ("name", "effects"),
+    [("hooked", ["struct"]), ("finalized", []), ("singleton", []), ("registered", []), ("numbered", [])],
+)
 def test_a_trial_has_no_effects(caplog, name, effects):
     log = Log(ObjectMachine(Table))
     SINGLETON.items = items = []
@@ -168,6 +214,6 @@ def test_a_trial_has_no_effects(caplog, name, effects):
     log.call(1, "put", 1, name)
     save(log.machine)
     log.machine.check_restart()
-    assert (EFFECTS, caplog.messages) == (effects, [])
+    assert (EFFECTS, caplog.messages, Numbered.count) == (effects, [], 0)
     assert SINGLETON.items is items
     log.machine.state.rows.clear()  # Runs the finalizer before the next test.

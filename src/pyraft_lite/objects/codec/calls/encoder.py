@@ -311,6 +311,9 @@ class CallEncoder:
             if target in SEQUENCES and isinstance(value, SEQUENCES):
                 return self._sequence(target, option, value, depth + 1)
             if target in MAPPINGS and isinstance(value, dict):
+                if hasattr(kind, "getlist") and value:
+                    advice = "send dict(value.lists()), or dict(value.items()) for one value per key"
+                    raise MismatchError(f"a {kind.__name__} can have several values per key: {advice}")
                 return self._mapping(target, option, value, depth + 1)
         if form.is_open:
             raise MismatchError(

@@ -7,6 +7,7 @@ from io import IOBase
 from typing import Any, NamedTuple
 
 import msgspec
+from fastcrc import crc64
 
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.base import Base
@@ -24,6 +25,9 @@ from pyraft_lite.objects.codec.state.trial import Problem, find_problems, load_c
 
 logger = logging.getLogger("node")
 
+
+ALWAYS_TRIED_BYTES = 1024 * 1024
+"""A larger state is loaded on trial only for a new class, or after a problem, since it takes time and memory."""
 
 SEARCH_UNITS = 100_000
 """The budget per field for finding the path of a value that has failed to load."""
@@ -56,7 +60,7 @@ class StateCodec:
         self._names = Names(self._kind)
         self._names.add_factories(self._kind)
         self._made = self._find_made(example)
-        self._initial = self._encode_made(example)
+        self._initial = self._checksum_made(example)
         self._sizes = {name: _sizes_of(value) for name, value in self._made.items() if name not in self._initial}
         self._loaded: set[type] = set()  # The classes of which this process has decoded an instance.
         self._constants = self._encode_constants()
@@ -97,7 +101,7 @@ class StateCodec:
 
     def stored_attributes(self, state: Base) -> dict[str, Any]:
         """Returns the attributes that a snapshot stores."""
-        stored, current = {}, self._encode_made(state)
+        stored, current = {}, self._checksum_made(state)
         for name, value in _state_of(state).items():
             if name in self._initial and name in current:
                 is_recreated = current[name] == self._initial[name]
@@ -107,23 +111,25 @@ class StateCodec:
                 stored[name] = value
         return stored
 
-    def _encode_made(self, state: Base) -> dict[str, tuple[bytes, ...]]:
-        """Encodes the attributes that may be state although they are not plain data, such as a sorted list."""
-        encoded: dict[str, tuple[bytes, ...]] = {}
+    def _checksum_made(self, state: Base) -> dict[str, list[int]]:
+        """Returns checksums of the attributes that may be state although they are not plain data, such as an array."""
+        checksums: dict[str, list[int]] = {}
         if fields_of(self._kind) or post_init_of(self._kind):
-            return encoded
+            return checksums
         for name in self._made:
             with suppress(TypeError, RecursionError):
-                encoded[name] = Encoder(self._names).encode_root(state, {name: getattr(state, name, None)})
-        return encoded
+                parts = Encoder(self._names).encode_root(state, {name: getattr(state, name, None)})
+                checksums[name] = [*map(crc64.xz, parts)]
+        return checksums
 
-    def check_new_classes(self, encoded: Encoded) -> None:
-        """Loads a state on trial if it has a class that may fail to load, and that this process has never loaded.
+    def check_loads(self, encoded: Encoded) -> None:
+        """Loads a state on trial if it has a class that may fail to load.
 
         Raises:
             TypeError: It does not load.
         """
-        if not self._loaded.issuperset(encoded.samples):
+        is_small = sum(map(len, encoded.parts)) <= ALWAYS_TRIED_BYTES
+        if encoded.samples and (is_small or not self._loaded.issuperset(encoded.samples)):
             with suppress(InconclusiveError):
                 load_copy(self._names, *encoded, self._kind)
             self._loaded.update(encoded.samples)
@@ -137,12 +143,12 @@ class StateCodec:
         encoded = self.encode_snapshot(state)
         try:
             restored = load_copy(self._names, *encoded, self._kind)
-        except InconclusiveError:
-            return ""
-        except TypeError as error:
-            problem = next(self.find_problems(state, SEARCH_UNITS), None)
-            text = f"{problem.path}: {problem.reason}" if problem else f"{self._kind.__name__}: {error}"
-            raise TypeError(text) from error.__cause__
+        except (InconclusiveError, TypeError) as error:
+            if problem := next(self.find_problems(state, SEARCH_UNITS), None):
+                raise TypeError(f"{problem.path}: {problem.reason}") from error.__cause__
+            if isinstance(error, InconclusiveError):
+                return ""
+            raise
         if not encoded.samples:  # No code of the program or of a library has had a say.
             return ""
         return find_difference(state, restored, [*_state_of(restored)])
@@ -150,7 +156,9 @@ class StateCodec:
     def find_problems(self, state: Base, units: int, keys: Collection[Any] = ()) -> Iterator[Problem]:
         """Yields values that would not survive a restart; see :func:`trial.find_problems`."""
         fields = {name: each for name, each in _state_of(state).items() if self._made.get(name, self) is not each}
-        return find_problems(self._names, state, fields, units, keys)
+        for problem in find_problems(self._names, state, fields, units, keys):
+            self._loaded.clear()
+            yield problem
 
     def _check_made(self, state: Base, parts: Sequence[bytes]) -> None:
         """Warns if ``__post_init__`` does not restore what commands have put into an attribute. Checks that once."""

@@ -339,4 +339,5 @@ class Decoder:
             return self._names.replace_lost()
         name = getattr(build, "__qualname__", type(build).__qualname__)
         text = f"the snapshot has a {name} that this version of the program cannot construct"
-        raise StorageError(f"{text}: {type(error).__name__}: {error}") from error
+        step = "fix how it is unpickled, or install the version that stored it"
+        raise StorageError(f"{text}: {type(error).__name__}: {error}; {step}") from error

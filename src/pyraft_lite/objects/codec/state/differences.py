@@ -5,6 +5,7 @@ Unlike a digest, it sees attributes that ``__getstate__`` omits, and asks a fore
 
 from collections.abc import Iterator, Mapping
 from enum import Enum
+from itertools import zip_longest
 from sys import maxsize
 from types import FunctionType
 from typing import Any
@@ -38,7 +39,7 @@ def find_difference(first: object, second: object, fields: list[str], *, has_cac
         path, one, other = waiting.pop()
         if one is other or (id(one), id(other)) in seen:
             continue
-        if type(one) is not type(other):
+        if type(one).__qualname__ != type(other).__qualname__:  # A library may generate a class for each object.
             return path
         if type(one) in SCALARS:
             if one != other and (one == one or other == other):  # NaN is not equal to itself.
@@ -98,12 +99,14 @@ class _Comparison:
 def _with_hooks(one: Any, other: Any) -> _Pairs:
     """Compares objects that choose their stored form. A private attribute may be a cache, unless ``==`` objects."""
     info, is_equal = info_of(type(one)), _ask(one, other)
-    yield "", _reduce(one), _reduce(other)
-    if is_equal or is_standard(info.kind):
+    for part, their_part in zip_longest(_reduce(one), _reduce(other)):
+        yield "", part, their_part
+    has_own_equality = isinstance(info.kind.__eq__, FunctionType)  # That of ``dict`` ignores the attributes.
+    if (is_equal and has_own_equality) or is_standard(info.kind):
         return
     ours, theirs = info.visible_attributes(one), info.visible_attributes(other)
     for name in map(str, ours):
-        may_be_cache = name.startswith("_") and is_equal is None
+        may_be_cache = name.startswith("_") and is_equal is not False
         if not (may_be_cache or name in info.uncompared or is_cache(info.kind, name)):
             yield f".{name}", ours.get(name), theirs.get(name, UNSET)
 
@@ -112,7 +115,7 @@ def _reduce(value: object) -> Any:
     try:
         parts = reducer_for(type(value))(value)
     except Exception:  # A ``__setstate__`` has created it, such as a lock.
-        return None
+        return []
     return [[*each] if isinstance(each, Iterator) else each for each in parts]
 
 

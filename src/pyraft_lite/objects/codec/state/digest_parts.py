@@ -31,7 +31,7 @@ _STORE_ATTRIBUTES = [each.__reduce__ for each in (object, set, frozenset, deque,
 _MAX_ATTRIBUTES = 256
 _STORED_FORM = 500  # The cost of a foreign object.
 
-_NEW_RULE = "(0.14)"
+NEW_RULE = "(0.14)"
 """Counts as an attribute of a class that previous releases digest differently. Their nodes then skip the field."""
 
 _LEAVES: dict[type, Callable[[Any], Sequence[Any]]] = {
@@ -105,7 +105,7 @@ def rule_for_other(kind: Any, root: type, attributes: set[str], forms: StoredFor
     """
     name, container, is_mutable = kind.__qualname__, _container_of(kind), _is_mutable(kind)
     if is_foreign(kind, root):
-        attributes.add(_NEW_RULE)
+        attributes.add(NEW_RULE)
         public = public_value_of(kind)
         if public.is_complete:
             return Rule(name, 60, is_mutable, public.parts, public.container)
@@ -189,7 +189,7 @@ def _reduced_parts(attributes: set[str], forms: StoredForms, value: Any) -> list
     if kind not in copyreg.dispatch_table:
         with suppress(TypeError):
             return _data_parts(attributes, forms, value)
-    attributes.add(_NEW_RULE)
+    attributes.add(NEW_RULE)
     if is_standard(kind):  # Its parts may have caches, and depend on the version of Python.
         forms.add(value)
         return []

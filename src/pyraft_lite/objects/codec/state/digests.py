@@ -21,6 +21,7 @@ from pyraft_lite.objects.codec.records import attributes_of, fields_of, is_cache
 from pyraft_lite.objects.codec.standard import MAPPINGS, SCALARS, SEQUENCES
 from pyraft_lite.objects.codec.state.codec import StateCodec
 from pyraft_lite.objects.codec.state.digest_parts import (
+    NEW_RULE,
     Met,
     Rule,
     canonical,
@@ -36,6 +37,8 @@ _ROOT = "(root)"
 
 _FORMS = "(stored forms):objects of a library"
 """The entry of a last part's ``versions`` that has the checksum of its ``StoredForms``, and whether it is complete."""
+
+_ONLY_NEW_RULE = crc64.xz(_pack_any([NEW_RULE]))  # The attributes of a foreign class.
 
 BUDGET = 50_000
 """The cost of one slice."""
@@ -163,11 +166,13 @@ def compare(own: Slice, theirs: Slice, kind: type) -> tuple[list[str], dict[str,
 def _compare_forms(own: Part, theirs: Part) -> str:
     """Returns why parts with equal digests may still differ, or "". See ``foreign.py``."""
     ours, other = own.versions.get(_FORMS), theirs.versions.get(_FORMS)
+    if ours == other and (ours is None or ours[1]):
+        return ""
+    foreign = [name.partition(":")[2] for name, version in own.versions.items() if version[1] == _ONLY_NEW_RULE]
+    objects = f"its objects of {', '.join(foreign[:5]) or 'a library'}"
     if ours != other:
-        return "objects of a library in it differ, but perhaps only in their caches"
-    if ours is not None and not ours[1]:
-        return "objects of a library in it are too large to compare, or cannot be stored"
-    return ""
+        return f"{objects} differ, but perhaps only in their caches: to compare them, store plain values"
+    return f"{objects} are too large to compare, or cannot be stored"
 
 
 def _has_changed(name: str, own: Part, theirs: Part, owner: type, root: type) -> bool:

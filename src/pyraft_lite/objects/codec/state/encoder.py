@@ -18,6 +18,7 @@ objects. A version of the class that lacks such a field can ignore it.
 
 import copyreg
 import re
+import threading
 from collections import defaultdict, deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
@@ -74,6 +75,7 @@ _MAX_LEVELS, _MAX_OBJECTS = 150, 110
 """Levels of objects that must be whole from the beginning, such as tuples. Decoding them needs no deeper recursion.
 The second limit omits the levels within a reduced object, and admits all that a call can carry."""
 
+_LOCKS = type(threading.Lock()), type(threading.RLock())
 _SINGLETONS = {type(each): each for each in (None, ..., NotImplemented)}
 
 _pack = msgspec.msgpack.Encoder().encode
@@ -190,10 +192,14 @@ class Encoder:
             stored = tuple(pair for pair in attributes.items() if self._can_store(pair[1]))
             yield self._with_contents(self._encode((number, stored)))
 
-    def _can_store(self, value: object) -> bool:
+    def _can_store(self, value: Any) -> bool:
+        kind = type(value)
+        if kind in _PLAIN or id(value) in self._numbers or (kind in (list, set, tuple) and _has_only_scalars(value)):
+            return True
+        if kind in _LOCKS:  # Common, and a probe is slow.
+            return False
         try:
-            if type(value) not in _PLAIN:
-                _Probe(self._names, self._numbers).encode(value)
+            _Probe(self._names, self._numbers).encode(value)
         except (TypeError, RecursionError):
             return False
         return True
@@ -374,11 +380,11 @@ class Encoder:
         return self._named(kind)
 
     def _alias_for(self, kind: type) -> "_Call | None":
-        """Returns the call that yields a class without a name, such as ``Page[Item]``."""
+        """Returns the call that yields a class whose name a different process may lack, such as ``Page[Item]``."""
         if kind in _SINGLETONS:
             return _Call(type, (_SINGLETONS[kind],))
         info = info_of(kind)
-        if info.type_arguments and not self._names.has_name(kind) and self._can_store(info.type_arguments):
+        if info.type_arguments and not self._names.is_annotated(kind) and self._can_store(info.type_arguments):
             return _Call(getitem, (info.origin, info.type_arguments))
         if registered := copyreg.dispatch_table.get(type(kind)):
             parts = registered(kind)
@@ -475,7 +481,8 @@ class Encoder:
         for kind in self._marked:
             names = [name for name, _ in self._marked[kind] if not any(map(self._is_shared, self._mutable[kind, name]))]
             if fields_of(kind):
-                marks.append((None if kind is root else self._names.of(kind), names))
+                named = generic_of(kind) if self._aliases.get(kind) else kind
+                marks.append((None if kind is root else self._names.of(named), names))
             if kind is root:
                 self._valued.update({*attributes} - {*names})
             else:

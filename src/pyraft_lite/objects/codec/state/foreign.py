@@ -70,11 +70,14 @@ def public_value_of(kind: Any) -> PublicValue:
     if package == "numpy" and hasattr(kind, "tobytes"):
         return PublicValue(_read_array, is_complete=not kind.__dictoffset__)
     if hasattr(kind, "isoformat"):
-        return PublicValue(lambda value: [value.isoformat()], is_complete=True)
+        return PublicValue(_read_time, is_complete=package in ("arrow", "pandas", "pendulum"))
+    if (package, kind.__name__) == ("pendulum", "Duration"):
+        return PublicValue(lambda value: [value.years, value.months, value.total_seconds()], is_complete=True)
     is_sorted = package == "sortedcontainers"
     for base in kind.__mro__:
         if base in _BASES:
-            return PublicValue(_BASES[base])
+            has_attributes = kind.__dictoffset__ or kind.__basicsize__ > base.__basicsize__
+            return PublicValue(_BASES[base], is_complete=not has_attributes)
         if base in SEQUENCES or base in MAPPINGS:
             return PublicValue(container=base, is_complete=is_sorted)
     if issubclass(kind, MutableSequence):
@@ -84,6 +87,12 @@ def public_value_of(kind: Any) -> PublicValue:
     if kind.__hash__ not in (None, object.__hash__):
         return PublicValue(partial(_read_public_scalars, kind))
     return PublicValue()
+
+
+def _read_time(value: Any) -> list[Any]:
+    zone = getattr(value, "tzinfo", None)
+    name = getattr(zone, "key", None)
+    return [value.isoformat(), None if name == "UTC" else name]  # UTC may come back as a different class.
 
 
 def _read_array(value: Any) -> list[Any]:

@@ -6,11 +6,12 @@ Hooks are looked up on the class, because an attribute of the instance may have 
 from collections import OrderedDict, deque
 from collections.abc import Sequence
 from contextlib import suppress
+from decimal import Decimal
 from functools import lru_cache
 from typing import Any
 
 from pyraft_lite.objects.codec.libraries import is_standard
-from pyraft_lite.objects.codec.records import info_of
+from pyraft_lite.objects.codec.records import attributes_of, info_of
 
 _CONTAINERS = (OrderedDict, dict, list, deque)
 _HOOKS = frozenset(("__getstate__", "__setstate__", "__reduce__", "__reduce_ex__", "__iter__", "items"))
@@ -47,16 +48,26 @@ def set_contents(target: Any, state: Any, items: Sequence[Any], pairs: Sequence[
         _add(kind, target, items, pairs)
         set_state(target, state)
         return
-    has_items = False
+    count, has_items = len(items) + len(pairs) // 2, False
     with suppress(Exception):  # The second attempt reports it.
         _add(kind, target, items, pairs)
-        has_items = len(target) >= len(items) + len(pairs) // 2
-    if has_items:
-        set_state(target, state)
-    else:  # Its methods need the state, such as the capacity of a cache.
+        has_items = len(target) >= count
+    if not has_items:  # Its methods need the state, such as the capacity of a cache.
         _base_of(kind).clear(target)
-        set_state(target, state)
+    derived = _nonempty_attributes(target)
+    set_state(target, state)
+    was_reset = type(state) is dict and derived - _nonempty_attributes(target) - state.keys()
+    if has_items and (was_reset or len(target) == 0):  # Its ``__setstate__`` starts over, and expects the items next.
+        _base_of(kind).clear(target)
+        has_items = False
+    if not has_items:
         _add(kind, target, items, pairs)
+
+
+def _nonempty_attributes(target: object) -> set[str]:
+    """Returns the names of the totals and indexes that a container has filled."""
+    kinds = (int, float, Decimal, list, dict, set)
+    return {name for name, each in attributes_of(target).items() if type(each) in kinds and each}
 
 
 def initialize_exception(error: BaseException, args: Sequence[Any]) -> None:

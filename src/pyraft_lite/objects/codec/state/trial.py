@@ -1,7 +1,7 @@
 """Loads values of a running program on trial, so that their author learns of a failure long before a restart.
 
 A trial works on copies, and runs only the hooks of ``pickle``. It never constructs the replicated class, runs no
-``__post_init__``, and gives up before it copies an object that has a finalizer.
+``__post_init__``, and gives up before it copies an object that has a finalizer, or whose hooks may have ``effects``.
 """
 
 from collections import Counter, defaultdict
@@ -9,15 +9,15 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import chain, islice
 from types import FunctionType
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, NoReturn
 
-from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.codec.adapters.struct import build_without_hook
 from pyraft_lite.objects.codec.classes import Names
 from pyraft_lite.objects.codec.records import info_of, post_init_of
 from pyraft_lite.objects.codec.standard import MAPPINGS, SCALARS, SEQUENCES
 from pyraft_lite.objects.codec.state.bounded import BoundedEncoder, Budget, InconclusiveError
 from pyraft_lite.objects.codec.state.decoder import Decoder
+from pyraft_lite.objects.codec.state.effects import may_have_effects
 from pyraft_lite.objects.codec.state.field_changes import Writer
 from pyraft_lite.objects.codec.state.paths import LONGEST_PATH, is_transparent, subscript
 from pyraft_lite.objects.codec.state.rebuilding import builtin_base_of
@@ -59,8 +59,7 @@ def load_copy(names: Names, parts: Sequence[bytes], samples: Mapping[type, objec
     except Exception as error:
         if incomplete:
             raise InconclusiveError from error
-        reason = str(error) if isinstance(error, StorageError) else f"{type(error).__name__}: {error}"
-        raise TypeError(f"it would not load after a restart: {reason}") from error
+        raise TypeError(f"the stored value does not load: {error}") from error
     return value
 
 
@@ -78,6 +77,7 @@ class _CopyDecoder(Decoder):
         super().__init__(names, parts, target, Writer(is_current=True))
         self._samples, self._incomplete = samples, incomplete
         self._interned: set[type] = set()
+        self._checked: dict[int, object] = {}  # Hooks, by id.
 
     def _find(self, module: str | None, name: str) -> Any:
         found = super()._find(module, name)
@@ -94,10 +94,31 @@ class _CopyDecoder(Decoder):
             self._incomplete.add(kind)
         return build_without_hook(kind, fields)
 
+    def _call(self, build: Any, args: Sequence[Any]) -> Any:
+        owner = getattr(build, "__self__", build)
+        self._check_effects(build, owner if isinstance(owner, type) else object)
+        return super()._call(build, args)
+
+    def _new(self, kind: Any, args: Sequence[Any]) -> Any:
+        self._check_effects(kind.__new__, kind)
+        return super()._new(kind, args)
+
+    def _check_effects(self, hook: object, owner: type) -> None:
+        if id(hook) not in self._checked and may_have_effects(hook, owner, self._names.root):
+            raise InconclusiveError
+        self._checked[id(hook)] = hook
+
+    def _replace(self, build: Any, error: Exception) -> NoReturn:
+        if isinstance(error, InconclusiveError | MemoryError):
+            raise error
+        name = getattr(build, "__qualname__", type(build).__qualname__)
+        raise TypeError(f"{name} raised {type(error).__name__}: {error}; fix how it is pickled") from error
+
     def _complete(self, target: Any, state: Any, items: Any, pairs: Any, setter: Any = None) -> None:
         if self._samples.get(type(target)) is target:  # Its class has returned the original, which must not change.
             self._interned.add(type(target))
         if type(target) not in self._interned:
+            self._check_effects(setter or getattr(type(target), "__setstate__", None), type(target))
             super()._complete(target, state, items, pairs, setter)
 
 

@@ -1,0 +1,77 @@
+"""Guesses whether a hook of the application reaches beyond its own object, so that a trial must not run it.
+
+For example, a ``__setstate__`` that enters ``self`` in a global index would replace the original with the copy.
+"""
+
+import dis
+from collections.abc import Iterator
+from contextlib import suppress
+from enum import Enum
+from itertools import pairwise
+from logging import Logger
+from types import FunctionType, MethodType, ModuleType
+from typing import Any
+
+from pyraft_lite.objects.codec.libraries import is_library
+from pyraft_lite.objects.codec.standard import LEAVES, SCALARS
+
+_HARMLESS = (*SCALARS, *LEAVES, tuple, frozenset, Enum, Logger, type, ModuleType)
+
+
+def may_have_effects(hook: Any, owner: type, root: type) -> bool:
+    """Returns whether a callable, or a function that it names, uses a mutable global or class attribute.
+
+    Args:
+        owner: The class of the object that the hook rebuilds.
+        root: The replicated class.
+    """
+    waiting, seen = [*_functions_of(hook)], set()
+    while waiting:
+        function = waiting.pop()
+        if function in seen or is_library(function.__module__ or "", root):
+            continue
+        seen.add(function)
+        if _assigns_shared(function, owner):
+            return True
+        for value in _named_by(function, owner, root):
+            if not (isinstance(value, _HARMLESS) or callable(value) or hasattr(type(value), "__get__")):
+                return True
+            if value is not owner:  # ``super()`` names it.
+                waiting += _functions_of(value)
+    return False
+
+
+def _functions_of(value: Any) -> list[FunctionType]:
+    if isinstance(value, type):
+        candidates = [getattr(value, name, None) for name in ("__new__", "__init__", "__post_init__")]
+    elif isinstance(value, MethodType | classmethod | staticmethod):
+        candidates = [value.__func__]
+    else:
+        candidates = [value]
+    return [each for each in candidates if isinstance(each, FunctionType)]
+
+
+def _named_by(function: FunctionType, owner: type, root: type) -> Iterator[Any]:
+    """Yields what each name in a function may mean: a global, or an attribute of a class or module that it uses."""
+    scopes = [function.__globals__, *(vars(base) for base in owner.__mro__[:-1])]
+    for name in function.__code__.co_names:
+        for value in [scope[name] for scope in scopes if name in scope]:
+            yield value
+            if isinstance(value, ModuleType | type) and not is_library(_module_of(value), root):
+                scopes.append(vars(value))
+    for cell in function.__closure__ or ():
+        with suppress(ValueError):  # The variable is not assigned yet.
+            yield cell.cell_contents
+
+
+def _module_of(value: ModuleType | type) -> str:
+    return value.__name__ if isinstance(value, ModuleType) else value.__module__
+
+
+def _assigns_shared(function: FunctionType, owner: type) -> bool:
+    for previous, current in pairwise(dis.get_instructions(function)):
+        if current.opname == "STORE_GLOBAL":
+            return True
+        if current.opname == "STORE_ATTR" and "self" not in previous.argrepr and hasattr(owner, current.argval):
+            return True
+    return False
