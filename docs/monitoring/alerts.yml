@@ -71,6 +71,15 @@ groups:
           next_step: Run "raftadmin HOST:PORT status" to find the method. The node's log has the stack trace.
           runbook: runbooks.md#stuck-node
 
+      - alert: RaftTaskFails
+        expr: max by (job, task) (raft_task_failing) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "In {{ $labels.job }}, {{ $labels.task }} keeps failing"
+          next_step: The leader's log has the exception. Fix its cause, or roll back.
+          runbook: runbooks.md#failing-task
+
       - alert: RaftDiskFull
         expr: raft_disk_full == 1
         labels: {severity: critical}
@@ -80,11 +89,12 @@ groups:
           runbook: runbooks.md#full-disk
 
       - alert: RaftIdempotencyKeysNearLimit
-        expr: max by (job) (raft_idempotency_keys / raft_idempotency_keys_limit) > 0.8
+        # Responses fill the memory before the keys reach their limit. Nodes of 0.13 report only the keys.
+        expr: max by (job) (raft_idempotency_bytes / raft_idempotency_limit_bytes or raft_idempotency_keys / raft_idempotency_keys_limit) > 0.8
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} has reached {{ $value | humanizePercentage }} of its limit on idempotency keys"
-          next_step: Use idempotency keys only for commands that need them. At the limit, calls with new keys fail until older keys expire.
+          next_step: Use idempotency keys only for commands that need them. At the limit, the oldest responses are dropped, and finally calls with new keys fail until older keys expire.
           runbook: runbooks.md#too-many-idempotency-keys
 
       - alert: RaftDiskHangs

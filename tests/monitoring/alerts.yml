@@ -16,6 +16,11 @@ tests:
       - {series: 'raft_disk_full{job="raft", instance="a"}', values: 0x10 1x20}
       - {series: 'raft_idempotency_keys{job="raft", instance="a"}', values: 80x10 81x20}
       - {series: 'raft_idempotency_keys_limit{job="raft", instance="a"}', values: 100x30}
+      - {series: 'raft_idempotency_bytes{job="raft-large", instance="a"}', values: 80x10 81x20}
+      - {series: 'raft_idempotency_limit_bytes{job="raft-large", instance="a"}', values: 100x30}
+      - {series: 'raft_idempotency_keys{job="raft-large", instance="a"}', values: 1x30}
+      - {series: 'raft_idempotency_keys_limit{job="raft-large", instance="a"}', values: 100x30}
+      - {series: 'raft_task_failing{job="raft", instance="a", task="on_leader"}', values: _x11 1x20}
       - {series: 'raft_disk_hangs{job="raft", instance="a"}', values: 0x10 1x20}
       - {series: 'raft_snapshot_failed{job="raft", instance="a"}', values: 0x10 1x20}
       - {series: 'raft_snapshot_transfer_failed{job="raft", instance="a", peer="b"}', values: 0x10 1x20}
@@ -43,7 +48,8 @@ tests:
           - {labels: '{alertname="RaftLeaderUnreachable"}', value: 1}
           - {labels: '{alertname="RaftNodeStuck"}', value: 1}
           - {labels: '{alertname="RaftDiskFull"}', value: 1}
-          - {labels: '{alertname="RaftIdempotencyKeysNearLimit"}', value: 1}
+          - {labels: '{alertname="RaftIdempotencyKeysNearLimit"}', value: 2}
+          - {labels: '{alertname="RaftTaskFails"}', value: 1}
           - {labels: '{alertname="RaftDiskHangs"}', value: 1}
           - {labels: '{alertname="RaftDiskSlow"}', value: 1}
           - {labels: '{alertname="RaftSnapshotsFail"}', value: 1}

@@ -56,6 +56,7 @@ class ScriptedRaft(RaftInterface):
     configuration: Configuration = field(default_factory=Configuration)
     elections: dict[str, int] = field(default_factory=dict)
     lags: dict[str, int] = field(default_factory=dict)
+    pending_writes: dict[str, int] = field(default_factory=dict)
     counters: dict[str, str] = field(default_factory=dict)
     outcomes: dict[str, Any] = field(default_factory=dict)
     calls: list[tuple[object, ...]] = field(default_factory=list)

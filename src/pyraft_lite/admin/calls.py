@@ -57,10 +57,13 @@ def methods(target: Target, output: str) -> None:
 
 @click.command("raftadmin TARGET call")
 @click.option("--idempotency_key", help="Names this call, so that it runs at most once.  [default: random]")
+@click.option("--no_idempotency_key", is_flag=True, help="Send no key, and do not retry a command that may have run.")
 @click.argument("method")
 @click.argument("arguments", nargs=-1, metavar="[NAME=VALUE]...")
 @click.pass_obj
-def call(target: Target, idempotency_key: str | None, method: str, arguments: tuple[str, ...]) -> None:
+def call(
+    target: Target, idempotency_key: str | None, no_idempotency_key: bool, method: str, arguments: tuple[str, ...]
+) -> None:
     """Calls a command or query of a replicated class, and prints its result as JSON.
 
     VALUE is text if the parameter accepts text, and otherwise JSON. In NAME:=VALUE, it is always JSON.
@@ -69,7 +72,10 @@ def call(target: Target, idempotency_key: str | None, method: str, arguments: tu
     """
     if idempotency_key == "":
         raise click.BadParameter("it must not be empty", param_hint="--idempotency_key")
-    caller, key = Caller(target), idempotency_key or str(uuid4())
+    if idempotency_key and no_idempotency_key:
+        raise click.UsageError("pass either --idempotency_key or --no_idempotency_key")
+    caller = Caller(target)
+    key = "" if no_idempotency_key else idempotency_key or str(uuid4())
     found = run_process(caller.send("Describe", pb.DescribeRequest()))
     described = next((each for each in found.methods if each.name == method), None)
     if described is None:
@@ -77,12 +83,15 @@ def call(target: Target, idempotency_key: str | None, method: str, arguments: tu
     parameters = json.loads(described.arguments_schema or "{}").get("properties", {})
     text = ", ".join(to_member(each, parameters) for each in arguments)
     request = pb.CallRequest(method=method, arguments=f"{{{text}}}", idempotency_key=key)
+    is_repeatable = bool(key) or described.kind != described.COMMAND
     try:
-        outcome = run_process(caller.send("Call", request))
+        outcome = run_process(caller.send("Call", request, is_repeatable=is_repeatable))
     except (RaftError, KeyboardInterrupt) as error:
         if not (caller.may_have_run and described.kind == described.COMMAND):
             raise
         advice = f"to find out, retry the call within 24 hours with --idempotency_key {key}"
+        if not key:
+            advice = "check the state before you retry it"
         click.echo(escape_control(f"{method} may have run ({str(error) or 'interrupted'}); {advice}"), err=True)
         sys.exit(OUTCOME_UNKNOWN)
     if not outcome.HasField("result"):
@@ -140,7 +149,7 @@ class Caller:
         self._target = target
         self.may_have_run = False
 
-    async def send(self, rpc: str, request: Any) -> Any:
+    async def send(self, rpc: str, request: Any, *, is_repeatable: bool = True) -> Any:
         """Retries a request until the timeout. Raises a RaftError if it fails."""
         deadline, self.may_have_run, reason = monotonic() + self._target.timeout, False, ""
         async with LeaderChannel(self._target.nodes, None, self._target.tls) as channel:
@@ -156,6 +165,10 @@ class Caller:
                     self.may_have_run = earlier or (code.name in _AMBIGUOUS and not is_refusal)
                     if code is StatusCode.UNIMPLEMENTED:
                         raise RaftError(f"cannot call {self._target.nodes}: {_NO_SERVICE}") from None
+                    if code is StatusCode.RESOURCE_EXHAUSTED and "idempotency keys" in details:
+                        raise RaftError(f"{details}, or call it with --no_idempotency_key") from None
+                    if self.may_have_run and not is_repeatable:
+                        raise RaftError(details) from None
                     # FAILED_PRECONDITION passes when the last member of a new cluster has started.
                     if code not in (*RETRIED, StatusCode.DEADLINE_EXCEEDED, StatusCode.FAILED_PRECONDITION):
                         raise RaftError(details) from None

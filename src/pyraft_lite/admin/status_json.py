@@ -11,6 +11,8 @@ from google.protobuf.message import Message
 
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse, Difference, Findings, Member, NodeResponse
 
+_STATUS_PARTS = Member, NodeResponse, NodeResponse.History, Findings, Difference
+
 output_option = click.option("--output", type=click.Choice(["table", "json"]), default="table", show_default=True)
 
 
@@ -19,7 +21,7 @@ def to_json(message: Message, indent: int | None = 2) -> str:
 
     The JSON of protobuf has 64-bit integers as text. Each object with such fields has them as numbers in ``numbers``.
     """
-    kinds = (Member, NodeResponse, Findings, Difference) if isinstance(message, ClusterResponse) else (message,)
+    kinds = _STATUS_PARTS if isinstance(message, ClusterResponse) else (message,)
     integers = {
         field.name
         for kind in kinds

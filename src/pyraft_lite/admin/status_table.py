@@ -54,17 +54,22 @@ NO_SERVICE = "hashicorp/raft has no such command; ask a member that runs pyraft-
 
 @click.command("raftadmin TARGET status")
 @click.option("--watch", is_flag=True, help="Print the table every second.")
+@click.option(
+    "--ignore_application",
+    is_flag=True,
+    help="Exit with 0 despite failing tasks and the limit of idempotency keys, so that you can deploy their fix.",
+)
 @output_option
 @click.pass_obj
-def status(target: Target, watch: bool, output: str) -> None:
+def status(target: Target, watch: bool, ignore_application: bool, output: str) -> None:
     """Prints the status of the cluster and the recommended next step.
 
     The exit code is 0 if the cluster is healthy, 3 if something needs attention, and 4 if it cannot accept writes.
     """
-    sys.exit(run_process(show(target, watch, output == "json")))
+    sys.exit(run_process(show(target, watch, output == "json", ignore_application=ignore_application)))
 
 
-async def show(target: Target, watch: bool, as_json: bool) -> int:
+async def show(target: Target, watch: bool, as_json: bool, *, ignore_application: bool = False) -> int:
     """Asks the nodes at ``target`` for the status of their cluster, and prints it. Returns the exit code."""
     while True:
         found = await ask_all(target)
@@ -72,6 +77,8 @@ async def show(target: Target, watch: bool, as_json: bool) -> int:
             Console().clear()
         print_status(found, as_json)
         if not watch:
+            if ignore_application and found.only_application_trouble:
+                return 0
             return EXIT_CODES[found.health]
         await asyncio.sleep(INTERVAL)
 
@@ -83,7 +90,7 @@ def print_status(found: ClusterResponse, as_json: bool) -> None:
         return
     console = Console(width=None if sys.stdout.isatty() else UNLIMITED, markup=False, highlight=False, emoji=False)
     rows = [dict(zip(COLUMNS, row(member), strict=False)) | _class_cells(member) for member in found.members]
-    columns = [*COLUMNS, *(name for name in ("application", "state") if any(cells[name] for cells in rows))]
+    columns = [*COLUMNS, *(name for name in ("application", "history", "state") if any(cells[name] for cells in rows))]
     table = Table(*(Column(name, overflow="fold") for name in columns), box=None, pad_edge=False)
     for member, cells in zip(found.members, rows, strict=True):
         table.add_row(*(escape_control(cells.get(x, "")) for x in columns), style="red" if member.error else None)
@@ -96,7 +103,8 @@ def print_status(found: ClusterResponse, as_json: bool) -> None:
 
 def _class_cells(member: Member) -> dict[str, str]:
     application = f"{member.node.application} {member.node.application_version}".strip()
-    return {"application": application, "state": member.comparison.outcome}
+    history = f"since {_clock(member.node.history.since)}" if member.node.HasField("history") else ""
+    return {"application": application, "history": history, "state": member.comparison.outcome}
 
 
 def _notes(members: Sequence[Member]) -> Iterator[str]:
@@ -145,6 +153,8 @@ def _mention_outsider(found: ClusterResponse, answer: ClusterResponse) -> None:
     else:
         return
     found.verdict += f"; the listed node {answer.source} {remark}"
+    if needs_attention:
+        found.ClearField("only_application_trouble")
     if needs_attention and found.health == ClusterResponse.HEALTHY:
         found.health, found.verdict = ClusterResponse.DEGRADED, found.verdict.replace("healthy", "degraded", 1)
 

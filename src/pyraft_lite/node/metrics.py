@@ -31,7 +31,7 @@ class NodeMetrics(Collector):
         self._raft = raft
         self._server = server
         self._lag = 0.0
-        self._progress: dict[str, tuple[int, float]] = {}  # The last index that each peer has stored, and since when.
+        self._progress: dict[str, tuple[int, float]] = {}  # The last durable index of writing peers, and since when.
         self._leader = raft.leader.id
         self._leader_changes = 0
         self._stop_observing = raft.observe(self._count_leader_change)
@@ -134,18 +134,22 @@ class NodeMetrics(Collector):
         raft = self._raft
         if raft.state is not State.LEADER:
             return None
-        silences, now, voters = raft.silences, system.monotonic(), raft.configuration.voters
-        # A peer whose disk hangs still answers heartbeats.
-        stalls = {name: now - since for name, (_, since) in self._progress.items()}
-        working = sum(max(silences.get(x.id, 0), stalls.get(x.id, 0)) < LONGEST_SILENCE for x in voters)
+        now, voters = system.monotonic(), raft.configuration.voters
+        silent = {name for name, silence in raft.silences.items() if silence > LONGEST_SILENCE}
+        # A peer whose disk hangs still answers heartbeats. Unlike one on a slow link, it has received the entries.
+        hung = {name for name, (_, since) in self._progress.items() if now - since > LONGEST_SILENCE}
+        failed = {*silent, *hung, *raft.stalls, *raft.unusable_disks}
+        if raft.disk_full or raft.disk_hangs:
+            failed.add(raft.id)
+        working = sum(voter.id not in failed for voter in voters)
         return working - len(voters) // 2 - 1
 
     def _measure(self, due: float) -> None:
-        now, last = system.monotonic(), self._raft.last_index
+        now = system.monotonic()
         self._lag = max(now - due, 0)
-        stored = {name: (last - lag, now) for name, lag in self._raft.lags.items()}
+        stored = {name: (index, now) for name, index in self._raft.pending_writes.items()}
         for name, (index, since) in self._progress.items():
-            if stored.get(name, (last,))[0] == index < last:
+            if name in stored and stored[name][0] == index:
                 stored[name] = index, since
         self._progress = stored
         self._measuring = asyncio.get_running_loop().call_later(_INTERVAL, self._measure, now + _INTERVAL)
@@ -171,6 +175,18 @@ def _application_metrics(application: Application) -> Iterator[Metric]:
         yield _labelled(CounterMetricFamily, name, text, ["method", "kind"], rows)
     busy, text = application.busy(), "How long the current call has run, if at least a second; otherwise 0."
     yield GaugeMetricFamily("raft_busy_seconds", text, busy.seconds if busy else 0)
-    keys, limit = application.key_usage()
-    yield GaugeMetricFamily("raft_idempotency_keys", "Idempotency keys that the node keeps.", keys)
-    yield GaugeMetricFamily("raft_idempotency_keys_limit", "Maximum number of idempotency keys.", limit)
+    failing = ((task, 1) for task in application.failures.lasting())
+    yield _labelled(
+        GaugeMetricFamily, "raft_task_failing", "1 for background work that keeps failing.", ["task"], failing
+    )
+    usage, history = application.key_usage(), application.history()
+    reach = max(system.unix_time() - history.since, 0) if history else 0
+    for name, text, value in (
+        ("raft_idempotency_keys", "Idempotency keys that the node keeps.", usage.keys),
+        ("raft_idempotency_keys_limit", "Maximum number of idempotency keys.", usage.max_keys),
+        ("raft_idempotency_bytes", "Memory of the idempotency keys and their responses.", usage.size),
+        ("raft_idempotency_limit_bytes", "Memory beyond which the oldest responses are dropped.", usage.max_size),
+        ("raft_history_seconds", "How far back the node's history reaches; 0 without one.", reach),
+        ("raft_history_bytes", "Size of the node's history on disk.", history.size if history else 0),
+    ):
+        yield GaugeMetricFamily(name, text, value)

@@ -15,11 +15,17 @@ from pyraft_lite.objects.server.checks.leadership import Leadership
 from pyraft_lite.program.daemon_pool import DaemonPool
 from pyraft_lite.runtime import Raft
 from pyraft_lite.runtime.api import MethodCalls
+from pyraft_lite.runtime.failures import Failures
 
 GRACE_PERIOD = 2.0
 """Seconds that cancelled work has for its cleanup. A stopping node needs the rest of its time for a snapshot."""
 
 FIRST_BACKOFF = 0.1
+
+RECOVERY_TIME = 60.0
+"""Seconds without an exception after which work that is still running no longer counts as failing."""
+
+_TASK = "on_leader"
 
 logger = logging.getLogger("node")
 
@@ -39,6 +45,7 @@ class LeaderWork:
         self._changed = asyncio.Event()
         self._is_stopped = False
         self._runs = MethodCalls("work")
+        self._failures = Failures()
         self._run: asyncio.Future[bool] | None = None  # The latest run, as the node's event loop sees it.
         self._task: asyncio.Task[Any] | None = None  # The same run on its own event loop.
 
@@ -47,6 +54,7 @@ class LeaderWork:
         self._raft, self._leadership, self._connected = raft, leadership, connected
         if raft.application is not None:
             raft.application.calls["on_leader()"] = self._runs
+            self._failures = raft.application.failures
         self._unobserve = raft.observe(self._role_changed)
         self._role_changed(RoleChanged(raft.state, raft.term, raft.leader))
         self._supervisor = asyncio.create_task(self._supervise())
@@ -82,6 +90,7 @@ class LeaderWork:
             await self._changed.wait()
             leading.cancel()
             await self._end_run()
+            self._failures.clear(_TASK)
 
     async def _lead(self, term: int) -> None:
         """Runs the work until it returns."""
@@ -122,10 +131,12 @@ class LeaderWork:
         except BaseException as error:
             if term == self._term or not isinstance(error, asyncio.CancelledError):
                 self._runs.errors += 1
+                self._failures.add(_TASK, type(error).__name__, RECOVERY_TIME)
                 logger.exception("on_leader failed; it restarts if this node still leads")
             if not isinstance(error, Exception):
                 raise
             return False
+        self._failures.clear(_TASK)
         return True
 
     async def _cancel(self) -> None:

@@ -64,11 +64,14 @@ class ClusterResponse(_message.Message):
     MEMBERS_FIELD_NUMBER: _builtins.int
     SOURCE_FIELD_NUMBER: _builtins.int
     MILESTONES_FIELD_NUMBER: _builtins.int
+    ONLY_APPLICATION_TROUBLE_FIELD_NUMBER: _builtins.int
     health: Global___ClusterResponse.Health.ValueType
     verdict: _builtins.str
     """What the operator should know, and do next."""
     source: _builtins.str
     """The id of the member that asked the others."""
+    only_application_trouble: _builtins.bool
+    """Set if the cluster would be healthy without failing tasks and the limit of idempotency keys."""
     @_builtins.property
     def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___Member]: ...
     @_builtins.property
@@ -83,12 +86,15 @@ class ClusterResponse(_message.Message):
         members: _abc.Iterable[Global___Member] | None = ...,
         source: _builtins.str = ...,
         milestones: _abc.Iterable[Global___Milestone] | None = ...,
+        only_application_trouble: _builtins.bool | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_only_application_trouble", b"_only_application_trouble", "only_application_trouble", b"only_application_trouble"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["health", b"health", "members", b"members", "milestones", b"milestones", "source", b"source", "verdict", b"verdict"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_only_application_trouble", b"_only_application_trouble", "health", b"health", "members", b"members", "milestones", b"milestones", "only_application_trouble", b"only_application_trouble", "source", b"source", "verdict", b"verdict"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__only_application_trouble: _TypeAlias = _typing.Literal["only_application_trouble"]  # noqa: Y015
+    _WhichOneofArgType__only_application_trouble: _TypeAlias = _typing.Literal["_only_application_trouble", b"_only_application_trouble"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__only_application_trouble) -> _WhichOneofReturnType__only_application_trouble | None: ...
 
 Global___ClusterResponse: _TypeAlias = ClusterResponse  # noqa: Y015
 
@@ -430,6 +436,86 @@ class NodeResponse(_message.Message):
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
     @_typing.final
+    class History(_message.Message):
+        """How far back the node's history of calls reaches."""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        SINCE_FIELD_NUMBER: _builtins.int
+        INDEX_FIELD_NUMBER: _builtins.int
+        BYTES_FIELD_NUMBER: _builtins.int
+        since: _builtins.float
+        """Unix time of the oldest state from which an unbroken replay can start."""
+        index: _builtins.int
+        """The log index of that state."""
+        bytes: _builtins.int
+        """The size of the history on disk."""
+        def __init__(
+            self,
+            *,
+            since: _builtins.float = ...,
+            index: _builtins.int = ...,
+            bytes: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["bytes", b"bytes", "index", b"index", "since", b"since"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class Trouble(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        @_typing.final
+        class Failing(_message.Message):
+            """Background work that keeps failing on this node."""
+
+            DESCRIPTOR: _descriptor.Descriptor
+
+            TASK_FIELD_NUMBER: _builtins.int
+            ERROR_FIELD_NUMBER: _builtins.int
+            task: _builtins.str
+            """"the timed command NAME", "the condition of NAME" or "on_leader"."""
+            error: _builtins.str
+            """The class of the latest exception, without its message."""
+            def __init__(
+                self,
+                *,
+                task: _builtins.str = ...,
+                error: _builtins.str = ...,
+            ) -> None: ...
+            _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+            def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+            _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "task", b"task"]  # noqa: Y015
+            def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+            def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+        FAILING_FIELD_NUMBER: _builtins.int
+        KEYS_FULL_FIELD_NUMBER: _builtins.int
+        SILENT_AFTER_SNAPSHOT_FIELD_NUMBER: _builtins.int
+        keys_full: _builtins.bool
+        """Calls with a new idempotency key are rejected."""
+        @_builtins.property
+        def failing(self) -> _containers.RepeatedCompositeFieldContainer[Global___NodeResponse.Trouble.Failing]: ...
+        @_builtins.property
+        def silent_after_snapshot(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+            """On the leader: the ids of members that have stopped answering right after it sent them a snapshot."""
+
+        def __init__(
+            self,
+            *,
+            failing: _abc.Iterable[Global___NodeResponse.Trouble.Failing] | None = ...,
+            keys_full: _builtins.bool = ...,
+            silent_after_snapshot: _abc.Iterable[_builtins.str] | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["failing", b"failing", "keys_full", b"keys_full", "silent_after_snapshot", b"silent_after_snapshot"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
     class Probes(_message.Message):
         """A follower's attempts to open a new connection to one member."""
 
@@ -493,6 +579,8 @@ class NodeResponse(_message.Message):
     LEADER_ERROR_FIELD_NUMBER: _builtins.int
     PROBES_FIELD_NUMBER: _builtins.int
     FOLLOWS_FIELD_NUMBER: _builtins.int
+    TROUBLE_FIELD_NUMBER: _builtins.int
+    HISTORY_FIELD_NUMBER: _builtins.int
     role: _builtins.str
     """Follower, Candidate, Leader or Shutdown; Foreign if another member, or a node of another cluster, runs at the
     address; Separated if both clusters were one before a recovery with peers.json; New for a member that has lost its
@@ -563,6 +651,14 @@ class NodeResponse(_message.Message):
     def probes(self) -> _containers.RepeatedCompositeFieldContainer[Global___NodeResponse.Probes]:
         """On a follower that votes: its probes of the members other than the leader."""
 
+    @_builtins.property
+    def trouble(self) -> Global___NodeResponse.Trouble:
+        """Absent unless a replicated class has trouble."""
+
+    @_builtins.property
+    def history(self) -> Global___NodeResponse.History:
+        """Absent if the node keeps no history."""
+
     def __init__(
         self,
         *,
@@ -595,10 +691,12 @@ class NodeResponse(_message.Message):
         leader_error: _builtins.str = ...,
         probes: _abc.Iterable[Global___NodeResponse.Probes] | None = ...,
         follows: _builtins.str = ...,
+        trouble: Global___NodeResponse.Trouble | None = ...,
+        history: Global___NodeResponse.History | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["busy", b"busy", "findings", b"findings"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["busy", b"busy", "findings", b"findings", "history", b"history", "trouble", b"trouble"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["application", b"application", "application_version", b"application_version", "applied_index", b"applied_index", "busy", b"busy", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "commit_latency", b"commit_latency", "disk_full", b"disk_full", "disk_hangs", b"disk_hangs", "disk_id", b"disk_id", "disk_latency", b"disk_latency", "findings", b"findings", "follows", b"follows", "http_address", b"http_address", "id", b"id", "last_index", b"last_index", "leader_error", b"leader_error", "milestones", b"milestones", "notice", b"notice", "probes", b"probes", "refused_clients", b"refused_clients", "role", b"role", "silences", b"silences", "snapshot_error", b"snapshot_error", "snapshot_time", b"snapshot_time", "snapshot_transfer_errors", b"snapshot_transfer_errors", "stalls", b"stalls", "term", b"term", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["application", b"application", "application_version", b"application_version", "applied_index", b"applied_index", "busy", b"busy", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "commit_latency", b"commit_latency", "disk_full", b"disk_full", "disk_hangs", b"disk_hangs", "disk_id", b"disk_id", "disk_latency", b"disk_latency", "findings", b"findings", "follows", b"follows", "history", b"history", "http_address", b"http_address", "id", b"id", "last_index", b"last_index", "leader_error", b"leader_error", "milestones", b"milestones", "notice", b"notice", "probes", b"probes", "refused_clients", b"refused_clients", "role", b"role", "silences", b"silences", "snapshot_error", b"snapshot_error", "snapshot_time", b"snapshot_time", "snapshot_transfer_errors", b"snapshot_transfer_errors", "stalls", b"stalls", "term", b"term", "trouble", b"trouble", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -3,8 +3,10 @@
 from bisect import bisect_left
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from pyraft_lite.core import State
+from pyraft_lite.runtime.failures import Failures
 
 __all__ = ["BUCKETS", "Applied", "State", "Timing"]
 
@@ -79,6 +81,35 @@ class Busy:
         return f"has been running {self.method} for {self.seconds:.0f} s"
 
 
+class KeyUsage(NamedTuple):
+    """The idempotency keys of a node.
+
+    Attributes:
+        size: The bytes of the keys and their responses. Beyond ``max_size``, the oldest responses are dropped.
+        is_full: Calls with a new key are rejected.
+    """
+
+    keys: int
+    max_keys: int
+    size: int
+    max_size: int
+    is_full: bool
+
+
+class HistoryReach(NamedTuple):
+    """How far back a node's history reaches.
+
+    Attributes:
+        since: The Unix time of the oldest state from which an unbroken replay can start.
+        index: The log index of that state.
+        size: The bytes on disk.
+    """
+
+    since: float
+    index: int  # type: ignore[assignment]  # Hides tuple.index.
+    size: int
+
+
 @dataclass(frozen=True, slots=True)
 class Application:
     """A replicated class, as the status and the metrics show it.
@@ -86,12 +117,16 @@ class Application:
     Attributes:
         version: As the program names it; "" if it does not.
         calls: By the name of the method.
-        key_usage: Returns the number of idempotency keys, and their limit.
+        key_usage: Returns how close the idempotency keys are to their limits.
         busy: Returns the slow call that is running, if there is one.
+        failures: Those of timed commands, their conditions and ``on_leader``.
+        history: Returns the reach of the node's history, or None if it has none.
     """
 
     name: str
     version: str
     calls: dict[str, MethodCalls]
-    key_usage: Callable[[], tuple[int, int]]
+    key_usage: Callable[[], KeyUsage]
     busy: Callable[[], Busy | None]
+    failures: Failures
+    history: Callable[[], HistoryReach | None] = lambda: None

@@ -122,6 +122,9 @@ def test_a_dropped_response_and_full_keys_are_told_apart(tmp_path, monkeypatch):
         with grpc.insecure_channel(address, options=[("grpc.enable_http_proxy", 0)]) as channel:
             assert call(channel, "add", key="b")[0] is StatusCode.RESOURCE_EXHAUSTED
         assert theatre.total() == 1
+        assert "call it with --no_idempotency_key" in admin(address, "call", "add").stderr
+        assert admin(address, "call", "add", "--no_idempotency_key").stdout == "2\n"
+        assert [admin(address, "status", *flags).exit_code for flags in ([], ["--ignore_application"])] == [3, 0]
 
 
 def test_a_watch_sends_changes_and_rejects_a_command(follower):

@@ -2,11 +2,15 @@
 
 import json
 import re
+from dataclasses import replace
+from datetime import datetime
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from pyraft_lite import idempotency_key
+from pyraft_lite.objects.server.serving import NodeHost
+from pyraft_lite.runtime.api import HistoryReach
 from pyraft_lite.testing.processes import free_ports
 from tests.docs.walk_through import ROOT
 from tests.e2e.test_http import get, get_metrics
@@ -51,3 +55,18 @@ def test_the_status_shows_the_class_and_its_version(node):
     assert re.search(r'application .*\n.* Tank 2\.1 "rc" ', run_program("raftadmin", address, "status").stdout)
     (member,) = json.loads(run_program("raftadmin", address, "status", "--output", "json").stdout)["members"]
     assert (member["node"]["application"], member["node"]["application_version"]) == ("Tank", '2.1 "rc"')
+
+
+def test_the_status_and_the_metrics_show_the_reach_of_the_history(tmp_path, monkeypatch):
+    reach, application = None, NodeHost._application
+    monkeypatch.setattr(NodeHost, "_application", lambda host: replace(application(host), history=lambda: reach))
+    address, http = (f"127.0.0.1:{port}" for port in free_ports(2))
+    with Tank.node(address, data=tmp_path, bootstrap=True, http_address=http, timeout=60) as tank:
+        tank.set(0)
+        assert "history" not in get(http, "/api/status")[1]
+        assert "raft_history_seconds 0.0\n" in get(http, "/metrics")[1]
+        reach = HistoryReach(datetime(2020, 1, 2, 3, 4, 5).timestamp(), 7, 4096)
+        (member,) = json.loads(get(http, "/api/status")[1])["members"]
+        assert member["node"]["history"]["numbers"] == {"index": 7, "bytes": 4096}
+        assert "since 2020-01-02 03:04:05" in run_program("raftadmin", address, "status").stdout
+        assert re.search(r"raft_history_seconds [1-9].*raft_history_bytes 4096", get(http, "/metrics")[1], re.DOTALL)

@@ -21,6 +21,7 @@ from pyraft_lite.core.entry import NANOSECONDS
 from pyraft_lite.core.messages import Peer
 from pyraft_lite.core.recovery import first_id
 from pyraft_lite.node.services.replay import ReplayProgress
+from pyraft_lite.node.services.trouble import add_trouble, trouble_of
 from pyraft_lite.node.services.verdict import (
     LONGEST_SILENCE,
     is_blocked,
@@ -141,6 +142,8 @@ class StatusService(RaftStatusServicer):
             application=raft.application.name if raft.application else "",
             application_version=raft.application.version if raft.application else "",
             busy=Busy(method=busy.method, seconds=busy.seconds, is_stuck=busy.is_stuck) if busy else None,
+            trouble=trouble_of(raft),
+            history=_history_of(raft),
             last_index=raft.last_index,
             cluster_id=raft.me.cluster_id,
             disk_id=raft.me.disk_id,
@@ -228,14 +231,15 @@ class StatusService(RaftStatusServicer):
         else:
             health = ClusterResponse.UNAVAILABLE
             verdict = judge_outsider(self._raft.me, self._raft.waits_for, has_data=bool(members))
-        verdict = "; ".join(filter(None, dict.fromkeys([verdict, *(member.node.notice for member in members)])))
+        status = ClusterResponse(health=health, verdict=verdict, members=members, source=me, milestones=milestones)
+        add_trouble(status)
+        notices = (member.node.notice for member in members)
+        status.verdict = "; ".join(filter(None, dict.fromkeys([status.verdict, *notices])))
         if leader is None and (address := self._raft.leader.address):
-            health, verdict = ClusterResponse.DEGRADED, judge_without_answer(address, members)
+            status.health, status.verdict = ClusterResponse.DEGRADED, judge_without_answer(address, members)
         elif leader is None and not self._raft.waits_for and (cut_off := judge_cut_off(me, members)):
-            health, verdict = ClusterResponse.DEGRADED, cut_off
-        return ClusterResponse(
-            health=health, verdict=verdict, members=members, source=self._raft.id, milestones=milestones
-        )
+            status.health, status.verdict = ClusterResponse.DEGRADED, cut_off
+        return status
 
     async def _ask(self, server: Server) -> Member:
         member = _describe(server)
@@ -295,6 +299,12 @@ def findings_of(raft: Raft) -> Findings | None:
         count=found.count,
         refusal=_shorten(found.refusal),
     )
+
+
+def _history_of(raft: Raft) -> NodeResponse.History | None:
+    if raft.application is None or (reach := raft.application.history()) is None:
+        return None
+    return NodeResponse.History(since=reach.since, index=reach.index, bytes=reach.size)
 
 
 def _probes_of(raft: Raft) -> list[NodeResponse.Probes]:

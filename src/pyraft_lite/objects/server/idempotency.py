@@ -1,11 +1,15 @@
 """Idempotency keys in the replicated state. Unlike a session, a key outlives the process of its client (G17)."""
 
+import logging
 from collections import OrderedDict
+from math import inf
 from typing import NamedTuple
 
 import msgspec
 
+from grpc_lite.logs import LimitedLog
 from pyraft_lite.objects.messages import KEY_REUSED, KEYS_FULL, RESPONSE_DROPPED, KeyedCommand, Response
+from pyraft_lite.runtime.api import KeyUsage
 
 # All nodes must decide alike, so a change of these numbers needs a new cluster version.
 LIFETIME = 24 * 3600.0
@@ -19,6 +23,10 @@ KEY_BYTES, RESPONSE_OVERHEAD = 256, 128
 
 EXPIRIES_PER_ENTRY = 100
 """Deleting all expired keys at once could block a node after an idle day."""
+
+_ADVICE = 'see the runbook "Too many idempotency keys"'
+
+logger = logging.getLogger("node")
 
 _encode = msgspec.msgpack.encode
 
@@ -46,6 +54,8 @@ class IdempotencyKeys:
         self._uses = OrderedDict(stored.uses if stored else {})
         self._responses = OrderedDict(stored.responses if stored else {})
         self._response_bytes = sum(len(each) + RESPONSE_OVERHEAD for each in self._responses.values())
+        self._drops, self._rejections = LimitedLog(logger), LimitedLog(logger)
+        self._update_full_until()
 
     def __len__(self) -> int:
         return len(self._uses)
@@ -63,12 +73,24 @@ class IdempotencyKeys:
     def stored(self) -> StoredKeys:
         return StoredKeys(self._uses, self._responses)
 
+    def usage(self, time: float) -> KeyUsage:
+        """Returns the usage at a time of the log. Any thread may call this."""
+        return KeyUsage(len(self), self.limit, self.size, MAX_BYTES, is_full=time <= self._full_until)
+
+    def _update_full_until(self) -> None:
+        """Notes when a new key has room again. Other threads cannot look up the oldest key safely."""
+        if len(self) < self.limit:
+            self._full_until = -inf
+        else:
+            self._full_until = next(iter(self._uses.values())).time + LIFETIME
+
     def response_to(self, command: KeyedCommand, time: float) -> bytes | None:
         """Returns the response to a command that must not run; None if it may. Changes nothing."""
         use = self._uses.get(command.key)
         if use is None:
             if len(self) < self.limit or self._has_expired(time):
                 return None
+            self._rejections.write(f"rejecting new idempotency keys at the limit of {self.limit}; {_ADVICE}")
             text = f"the nodes keep their limit of {len(self)} idempotency keys: retry when older keys have expired"
             return _encode(Response(error=KEYS_FULL, details=(text,)))
         if use.time + LIFETIME < time:
@@ -86,6 +108,8 @@ class IdempotencyKeys:
         self._response_bytes += len(response) + RESPONSE_OVERHEAD
         while self._responses and self.size > MAX_BYTES:
             self._drop_response(next(iter(self._responses)))
+            self._drops.write(f"dropping the oldest responses of idempotency keys at their memory limit; {_ADVICE}")
+        self._update_full_until()
 
     def expire(self, time: float) -> None:
         """Deletes some of the keys whose lifetime is over."""
@@ -93,6 +117,7 @@ class IdempotencyKeys:
         while self._uses and remaining and self._has_expired(time):
             remaining -= 1
             self._delete(next(iter(self._uses)))
+            self._update_full_until()
 
     def _has_expired(self, time: float) -> bool:
         return next(iter(self._uses.values())).time + LIFETIME < time

@@ -21,12 +21,16 @@ from pyraft_lite.objects.server.own_loops import is_loop_conflict, runs_own_loop
 from pyraft_lite.objects.server.watchdog import CallInterrupted, Watchdog
 from pyraft_lite.program.logs import escape_control
 from pyraft_lite.runtime.api import MethodCalls
+from pyraft_lite.runtime.failures import Failures
 
 _RAISED = Exception, CancelledError, SystemExit, CallInterrupted
 """What the application's code may raise. The last three would stop the node."""
 
 SUSPENSION = 60
 """After an interruption, a timed command does not run for so many times ``--max_command_time``."""
+
+FAILURE_GRACE = 10.0
+"""Seconds by which the next run of a failing timed command or condition may be late, as it is after an election."""
 
 _TOO_DEEP = "maximum recursion depth exceeded"
 
@@ -44,6 +48,7 @@ class Runner:
 
     Attributes:
         calls: Counts the runs of each method.
+        failures: Those of the timed commands and their conditions.
     """
 
     def __init__(
@@ -56,6 +61,7 @@ class Runner:
     ) -> None:
         self.calls = {name: MethodCalls("command" if each.is_command else "query") for name, each in methods.items()}
         self._commands, self._queries = Watchdog(may_interrupt), Watchdog()  # They may run on different threads.
+        self.failures = Failures()
         self.linter = host.linter
         self._host = host
         self._on_interrupt = on_interrupt
@@ -128,18 +134,30 @@ class Runner:
             calls.errors += errors
             calls.seconds += system.monotonic() - began
 
+    def note_timed_run(self, method: Method, error: str) -> None:
+        """Records the outcome of a timed command: the class of its exception, or ""."""
+        task = f"the timed command {method.name}"
+        if error:
+            self.failures.add(task, error, method.every + FAILURE_GRACE)
+        else:
+            self.failures.clear(task)
+
     def has_work(self, method: Method, state: Base) -> bool:
         """Evaluates the condition of a timed command."""
         if system.monotonic() < self._suspended_until.get(method.name, 0):
             return False
+        task = f"the condition of {method.name}"
         try:
             with without_state_loop() if method.name in self._conditions_with_own_loop else nullcontext():
-                return bool(self._queries.run(f"the condition of {method.name}", method.when, state, {}))
+                has_work = bool(self._queries.run(task, method.when, state, {}))
         except _RAISED as error:
             logger.error("the condition of the timed command %s raised %s", method.name, escape_control(repr(error)))
             if isinstance(error, CallInterrupted):
                 self._suspend(method)
+            self.failures.add(task, type(error).__name__, FAILURE_GRACE)
             return False
+        self.failures.clear(task)
+        return has_work
 
     def _suspend(self, method: Method) -> None:
         """Keeps this node from running a timed command, which would block the cluster again within its period."""

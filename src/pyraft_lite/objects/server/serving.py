@@ -142,8 +142,9 @@ class NodeHost(Host):
             self._kind.__name__,
             self._options.version,
             machine.runner.calls,
-            lambda: (len(machine.keys), machine.keys.limit),
+            lambda: machine.keys.usage(machine.time),
             machine.busy,
+            machine.runner.failures,
         )
 
     def _member(self) -> Member:

@@ -68,7 +68,8 @@ def match_fields(writer: Writer, kind: type, known: Sequence[str], names: Sequen
         if (name in known or name in removed) and today[place] not in declared:
             if name not in removed and not issubclass(kind, Lost):
                 text = f"the snapshot has the field {kind.__qualname__}.{name}, which this version of the program lacks"
-                raise StorageError(f"{text}; install a newer version, or declare the field as removed or renamed")
+                declarations = f"renamed_fields = {{{name!r}: 'NEW_NAME'}} or removed_fields = ({name!r},)"
+                raise StorageError(f"{text}; install a newer version, or declare {declarations} in its class")
             today[place] = None
     defaults = [name for name in declared if name in new]
     for name in defaults:

@@ -1,0 +1,61 @@
+"""The trouble of a replicated class: what a node reports, and what that adds to the verdict."""
+
+from collections.abc import Iterator, Sequence
+
+from pyraft_lite.node.services.verdict import LONGEST_SILENCE
+from pyraft_lite.pb.raft_status_pb2 import ClusterResponse, Member, NodeResponse
+from pyraft_lite.runtime import Raft
+
+LOAD_TIME = 30.0
+"""Seconds after a snapshot's transfer within which a follower's exit may be due to that snapshot."""
+
+
+def trouble_of(raft: Raft) -> NodeResponse.Trouble | None:
+    """Returns the trouble that a node knows of, or None."""
+    if raft.application is None:
+        return None
+    failing = sorted(raft.application.failures.lasting().items())
+    trouble = NodeResponse.Trouble(
+        failing=[NodeResponse.Trouble.Failing(task=task, error=error) for task, error in failing],
+        keys_full=raft.application.key_usage().is_full,
+        silent_after_snapshot=_silent_after_snapshot(raft),
+    )
+    return trouble if trouble.ListFields() else None
+
+
+def _silent_after_snapshot(raft: Raft) -> Iterator[str]:
+    silences = raft.silences
+    for name, age in raft.snapshot_transfer_ages.items():
+        silence = silences.get(name, 0)
+        if silence > LONGEST_SILENCE and age - silence < LOAD_TIME:
+            yield name
+
+
+def add_trouble(status: ClusterResponse) -> None:
+    """Extends the verdict by the trouble that the members report."""
+    problems = "; ".join(_problems(status.members))
+    if problems and status.health == ClusterResponse.HEALTHY:
+        tolerated = status.verdict.removeprefix("healthy, ").partition(":")[0]
+        status.health, status.verdict = ClusterResponse.DEGRADED, f"degraded, {tolerated}: {problems}"
+        status.only_application_trouble = True
+    elif problems:
+        status.verdict += f"; {problems}"
+    silent = {name for member in status.members for name in member.node.trouble.silent_after_snapshot}
+    for member in status.members:
+        if member.id in silent and member.error:
+            step = "if its log says that it cannot load it, first upgrade it to the leader's version of the class"
+            status.verdict += f"; {member.id} went down right after the leader sent it a snapshot: {step}"
+
+
+def _problems(members: Sequence[Member]) -> Iterator[str]:
+    """Yields each kind of problem, followed by the next step."""
+    nodes: dict[str, list[str]] = {}
+    for member in members:
+        for each in member.node.trouble.failing:
+            nodes.setdefault(f"{each.task} keeps raising {each.error}", []).append(member.id)
+    if nodes:
+        yield ", ".join(f"{failure} on {' and '.join(names)}" for failure, names in nodes.items())
+        yield 'fix it or roll back, as in the runbook "Failing task"'
+    if any(member.node.trouble.keys_full for member in members):
+        yield "the cluster holds its limit of idempotency keys, and rejects calls with new keys"
+        yield 'see the runbook "Too many idempotency keys"'
