@@ -43,6 +43,9 @@ from .objects.errors import IdempotencyKeyError as IdempotencyKeyError
 from .objects.errors import OutcomeUnknownError as OutcomeUnknownError
 from .objects.errors import UpgradeNeededError as UpgradeNeededError
 from .objects.keywords import NodeKeywords as NodeKeywords
+from .objects.replay.report import ChangedCall as ChangedCall
+from .objects.replay.report import RecordedCall as RecordedCall
+from .objects.replay.report import ReplayReport as ReplayReport
 from .objects.replicated import Remote as Remote
 from .objects.replicated import Replicated as Replicated
 from .objects.replicated import call_timeout as call_timeout

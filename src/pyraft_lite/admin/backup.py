@@ -46,9 +46,10 @@ STALE_ATTEMPTS = 10
 
 @click.command("raftadmin TARGET backup")
 @click.option("--stale", is_flag=True, help="Work without a quorum; the backup may miss the latest writes.")
+@click.option("--history", is_flag=True, help="Include the recent calls, for in_memory(replay=FILE).")
 @click.argument("file", type=UserPath())
 @click.pass_obj
-def backup(target: Target, stale: bool, file: Path) -> None:
+def backup(target: Target, stale: bool, history: bool, file: Path) -> None:
     """Writes the state of the cluster to FILE, or to the standard output if FILE is "-". The backup includes every
     write that was acknowledged before it started.
 
@@ -57,7 +58,7 @@ def backup(target: Target, stale: bool, file: Path) -> None:
     if str(file) == "-" and os.isatty(1):
         raise RaftError("refusing to write a backup to a terminal; give a file or a pipe")
     try:
-        run_process(_save_until_signal(target, file, stale))
+        run_process(_save_until_signal(target, file, stale, history))
     except CallError as error:
         if error.code() is not grpc.StatusCode.UNIMPLEMENTED:
             raise
@@ -67,17 +68,17 @@ def backup(target: Target, stale: bool, file: Path) -> None:
         raise click.Abort from None
 
 
-async def _save_until_signal(target: Target, file: Path, stale: bool) -> None:
+async def _save_until_signal(target: Target, file: Path, stale: bool, history: bool) -> None:
     stop = cast(asyncio.Task[None], asyncio.current_task()).cancel
     for each in stop_signals():
         if _is_stream(file):  # Its reader may hang.
             signal.signal(each, signal.SIG_DFL)
         else:  # No temporary file stays.
             asyncio.get_running_loop().add_signal_handler(each, stop)
-    await (save_stale if stale else save)(target, file)
+    await (save_stale if stale else save)(target, file, history)
 
 
-async def save_stale(target: Target, file: Path) -> None:
+async def save_stale(target: Target, file: Path, history: bool = False) -> None:
     """Writes the entries that the most advanced node at ``target`` knows to be committed. Needs no leader."""
     deadline = system.monotonic() + target.timeout
     with ExitStack() as opened:
@@ -101,7 +102,7 @@ async def save_stale(target: Target, file: Path) -> None:
             if (later := state.last_index - state.commit_index) > 0:
                 note += f"; the node's log has more entries ({later}), which only a recovery with peers.json keeps"
             try:
-                await _receive(node, state.commit_index, file, stale_note(note))
+                await _receive(node, state.commit_index, file, stale_note(note), history=history)
             except CallError as error:
                 if node is ranked[-1][0]:
                     raise
@@ -111,15 +112,16 @@ async def save_stale(target: Target, file: Path) -> None:
                 return
 
 
-async def save(target: Target, file: Path) -> None:
+async def save(target: Target, file: Path, history: bool = False) -> None:
     """Writes a backup (G9).
 
     Raises:
         CallError: No node could send it.
         StorageError: The file cannot be written.
     """
-    source = await from_best_member(target, "backup", partial(_receive, file=file), file)
-    click.echo(f"{file} holds the state of {source}", err=True)
+    receive = partial(_receive, file=file, history=history)
+    source = await from_best_member(target, "backup", receive, file, by_history=history)
+    click.echo(f"{file} holds the state {'and the history ' if history else ''}of {source}", err=True)
 
 
 async def from_best_member(
@@ -127,6 +129,8 @@ async def from_best_member(
     noun: str,
     receive: Callable[[GrpcConnection, int], Awaitable[None]],
     file: Path = Path("stale.backup"),
+    *,
+    by_history: bool = False,
 ) -> str:
     """Asks one member after the other until ``receive`` raises no CallError, and returns the id of that member.
 
@@ -137,12 +141,15 @@ async def from_best_member(
         noun: Names the data in messages.
         receive: Takes a connection to the member, and an index that follows all acknowledged writes.
         file: The stale backup to suggest if there is no quorum.
+        by_history: The longest unbroken history counts first.
     """
     index, status = await _ask_leader(target, partial(_require_quorum, target, file))
     # Under other roles, a node of a different cluster or an empty node answers at the member's address.
     members = [each for each in status.members if not each.error and each.node.role in ("Follower", "Leader")]
     ranks = {EQUAL: -1, DIFFERENT: 1}
     members.sort(key=lambda each: (ranks.get(each.comparison.outcome, 0), each.node.role == "Leader", each.lag))
+    if by_history:
+        members.sort(key=lambda each: (not each.node.HasField("history"), each.node.history.index))
     for number, member in enumerate(members, 1):
         try:
             with await reach(member, target) as node:
@@ -211,10 +218,14 @@ async def _acknowledged(leader: GrpcConnection, timeout: float, check: Callable[
     return outcome.index
 
 
-async def _receive(node: GrpcConnection, index: int, file: Path, prefix: bytes = b"") -> None:
+async def _receive(node: GrpcConnection, index: int, file: Path, prefix: bytes = b"", *, history: bool = False) -> None:
     """Writes the backup of a node to ``file``, as :func:`_open` explains."""
-    parts = aiter(RaftBackupStub(node).Read(BackupRequest(index=index)))
-    size, is_stream = (await anext(parts)).size, _is_stream(file)
+    parts = aiter(RaftBackupStub(node).Read(BackupRequest(index=index, history=history)))
+    head = await anext(parts)
+    if history and not head.has_history:
+        reason = "only a replicated class keeps one, from pyraft-lite 0.14, unless it runs with --history 0s"
+        raise CallError(grpc.StatusCode.FAILED_PRECONDITION, f"the node has no history: {reason}")
+    size, is_stream = head.size, _is_stream(file)
     with (
         trying_to(f"write {file}"),
         _open(file) as written,

@@ -12,7 +12,9 @@ from pathlib import Path
 from pyraft_lite.core.configuration import Configuration
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.core.messages import SnapshotMeta
+from pyraft_lite.history.reader import open_history
 from pyraft_lite.program.flags import nodes_in
+from pyraft_lite.program.output import format_time
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore
 from pyraft_lite.storage.backups import open_backup
 
@@ -31,9 +33,11 @@ def check(path: Path) -> Iterator[str]:
     else:
         warnings: list[str] = []
         with open_backup(path, warnings.append) as (meta, _):
+            history = [*_check_history(path)]
             yield f"{path} is intact: {_describe(meta)}"
             yield from warnings
             yield from _members(meta.configuration)
+            yield from history
 
 
 def _check_node(directory: Path) -> Iterator[str]:
@@ -61,6 +65,23 @@ def _check_node(directory: Path) -> Iterator[str]:
                 yield f"  snapshot: {_describe(meta)}"
             configurations = [Configuration.decode(store.entries(at, at, 0)[0].data) for at in store.configurations()]
             yield from _members([*(meta.configuration for meta in snapshots.list()[:1]), *configurations][-1])
+    try:
+        yield from _check_history(directory)
+    except StorageError as error:
+        yield f"  warning: {error}; the node does not need its history"
+
+
+def _check_history(path: Path) -> Iterator[str]:
+    with open_history(path) as history:
+        if history is None:
+            return
+        if history.corrupt:
+            raise StorageError(f"the history in {path} is corrupt in {history.corrupt[0]}")
+        for first, last in history.ranges():
+            yield f"  history: the entries {first} to {last}"
+        for base in history.bases:
+            history.read_base(base)
+            yield f"  base: the state after entry {base.last}, of {format_time(base.time)}: {base.reason}"
 
 
 def _temporary_directory() -> "tempfile.TemporaryDirectory[str]":

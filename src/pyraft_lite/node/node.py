@@ -28,6 +28,7 @@ from grpc_lite.server.interface import HandlerRegistry
 from pyraft_lite.clients.leader_channel import RAFT_LEADER
 from pyraft_lite.core.errors import DamagedError, RaftError, StorageError
 from pyraft_lite.core.messages import IntroduceRequest, Peer
+from pyraft_lite.history.recorder import Recorder
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.node.services.admin import AdminService
 from pyraft_lite.node.services.backup import BackupService
@@ -133,6 +134,7 @@ class Node:
         self._stop = asyncio.Event()
         self.is_serving = asyncio.Event()
         self.before_stop: Callable[[], Awaitable[object]] | None = None
+        self.history: Recorder | None = None
         self._exit = contextlib.AsyncExitStack()
 
     async def __aenter__(self) -> Self:
@@ -268,7 +270,8 @@ class Node:
             server.limit_service(name, ServiceLimits(calls, most, self._security.callers(name), stays=stays))
         server.limit_service("RaftStatus/Verify", ServiceLimits(16, 0, self._security.callers("RaftAdmin"), stays=True))
         add_RaftAdminServicer_to_server(admin, self._router(RaftAdminStub))
-        add_RaftBackupServicer_to_server(BackupService(self.raft, self._snapshots), self._router(RaftBackupStub))
+        backups = BackupService(self.raft, self._snapshots, self.history)
+        add_RaftBackupServicer_to_server(backups, self._router(RaftBackupStub))
         status = StatusService(self.raft, self._security.outgoing, self._options.http_address, self._transport, server)
         add_RaftStatusServicer_to_server(status, self._router(RaftStatusStub))
         add_RaftTransportServicer_to_server(self._transport.service, server)

@@ -36,6 +36,7 @@ class NodeOptions:
             ``"off"``.
         max_command_time: The CPU time after which a method of a replicated class is interrupted, in seconds.
         version: The release of a replicated class, which the cluster status shows.
+        history: How far back the history of a replicated class reaches, in seconds. 0 keeps none.
     """
 
     raft: Config
@@ -54,3 +55,4 @@ class NodeOptions:
     state_checks: str = STATE_CHECKS[0]
     max_command_time: float = 60.0
     version: str = ""
+    history: float = 0.0

@@ -5,6 +5,7 @@ import atexit
 import os
 from collections.abc import Callable
 from contextlib import AsyncExitStack, ExitStack
+from pathlib import Path
 from threading import Lock
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 from weakref import WeakSet
@@ -13,6 +14,9 @@ from pyraft_lite.objects.client.interface import Client
 from pyraft_lite.objects.client.proxy import make_proxy
 from pyraft_lite.objects.client.threads import AwaitedCalls, BlockingCalls, LoopThread, shared_thread
 from pyraft_lite.objects.keywords import Duration, to_seconds
+
+if TYPE_CHECKING:
+    from pyraft_lite.objects.replay.report import ReplayReport
 
 S = TypeVar("S")
 
@@ -219,3 +223,24 @@ class InMemory(Connection[S]):
         Each ``with`` block creates a new instance, which remains available after the block.
         """
         return cast(S, cast(Any, self._opened()).state)
+
+    @property
+    def report(self) -> "ReplayReport":
+        """What ``replay=`` has run, and where the result differs from what the cluster had.
+
+        Raises:
+            RuntimeError: There was no replay.
+        """
+        report: ReplayReport | None = cast(Any, self._opened()).report
+        if report is None:
+            raise RuntimeError("only a replay has a report: pass replay= to in_memory")
+        return report
+
+    def save(self, path: "str | os.PathLike[str]") -> None:
+        """Writes the state as a backup, including any commands that you have called on it.
+
+        Raises:
+            RuntimeError: The state does not come from ``restore=`` or ``replay=``.
+            RaftError: The file cannot be written.
+        """
+        cast(Any, self._opened()).save(Path(path).expanduser())

@@ -62,6 +62,7 @@ class NodeKeywords(TypedDict, total=False):
     max_append_entries: int | str | None
     state_checks: str | None
     max_command_time: Duration | None
+    history: Duration | None
     grpc_engine: str | None
     tls_cert: str | PathLike[str] | None
     tls_key: str | PathLike[str] | None

@@ -7,6 +7,7 @@ import os
 import select
 import sys
 import threading
+from datetime import UTC, datetime
 from typing import Any, TextIO
 
 logger = logging.getLogger("node")
@@ -93,3 +94,8 @@ class BackgroundFile(io.RawIOBase):
                 select.select([], [self._number], [])
             except OSError:  # The reader has gone, or the disk is full: this was the place to say so.
                 return
+
+
+def format_time(time: float) -> str:
+    """Formats a Unix time in UTC, such as 2026-03-01T19:02:11.482Z."""
+    return datetime.fromtimestamp(time, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")

@@ -55,6 +55,7 @@ def write_backup(path: Path, meta: SnapshotMeta, state: bytes) -> None:
     """Writes a backup durably, or nothing. The state determines ``meta.size``."""
     meta, temporary = replace(meta, size=len(state)), path.with_name("backup.tmp")
     try:
+        temporary.touch(0o600)
         write_file(temporary, backup_parts(meta, format_description(meta, crc64.xz(state)), BytesIO(state)))
         rename(temporary, path)
     finally:

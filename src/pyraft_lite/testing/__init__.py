@@ -15,6 +15,7 @@ from pyraft_lite.sim.linearizability import Operation as Operation
 from pyraft_lite.testing.checks import check_determinism, check_linearizability
 from pyraft_lite.testing.cluster import LocalCluster
 from pyraft_lite.testing.processes import LocalClusterError as LocalClusterError
+from pyraft_lite.testing.replay import check_replay as check_replay
 from pyraft_lite.testing.simulation import simulate
 
 check_history = _linearizability.check

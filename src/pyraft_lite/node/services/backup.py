@@ -2,11 +2,13 @@
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
+from itertools import chain
 
 from grpc_lite.server.interface import CallContext
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.core.messages import SnapshotMeta
+from pyraft_lite.history.recorder import Recorder
 from pyraft_lite.pb.raft_backup_pb2 import BackupPart, BackupRequest
 from pyraft_lite.pb.raft_backup_pb2_grpc import RaftBackupServicer
 from pyraft_lite.runtime import Raft
@@ -20,17 +22,24 @@ STALL_TIMEOUT = 10.0
 class BackupService(RaftBackupServicer):
     """The service ``RaftBackup`` of one node. Its router turns each RaftError into a status."""
 
-    def __init__(self, raft: Raft, snapshots: FileSnapshotStore) -> None:
+    def __init__(self, raft: Raft, snapshots: FileSnapshotStore, history: Recorder | None = None) -> None:
         self._raft = raft
         self._snapshots = snapshots
+        self._history = history
 
     async def Read(self, request: BackupRequest, context: CallContext) -> AsyncIterator[BackupPart]:
         meta = await self._snapshot(request.index)
         description = await asyncio.to_thread(self._snapshots.read_description, meta.id)
         state = await asyncio.to_thread(self._snapshots.open, meta.id)
-        with state:
-            yield BackupPart(size=meta.size)
-            parts = backup_parts(meta, description, state)
+        async with AsyncExitStack() as opened:
+            opened.enter_context(state)
+            head, parts = BackupPart(size=meta.size), backup_parts(meta, description, state)
+            if request.history and self._history is not None:
+                export = await opened.enter_async_context(self._history.exporting())
+                head = BackupPart(size=export.size + meta.size, has_history=True)
+                parts = chain(export.chunks(), parts)
+            yield head
+            parts = filter(None, parts)  # A member may need no padding.
             while part := await asyncio.to_thread(next, parts, None):
                 yield BackupPart(data=part)
 

@@ -33,6 +33,8 @@ def read_arguments(kind: type[Base], address: str, /, version: str | None = None
     command = _command(kind, options_flags(lambda options: options, apply_on_loop=False))
     flags = {each.opts[0][2:]: each for each in command.params if isinstance(each, click.Option) and each.expose_value}
     arguments = [str(address)]
+    if keywords.get("history") is False:  # For other keywords, it means the default.
+        keywords["history"] = 0
     for name, value in keywords.items():
         if value is False or value in (None, "", ()):
             continue
@@ -67,6 +69,12 @@ def _check_positive(context: click.Context, flag: click.Parameter, seconds: floa
     return seconds
 
 
+def _check_not_negative(context: click.Context, flag: click.Parameter, seconds: float) -> float:
+    if seconds < 0:
+        raise click.BadParameter(f"{seconds:g}s is negative: want a duration such as 24h, or 0s")
+    return seconds
+
+
 def _command(kind: type[Base], main: Callable[..., Any]) -> click.Command:
     parameters = (
         click.argument("address", type=Address(), envvar="RAFT_ADDRESS"),
@@ -87,6 +95,13 @@ def _command(kind: type[Base], main: Callable[..., Any]) -> click.Command:
             default="60s",
             callback=_check_positive,
             help="CPU time after which a call is interrupted.",
+        ),
+        click.option(
+            "--history",
+            type=Duration(),
+            default="24h",
+            callback=_check_not_negative,
+            help="How long the node keeps calls for a replay; 0s deletes its history.",
         ),
     )
     text = f"Runs a node of {kind.__name__} that peers and clients reach at ADDRESS."

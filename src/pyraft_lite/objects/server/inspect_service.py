@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import suppress
-from datetime import UTC, datetime
 from itertools import chain
 from typing import cast
 
@@ -24,6 +23,7 @@ from pyraft_lite.objects.server.snapshot import ObjectSnapshot
 from pyraft_lite.pb.raft_inspect_pb2 import DumpRequest, InspectPart, LogRequest
 from pyraft_lite.pb.raft_inspect_pb2_grpc import RaftInspectServicer, RaftInspectStub, add_RaftInspectServicer_to_server
 from pyraft_lite.program.logs import escape_control
+from pyraft_lite.program.output import format_time
 from pyraft_lite.runtime import Raft
 
 MAX_STREAMS = 2
@@ -83,10 +83,10 @@ class InspectService(RaftInspectServicer):
             with suppress(Exception):  # Its text may quote a secret.
                 arguments = self._machine.methods[command.method].decode_arguments(command.arguments)
         if as_json:
-            return _json({"index": index, "time": _clock(time), "command": name, "arguments": arguments}) + "\n"
+            return _json({"index": index, "time": format_time(time), "command": name, "arguments": arguments}) + "\n"
         words = [f"{key}={_json(each)}" for key, each in (arguments or {}).items()]
         words = ["(this version cannot decode the entry)"] if arguments is None else words
-        return " ".join((str(index), _clock(time), escape_control(name or "?"), *words)) + "\n"
+        return " ".join((str(index), format_time(time), escape_control(name or "?"), *words)) + "\n"
 
 
 def _reach(previous: int, first: int, start: float, since: float) -> str:
@@ -96,15 +96,11 @@ def _reach(previous: int, first: int, start: float, since: float) -> str:
     if first == 1:
         return "reaches back to the start of the cluster"
     shortfall = ", which is less than --since asks for" if 0 < since < start else ""
-    return f"reaches back to {_clock(start)} (index {first}){shortfall}; older entries are compacted"
+    return f"reaches back to {format_time(start)} (index {first}){shortfall}; older entries are compacted"
 
 
 def _json(value: object) -> str:
     return "".join(JsonWriter().write(value))
-
-
-def _clock(time: float) -> str:
-    return datetime.fromtimestamp(time, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 def _in_parts(texts: Iterable[str]) -> Iterator[InspectPart]:

@@ -14,6 +14,7 @@ from grpc_lite.status import CallError
 from pyraft_lite.clients.leader_channel import LeaderChannel
 from pyraft_lite.core.entry import Entry
 from pyraft_lite.core.errors import OtherNodeError, RaftError, StorageError
+from pyraft_lite.history.recorder import recording
 from pyraft_lite.node.node import Node
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.base import Base
@@ -104,10 +105,12 @@ class NodeHost(Host):
         """Starts the node with its services and background tasks. Enter this context on Raft's event loop."""
         options, machine = self._options, self._machine
         node = self._node = Node(options, machine)
-        async with machine.runner.watching(options.max_command_time), node:
+        async with machine.runner.watching(options.max_command_time), node, AsyncExitStack() as started:
             raft = node.raft
             self.replays_to = raft.last_index
             addresses = _cluster_addresses(raft, options)
+            history = recording(raft, options.directory, options.history, self._comparison.release)
+            node.history = await started.enter_async_context(history)
             guard = StateGuard(node, self._comparison, options)
             service = self._add_services(guard)
             versions = service.versions
@@ -137,7 +140,7 @@ class NodeHost(Host):
         return service
 
     def _application(self) -> Application:
-        machine = self._machine
+        machine, history = self._machine, self._node.history
         return Application(
             self._kind.__name__,
             self._options.version,
@@ -145,6 +148,7 @@ class NodeHost(Host):
             lambda: machine.keys.usage(machine.time),
             machine.busy,
             machine.runner.failures,
+            lambda: history.reach if history else None,
         )
 
     def _member(self) -> Member:

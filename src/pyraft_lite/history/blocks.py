@@ -1,0 +1,80 @@
+"""The contents of a segment: a sequence of blocks, each with consecutive entries.
+
+    "HST1" | first index u64 | last index u64 | size of the content u32 | content | CRC-32 of all that u32
+
+The content is zlib-compressed MessagePack: one array each for the terms, types, times, data and responses.
+"""
+
+import struct
+import zlib
+from collections.abc import Iterator, Sequence
+from itertools import repeat
+from typing import NamedTuple
+
+import msgspec
+
+from pyraft_lite.core.entry import Entry, EntryType
+
+UNKNOWN = b""
+"""Stands for a response that is not recorded."""
+
+MAX_RESPONSE = 64 * 1024
+"""A longer response is not recorded."""
+
+_MAGIC = b"HST1"
+_HEAD, _CHECKSUM = struct.Struct(">4sQQI"), struct.Struct(">I")
+_decode = msgspec.msgpack.Decoder(tuple[list[int], list[EntryType], list[int], list[bytes], list[bytes]]).decode
+
+
+class Block(NamedTuple):
+    """An intact block, which ends at the offset ``end`` of its file."""
+
+    first: int
+    last: int
+    content: memoryview
+    end: int
+
+    def decode(self) -> Iterator[tuple[Entry, bytes]]:
+        """Returns the entries with their responses."""
+        terms, types, times, data, responses = _decode(zlib.decompress(self.content))
+        entries = map(Entry, range(self.first, self.last + 1), terms, types, data, repeat(b""), times)
+        return zip(entries, responses, strict=True)
+
+
+def encode_block(entries: Sequence[Entry], responses: Sequence[bytes | None], *, compress: bool = True) -> bytes:
+    """Encodes consecutive entries."""
+    indexes, terms, types, data, _, times = zip(*entries, strict=True)
+    if min(times) < 0:  # Go's zero time, which the first entry has, exceeds 64 bits.
+        times = tuple(max(time, 0) for time in times)
+    kept = [each if each and len(each) <= MAX_RESPONSE else UNKNOWN for each in responses]
+    content = zlib.compress(msgspec.msgpack.encode((terms, types, times, data, kept)), level=int(compress))
+    block = _HEAD.pack(_MAGIC, indexes[0], indexes[-1], len(content)) + content
+    return block + _CHECKSUM.pack(zlib.crc32(block))
+
+
+def read_blocks(segment: bytes, first: int) -> Iterator[Block]:
+    """Yields the blocks of a segment that starts with the entry ``first``, up to the first torn or corrupt one."""
+    data, start = memoryview(segment), 0
+    while start + _HEAD.size <= len(data):
+        magic, found_first, last, size = _HEAD.unpack_from(data, start)
+        content_end = start + _HEAD.size + size
+        end = content_end + _CHECKSUM.size
+        if (magic, found_first) != (_MAGIC, first):
+            return
+        if data[content_end:end] != _CHECKSUM.pack(zlib.crc32(data[start:content_end])):
+            return
+        yield Block(first, last, data[start + _HEAD.size : content_end], end)
+        first, start = last + 1, end
+
+
+def intact_part(segment: bytes, first: int) -> tuple[int, int]:
+    """Returns the last index and the size of the intact start of a segment."""
+    last, size = first - 1, 0
+    for block in read_blocks(segment, first):
+        last, size = block.last, block.end
+    return last, size
+
+
+def has_further_block(segment: bytes, intact_size: int) -> bool:
+    """Returns whether a block follows the first bad one, which a torn write cannot explain."""
+    return segment.find(_MAGIC, intact_size + 1) >= 0

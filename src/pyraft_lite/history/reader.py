@@ -1,0 +1,160 @@
+"""Opens a history without its node, and changes nothing."""
+
+import tarfile
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from functools import partial
+from io import BytesIO
+from pathlib import Path
+
+from pyraft_lite.core.configuration import Configuration
+from pyraft_lite.core.entry import Entry
+from pyraft_lite.core.errors import StorageError
+from pyraft_lite.core.messages import SnapshotMeta
+from pyraft_lite.history.blocks import has_further_block, intact_part, read_blocks
+from pyraft_lite.history.layout import (
+    BASE_NAME,
+    EXPORTED_SUFFIX,
+    FOLDER,
+    SEGMENT_NAME,
+    Base,
+    Segment,
+    folders_in,
+    in_order,
+)
+from pyraft_lite.storage.backups import open_backup
+from pyraft_lite.storage.files import trying_to
+from pyraft_lite.storage.snapshots import DamagedSnapshotError, check_state, parse_description
+
+
+class History:
+    """The bases and the intact entries of a history.
+
+    Args:
+        files: Returns the content of each file, by its name within the history.
+
+    Attributes:
+        path: The export, or the node's directory.
+        snapshot: The newest snapshot beside the history, for :func:`open_backup`, and ``snapshot_index``, its index.
+        bases, segments: The oldest first.
+        corrupt: The names of the segments that are corrupt.
+        is_torn: The last block is incomplete, as after a power failure.
+    """
+
+    def __init__(
+        self, path: Path, files: Mapping[str, Callable[[], bytes]], snapshot: Path | None, snapshot_index: int
+    ) -> None:
+        self.path, self._files = path, files
+        self.snapshot, self.snapshot_index = snapshot, snapshot_index
+        self.corrupt: list[str] = []
+        self.is_torn = False
+        self._names: dict[Segment, str] = {}
+        reasons = {}
+        for name, read in files.items():  # In the order of an export, in which a compressed one is read once.
+            folder, _, file = name.rpartition("/")
+            if found := SEGMENT_NAME.fullmatch(name):
+                self._add_segment(name, read(), int(found[1]), int(found[2] or 0))
+            elif BASE_NAME.fullmatch(folder) and file == "reason":
+                reasons[folder] = read().decode(errors="replace")
+            elif BASE_NAME.fullmatch(folder):
+                reasons.setdefault(folder, "")
+        self.bases = in_order(Base(name, 0, reason) for name, reason in reasons.items())
+        self.segments = sorted(self._names)
+
+    def _add_segment(self, name: str, data: bytes, first: int, declared_last: int) -> None:
+        segment = Segment(first, *intact_part(data, first))
+        if segment.last < declared_last or has_further_block(data, segment.size):
+            self.corrupt.append(name)
+        elif segment.size < len(data):
+            self.is_torn = True
+        if segment.size:
+            self._names[segment] = name
+
+    @property
+    def end(self) -> int:
+        """The last entry that a segment or a base has."""
+        return max([0, *(each.last for each in self.segments), *(each.last for each in self.bases)])
+
+    @property
+    def has_corrupt_end(self) -> bool:
+        return max(filter(SEGMENT_NAME.fullmatch, self._files), default="") in self.corrupt
+
+    def ranges(self) -> list[tuple[int, int]]:
+        """Returns the first and the last index of each unbroken run of entries."""
+        found: list[tuple[int, int]] = []
+        for segment in self.segments:
+            first = segment.first
+            if found and found[-1][1] + 1 == first:
+                first = found.pop()[0]
+            found.append((first, segment.last))
+        return found
+
+    def entries(self, first: int) -> Iterator[tuple[Entry, bytes]]:
+        """Yields the entries from an index on, of which some may be missing, with their responses."""
+        for segment in self.segments:
+            if segment.last < first:
+                continue
+            for block in read_blocks(self._files[self._names[segment]](), segment.first):
+                if block.last >= first:
+                    yield from (each for each in block.decode() if each[0].index >= first)
+
+    def read_base(self, base: Base) -> tuple[SnapshotMeta, bytes | None]:
+        """Returns a base and its verified state; None for the empty state."""
+        if not base.last:
+            return SnapshotMeta(base.name, 0, 0, Configuration(), 0, 0), None
+        place = self.path / FOLDER / base.name
+        try:
+            description, state = self._files[f"{base.name}/meta.json"](), self._files[f"{base.name}/state.bin"]()
+        except KeyError:
+            raise DamagedSnapshotError(f"{place} lacks a file") from None
+        meta, checksum = parse_description(description, place)
+        check_state(BytesIO(state), meta, checksum, place)
+        return meta, state
+
+
+@contextmanager
+def open_history(path: Path) -> Iterator[History | None]:
+    """Opens the history in an export, in a node's directory, or in a copy of its folder. None if there is none.
+
+    Raises:
+        StorageError: The file is no intact backup, or something cannot be read.
+    """
+    if path.is_dir():
+        yield _open_directory(path)
+        return
+    with open_backup(path, warn=lambda _: None) as (meta, _), tarfile.open(path) as archive:
+        files = {
+            member.name.removeprefix(f"{FOLDER}/").removesuffix(EXPORTED_SUFFIX): partial(_extract, archive, member)
+            for member in archive
+            if member.name.startswith(f"{FOLDER}/")
+        }
+        yield History(path, files, path, meta.index) if files else None
+
+
+def _open_directory(directory: Path) -> History | None:
+    with trying_to(f"read {directory}"):
+        folder = next((each for each in (*folders_in(directory), directory) if _is_history(each)), None)
+        if folder is None:
+            return None
+        paths = [each for each in folder.rglob("*") if each.is_file()]
+        snapshots = in_order(Base(x.name, 0, "") for x in directory.glob("snapshots/*") if BASE_NAME.fullmatch(x.name))
+    files = {str(each.relative_to(folder)): partial(_read, each) for each in paths}
+    if not snapshots:
+        return History(directory, files, None, 0)
+    return History(directory, files, directory / "snapshots" / snapshots[-1].name, snapshots[-1].last)
+
+
+def _is_history(folder: Path) -> bool:
+    return (folder / "owner").exists() or any(folder.glob("*.entries"))
+
+
+def _read(path: Path) -> bytes:
+    try:
+        return path.read_bytes()
+    except OSError as error:
+        raise StorageError(f"cannot read {path}: {error.strerror}; if its node runs, use backup --history") from error
+
+
+def _extract(archive: tarfile.TarFile, member: tarfile.TarInfo) -> bytes:
+    file = archive.extractfile(member)
+    return file.read() if file else b""

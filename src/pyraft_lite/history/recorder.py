@@ -1,0 +1,259 @@
+"""Keeps the history of a running node. No write waits for it, and none of its errors stops the node."""
+
+import asyncio
+import logging
+import shutil
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from functools import partial
+from math import inf
+from pathlib import Path
+from typing import Any
+
+from grpc_lite import system
+from pyraft_lite.core.entry import Entry
+from pyraft_lite.core.errors import RaftError
+from pyraft_lite.core.messages import SnapshotMeta
+from pyraft_lite.history import retention
+from pyraft_lite.history.blocks import UNKNOWN, encode_block
+from pyraft_lite.history.export import Export
+from pyraft_lite.history.layout import BEFORE_CHANGE, folders_in, oldest_unbroken
+from pyraft_lite.history.store import HistoryStore, delete_history
+from pyraft_lite.runtime import Raft
+from pyraft_lite.runtime.api import HistoryReach
+from pyraft_lite.runtime.snapshots import run_to_end
+
+INTERVAL = 1.0
+"""Seconds between two writes."""
+
+MAX_WAITING = 64 * 1024 * 1024
+"""Bytes of entries and responses in memory. Further entries are copied from the log later, without responses."""
+
+BLOCK_BYTES = 1024 * 1024
+"""Bytes of entries after which a block ends. Encoding one holds the GIL."""
+
+MAX_COMPRESSED = 8 * 1024 * 1024
+"""Above so many bytes per interval, compression would take too much CPU time."""
+
+_READ_BYTES = 64 * 1024
+"""Bytes of the log that are read in one turn of the event loop."""
+
+logger = logging.getLogger("node")
+
+
+@asynccontextmanager
+async def recording(raft: Raft, directory: Path, seconds: float, release: int) -> AsyncIterator["Recorder | None"]:
+    """Keeps a history within the context; see :class:`Recorder`. With 0 seconds, deletes it instead."""
+    if not seconds:
+        for path in filter(Path.exists, folders_in(directory)):
+            try:
+                await run_to_end(partial(delete_history, path))
+            except OSError as error:
+                logger.warning("cannot delete the history in %s: %s", path, error)
+        yield None
+        return
+    recorder = Recorder(raft, directory, seconds, release)
+    raft.supervise("recording the history", recorder.run())
+    try:
+        yield recorder
+    finally:
+        await recorder.flush()
+
+
+class Recorder:
+    """Records the entries that a node applies, and chooses the bases among the snapshots that it takes anyway.
+
+    Args:
+        raft: The node, which has just started.
+        directory: Its data directory.
+        seconds: How far back a replay should be able to start.
+        release: Identifies the code of the state machine.
+
+    Attributes:
+        reach: How far back the history is unbroken; None if there is none.
+    """
+
+    def __init__(self, raft: Raft, directory: Path, seconds: float, release: int) -> None:
+        self.reach: HistoryReach | None = None
+        self._raft, self._directory, self._seconds, self._release = raft, directory, seconds, f"{release:016x}"
+        self._started_with = raft.latest_snapshot
+        self._replays_to = raft.last_index
+        self._store: HistoryStore | None = None  # None until the first write, and after an error.
+        self._batches: list[tuple[list[Entry], list[Any]]] = []  # Of consecutive entries, with their responses.
+        self._waiting_bytes = self._batch_bytes = 0
+        self._recorded = 0  # The applied index at the last write.
+        self._outgrown = -1  # The index of the last base whose entries did not fit.
+        self._sealed_at = system.monotonic()
+        self._exports = 0
+        self._problem = ""
+        self._lock = asyncio.Lock()
+        raft.observe_entries(self._note)
+
+    def _note(self, entries: Sequence[Entry], responses: Sequence[Any], size: int) -> None:
+        if self._waiting_bytes > MAX_WAITING:
+            return
+        is_next = self._batches and entries[0].index == self._batches[-1][0][-1].index + 1
+        if not is_next or self._batch_bytes > BLOCK_BYTES:
+            self._batches.append(([], []))
+            self._batch_bytes = 0
+        batch_entries, batch_responses = self._batches[-1]
+        batch_entries += entries
+        batch_responses += responses
+        size += sum(map(len, filter(None, responses)))
+        self._waiting_bytes += size
+        self._batch_bytes += size
+
+    async def run(self) -> None:
+        """Writes until the node stops."""
+        while True:
+            await asyncio.sleep(INTERVAL)
+            await asyncio.shield(self.flush())  # Otherwise a stop would lose the responses that are being written.
+
+    async def flush(self) -> None:
+        """Writes what the node has applied."""
+        async with self._lock:
+            await self._flush()
+
+    @asynccontextmanager
+    async def exporting(self) -> AsyncIterator[Export]:
+        """Provides a history with all applied entries. Within the context, only a short disk deletes any of it.
+
+        Raises:
+            RaftError: There is none, or it has turned out to be shorter than :attr:`reach` said.
+        """
+        self._exports += 1
+        try:
+            async with self._lock:
+                await self._flush()
+                promised = self.reach
+                await self._flush(is_export=True)
+                if self._store is None or self.reach is None:
+                    raise RaftError(f"{self._raft.id} has no history: {self._problem or 'try again'}")
+                if promised is not None and self.reach.index > promised.index:
+                    text = f"the history of {self._raft.id} was corrupt, and now starts after entry {self.reach.index}"
+                    logger.warning("%s", text)
+                    raise RaftError(f"{text}: try again to export the rest")
+                export = Export(self._store.path, [*self._store.bases, *self._store.segments])
+            yield export
+        finally:
+            self._exports -= 1
+
+    async def _flush(self, *, is_export: bool = False) -> None:
+        try:
+            store, self._store = self._store, None  # If this task is cancelled, the files are read again.
+            if store is None:
+                store = await run_to_end(partial(self._open, self._raft.last_index))
+            if is_export:
+                await run_to_end(store.drop_corrupt)
+            await self._write_waiting(store)
+            await run_to_end(partial(self._maintain, store, self._raft.latest_snapshot))
+            if is_export:
+                await run_to_end(store.seal)
+        except Exception as error:  # The history is worth less than the node.
+            self.reach, self._batches, self._waiting_bytes = None, [], 0
+            self._report(f"cannot write it: {error}")
+            return
+        self._store, self.reach = store, None
+        if oldest := oldest_unbroken(store.bases, store.segments, self._recorded):
+            self.reach = HistoryReach(oldest.time, oldest.last, store.size)
+        self._report("" if store.bases else "the disk has too little room for it")
+
+    def _report(self, problem: str) -> None:
+        if problem and not self._problem:
+            logger.warning("this node keeps no history for now: %s", problem)
+        elif self._problem and not problem:
+            logger.info("this node keeps a history again")
+        self._problem = problem
+
+    async def _write_waiting(self, store: HistoryStore) -> None:
+        batches, compress = self._batches, self._waiting_bytes <= MAX_COMPRESSED
+        self._batches, self._waiting_bytes = [], 0
+        self._recorded = self._raft.applied_index
+        if not store.bases:
+            return
+        for entries, responses in batches:
+            await self._copy_from_log(store, entries[0].index - 1)
+            await run_to_end(partial(self._append, store, entries, responses, compress=compress))
+        await self._copy_from_log(store, self._recorded)
+
+    async def _copy_from_log(self, store: HistoryStore, last: int) -> None:
+        """Copies the entries that a crash, a repair or an error has left out, as far as the log still has them."""
+        while entries := self._raft.read_log(store.end + 1, last, _READ_BYTES):
+            await run_to_end(partial(self._append, store, entries, [UNKNOWN] * len(entries), compress=True))
+
+    # -- on a thread --------------------------------------------------------------------------------------------------
+
+    def _append(self, store: HistoryStore, entries: Sequence[Entry], responses: list[Any], *, compress: bool) -> None:
+        """A start applies entries again, perhaps with different code. Their callers never saw those responses."""
+        first, last = entries[0].index, entries[-1].index
+        replayed = len(range(first, min(self._replays_to, last) + 1))
+        responses[:replayed] = [UNKNOWN] * replayed
+        known = len(range(first, store.end + 1))
+        if last > store.end:
+            store.append(first + known, last, encode_block(entries[known:], responses[known:], compress=compress))
+
+    def _open(self, last_index: int) -> HistoryStore:
+        path, beside_snapshots = folders_in(self._directory)
+        if not path.exists() and path.parent.stat().st_dev != beside_snapshots.parent.stat().st_dev:
+            path = beside_snapshots  # A hard link cannot cross volumes.
+        store = HistoryStore(path, self._raft.me.disk_id, last_index)
+        snapshot = self._started_with
+        budget = self._budget(store, self._raft.latest_snapshot)
+        self._trim(store, budget)  # First, since the disk may be full.
+        if store.release != self._release and budget > _size_of(snapshot):
+            if snapshot is None and not store.bases:
+                self._add_base(store, None, "the start of the cluster")
+            elif snapshot is not None and self._path_of(snapshot).exists():
+                self._add_base(store, snapshot, BEFORE_CHANGE if store.release else "the first")
+            store.note_release(self._release)
+        return store
+
+    def _maintain(self, store: HistoryStore, latest: SnapshotMeta | None) -> None:
+        budget, index = self._budget(store, latest), latest.index if latest else 0
+        reason = ""
+        if not oldest_unbroken(store.bases, store.segments, self._recorded):
+            reason = "after a gap"
+        elif retention.is_base_due(store.bases[-1], store.segments, system.unix_time(), self._seconds, budget):
+            reason = "periodic"
+        is_wanted = bool(reason) and budget > _size_of(latest)
+        is_new = index > max([self._outgrown, *(each.last for each in store.bases)])
+        if is_wanted and is_new:
+            if store.release != self._release:
+                store.note_release(self._release)
+            self._add_base(store, latest, reason)
+        if system.monotonic() > self._sealed_at + self._seconds / retention.SEGMENTS:
+            store.seal()
+            self._sealed_at = system.monotonic()
+        had_room = bool(store.bases) and budget > _size_of(latest)
+        self._trim(store, budget)
+        if had_room and not store.bases:  # Starting over from the same snapshot would fail again.
+            self._outgrown = index
+
+    def _add_base(self, store: HistoryStore, snapshot: SnapshotMeta | None, reason: str) -> None:
+        if snapshot is None:
+            store.add_base(f"0-0-{int(system.unix_time() * 1000)}", None, reason)
+        else:
+            store.add_base(snapshot.id, self._path_of(snapshot), reason)
+        store.seal()  # So that the entries before the base can be deleted.
+
+    def _path_of(self, snapshot: SnapshotMeta) -> Path:
+        return self._directory / "snapshots" / snapshot.id
+
+    def _budget(self, store: HistoryStore, latest: SnapshotMeta | None) -> int:
+        disk = shutil.disk_usage(store.path)
+        free = disk.free
+        if self._raft.disk_full and store.path.parent == self._directory:  # A quota does not show as used space.
+            free = 0
+        available = retention.available_bytes(_size_of(latest), store.size, free)
+        if self._exports:
+            return available
+        return min(available, retention.budget_for(_size_of(latest), disk.total))
+
+    def _trim(self, store: HistoryStore, budget: int) -> None:
+        oldest_time = -inf if self._exports else system.unix_time() - self._seconds
+        while part := retention.next_to_delete(store.bases, store.segments, oldest_time, budget):
+            store.delete(part)
+
+
+def _size_of(snapshot: SnapshotMeta | None) -> int:
+    return snapshot.size if snapshot else 0

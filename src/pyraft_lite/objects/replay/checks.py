@@ -1,0 +1,83 @@
+"""Compares the state of a replay with the cluster's: with the digests in the log, and with the newest snapshot."""
+
+from pathlib import Path
+
+from grpc_lite import system
+from pyraft_lite.core.entry import Entry
+from pyraft_lite.core.errors import StorageError
+from pyraft_lite.objects.codec.state.digests import BUDGET, Round, compare
+from pyraft_lite.objects.messages import Check, CheckEntry
+from pyraft_lite.objects.replay.report import ReplayReport
+from pyraft_lite.objects.server.checks.comparison import Comparison
+from pyraft_lite.objects.server.filled import find_owners
+from pyraft_lite.objects.server.host import Host
+from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.runtime.guard import Difference
+from pyraft_lite.storage.backups import open_backup
+
+FREE_SECONDS, MAX_SHARE = 10.0, 0.5
+"""After so many seconds of checks, a replay skips rounds to keep them within this share of its time."""
+
+
+class _QuietComparison(Comparison):
+    def _record(self, difference: Difference) -> None:
+        self.difference = self.difference or difference
+
+
+class ReplayChecks(Host):
+    """Writes the outcome of the checks into a report, up to the first difference."""
+
+    def __init__(self, report: ReplayReport) -> None:
+        super().__init__()
+        self._report = report
+        self._started_at, self._seconds = system.monotonic(), 0.0
+
+    def start(self, machine: ObjectMachine, index: int) -> None:
+        """Starts with a machine that has the state at this entry."""
+        self._comparison = _QuietComparison(machine, "report", lambda: 0)
+        self._comparison.reset("", index)
+
+    def on_check(self, entry: Entry, check: CheckEntry) -> None:
+        comparison, now = self._comparison, system.monotonic()
+        starts_round = isinstance(check, Check) and not check.round
+        is_over_budget = self._seconds > FREE_SECONDS + MAX_SHARE * (now - self._started_at)
+        if self._report.difference or (starts_round and is_over_budget):
+            return
+        comparison.apply(entry, check)
+        self._seconds += system.monotonic() - now
+        if (walk := comparison.finished) and not walk.different and walk.index > self._report.matched:
+            self._report.matched, self._report.not_compared = walk.index, walk.skipped
+        self._note_difference()
+
+    def compare_with(self, snapshot: Path, index: int) -> None:
+        """Compares the state with a snapshot at the current entry, which also covers the calls after the last check."""
+        machine = self._comparison.machine
+        if self._report.difference:
+            return
+        try:
+            with open_backup(snapshot) as (_, file):
+                contents, codec = machine.load(file.read())
+        except StorageError:  # It needs a different version of the class. The report says how far the checks reach.
+            return
+        ours, theirs = Round(machine.state), Round(contents.state)
+        with_defaults = {name.rpartition(".")[0] or name for name in codec.filled}
+        different: dict[str, None] = {}
+        skipped: dict[str, str] = {}
+        while not (ours.is_done and theirs.is_done):
+            own, other = ours.advance(BUDGET), theirs.advance(BUDGET)
+            fields, reasons = compare(own, other, type(machine.state))
+            skipped |= reasons
+            for name in fields:
+                if with_defaults & find_owners([name], [own, other]):
+                    skipped[name] = "this version has added a field"
+                elif name not in skipped:
+                    different[name] = None
+        if different:
+            self._comparison.diverge([*different], index, "")
+            self._note_difference()
+        else:
+            self._report.matched, self._report.not_compared = index, skipped
+
+    def _note_difference(self) -> None:
+        if found := self._comparison.difference:
+            self._report.difference = found.text.partition("; ")[0]  # The rest is about the releases of nodes.

@@ -1,0 +1,106 @@
+"""The outcome of a replay, and the calls in it."""
+
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Any
+
+from pyraft_lite.program.logs import escape_control
+from pyraft_lite.program.output import format_time
+
+MAX_CHANGES = 10_000
+"""Changes that a report keeps."""
+
+_PRINTED_CHANGES = 10
+
+
+@dataclass(frozen=True, slots=True)
+class RecordedCall:
+    """A call of a command in a history.
+
+    Attributes:
+        index: Its ``self.log.index``.
+        time: Its ``self.log.now``.
+        command: The name of the command.
+        arguments: The arguments by name, or None if this version of the class cannot decode them.
+    """
+
+    index: int
+    time: datetime
+    command: str
+    arguments: dict[str, Any] | None
+
+    def __str__(self) -> str:
+        arguments = "..."
+        if self.arguments is not None:
+            arguments = ", ".join(f"{name}={value!r:.100}" for name, value in self.arguments.items())
+        return escape_control(f"{self.index} {format_time(self.time.timestamp())} {self.command}({arguments})")
+
+
+@dataclass(frozen=True, slots=True)
+class ChangedCall:
+    """A call whose outcome in a replay differs from the recorded one.
+
+    Attributes:
+        call: The call.
+        before: The recorded outcome, such as ``"returned 7"``.
+        after: The new outcome, such as ``"raised SoldOut('tea')"``.
+    """
+
+    call: RecordedCall
+    before: str
+    after: str
+
+    def __str__(self) -> str:
+        return escape_control(f"{self.call}: {self.before}, now {self.after}")
+
+
+@dataclass
+class ReplayReport:
+    """What a replay has done. Print it for a summary.
+
+    Attributes:
+        first: The first entry that it has applied.
+        last: The last entry that it has applied.
+        started: When and why it started there.
+        ended: When and why it ended.
+        commands: The number of calls that it has run.
+        skipped: The number of calls that it has skipped.
+        unknown: The number of calls that it has run, and that have no recorded outcome.
+        changed: The number of calls whose outcome has changed.
+        changes: The first 10,000 of those calls.
+        difference: The fields, entries and commands at which the state first differed from the cluster's, or "".
+        matched: The last entry at which a check found the state equal to the cluster's, or 0.
+        not_compared: The fields that could not be compared, each with the reason.
+    """
+
+    first: int = 0
+    last: int = 0
+    started: str = ""
+    ended: str = ""
+    commands: int = 0
+    skipped: int = 0
+    unknown: int = 0
+    changed: int = 0
+    changes: list[ChangedCall] = field(default_factory=list, repr=False)
+    difference: str = ""
+    matched: int = 0
+    not_compared: dict[str, str] = field(default_factory=dict)
+
+    def __str__(self) -> str:
+        lines = [
+            f"started after entry {self.first - 1}, {self.started}",
+            f"ended with entry {self.last}, {self.ended}",
+            f"calls: {self.commands} run, {self.skipped} skipped",
+        ]
+        if self.difference:
+            lines.append(f"first difference: {self.difference}")
+        elif self.matched:
+            lines.append(f"no difference up to entry {self.matched}")
+        else:
+            lines.append("no check has compared the whole state")
+        lines += [f"not compared: {name}: {reason}" for name, reason in self.not_compared.items()]
+        lines.append(f"outcomes: {self.changed} changed, {self.unknown} unknown")
+        lines += [f"  {change}" for change in self.changes[:_PRINTED_CHANGES]]
+        if self.changed > _PRINTED_CHANGES:
+            lines.append(f"  and {self.changed - _PRINTED_CHANGES} more: see report.changes")
+        return "\n".join(lines)

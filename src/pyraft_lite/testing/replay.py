@@ -1,0 +1,35 @@
+"""Tests a new version of a class against the calls that a cluster has recorded."""
+
+from datetime import datetime
+from os import PathLike
+
+from pyraft_lite.objects.replay.report import ReplayReport
+from pyraft_lite.objects.replicated import Replicated
+
+
+def check_replay(
+    kind: type[Replicated], history: str | PathLike[str], *, since: int | datetime | str | None = None
+) -> ReplayReport:
+    """Checks that a class reproduces the outcome of each recorded call, and the state of the cluster.
+
+    Args:
+        kind: The new version of the replicated class.
+        history: A file written by ``raftadmin backup --history``.
+        since: The replay starts at the last base before this log index or time. The default is the oldest base.
+
+    Raises:
+        AssertionError: The class behaves differently, or the history has no calls. The message starts with the first
+            call whose outcome has changed, if there is one.
+        RaftError: The history is corrupt, or the class cannot load its state or decode a call.
+    """
+    __tracebackhide__ = True
+    memory = kind.in_memory(replay=history, since=since)
+    with memory:
+        report = memory.report
+    if report.changes:
+        raise AssertionError(f"a call behaves differently: {report.changes[0]}\n{report}")
+    if report.difference:
+        raise AssertionError(f"{report.difference}\n{report}")
+    if not report.commands:
+        raise AssertionError(f"{history} has no calls to replay\n{report}")
+    return report

@@ -1,0 +1,48 @@
+"""The history keeps its oldest base for as long as the budget allows."""
+
+from random import Random
+
+import pytest
+
+from pyraft_lite.history.layout import BEFORE_CHANGE, Base, Segment, oldest_unbroken
+from pyraft_lite.history.retention import MAX_BASES, next_to_delete
+from tests.support.sizes import size
+
+
+def history(count, base_bytes, segment_bytes):
+    """Has a base every 100 entries and 100 seconds, and a segment every 10 entries."""
+    bases = [Base(f"2-{x}00-{x}00000", base_bytes, BEFORE_CHANGE) for x in range(1, count + 1)]
+    return bases, [Segment(x + 1, x + 10, segment_bytes) for x in range(100, 100 * (count + 1), 10)]
+
+
+def trim(bases, segments, budget, oldest_time=0):
+    while part := next_to_delete(bases, segments, oldest_time, budget):
+        (bases if isinstance(part, Base) else segments).remove(part)
+    return bases, segments
+
+
+@pytest.mark.parametrize(("count", "base_bytes"), [(30, 1000), (2 * MAX_BASES, 1)])
+def test_many_deploys_leave_the_history_unbroken(count, base_bytes):
+    bases, segments = trim(*history(count, base_bytes, 1), budget=8000)
+    assert len(bases) == min(7700 // base_bytes, MAX_BASES)
+    assert oldest_unbroken(bases, segments, segments[-1].last).last == 100
+
+
+def test_a_flood_of_writes_costs_the_oldest_entries_but_not_their_base():
+    bases, segments = trim(*history(4, 10, 100), budget=3540)
+    assert (len(bases), len(segments), segments[0].first) == (4, 35, 101)
+    assert oldest_unbroken(bases, segments, 500).last == 200
+
+
+def test_a_base_expires_only_when_the_next_one_is_old_enough():
+    bases, segments = trim(*history(4, 1, 1), budget=1000, oldest_time=299)
+    assert (bases[0].time, segments[0].first) == (200, 201)
+
+
+@pytest.mark.parametrize("seed", range(size(50, 2000)))
+def test_the_rest_fits_and_reaches_the_end_if_possible(seed):
+    random = Random(seed)
+    count, base_bytes, segment_bytes, budget = (random.randint(1, top) for top in (12, 1000, 100, 5000))
+    bases, segments = trim(*history(count, base_bytes, segment_bytes), budget, random.randrange(1300))
+    assert sum(each.size for each in (*bases, *segments)) <= budget
+    assert bool(oldest_unbroken(bases, segments, 100 * (count + 1))) == (base_bytes + 10 * segment_bytes <= budget)

@@ -1,0 +1,173 @@
+"""Replays of a bad deploy that a real node has recorded."""
+
+import gzip
+import shutil
+import tarfile
+from dataclasses import dataclass
+from datetime import UTC, datetime
+
+import pytest
+
+from pyraft_lite import RaftError, command, idempotency_key
+from pyraft_lite.objects.replay import run
+from pyraft_lite.testing import check_replay
+from tests.history.shop import BadShop, Shop, Site, SoldOutError, flip_byte, index_of, replay
+from tests.support.programs import run_program
+
+pytestmark = pytest.mark.xdist_group("replay")
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory):
+    site = Site(tmp_path_factory.mktemp("site"))
+    with site.running() as shop:
+        for _ in range(2):
+            with idempotency_key("first"):
+                site.tea = shop.buy("tea")
+        with pytest.raises(SoldOutError):
+            shop.buy("tea")
+        shop.expire()
+        assert site.back_up().returncode == 0
+        site.yesterday = site.export.rename(site.export.with_name("yesterday.backup"))
+    site.deployed = datetime.now(UTC)
+    with site.running(BadShop) as shop:
+        site.milk = shop.buy("milk")
+        shop.expire()
+        site.salt, site.second_tea = shop.buy("salt"), shop.buy("tea")
+        assert site.back_up().returncode == 0
+    site.orders = {"tea": site.tea, "milk": site.milk, "salt": site.salt}
+    return site
+
+
+@pytest.mark.parametrize("source", ["export", "data", "history"])
+def test_fixed_code_recovers_all_orders_and_names_the_changed_call(site, source):
+    orders, report = replay(getattr(site, source), since=site.deployed)
+    (change,) = report.changes
+    assert (orders, report.commands, report.unknown) == (site.orders, 4, 0)
+    assert (change.call.index, change.call.arguments) == (index_of(site.second_tea), {"item": "tea"})
+    assert (change.before, change.after) == (f"returned {site.second_tea!r}", "raised SoldOutError('tea')")
+    assert ("may lack the latest calls" in report.ended) == (source != "export")
+    if source != "history":
+        assert report.difference.startswith("the field orders differs")
+        assert "expire" in report.difference
+
+
+def test_unchanged_code_reproduces_everything(site):
+    report = check_replay(BadShop, site.export, since=site.deployed.isoformat())
+    assert (report.commands, report.unknown) == (4, 0)
+    assert report.matched >= index_of(site.second_tea)
+
+
+def test_calls_are_skipped_only_after_since(site):
+    orders, report = replay(
+        site.export, BadShop, since=index_of(site.milk), skip=lambda x: x.arguments != {"item": "salt"}
+    )
+    assert (orders, report.skipped) == (site.orders, 2)
+
+
+def test_a_replay_stops_at_an_index_or_a_time(site):
+    assert [*replay(site.export, until=index_of(site.milk))[0]] == ["tea", "milk"]
+    assert [*replay(site.export, until=index_of(site.milk) - 1)[0]] == ["tea"]
+    orders, report = replay(site.export, until=site.deployed.astimezone().replace(tzinfo=None))
+    assert ([*orders], "it reached until=" in report.ended) == (["tea"], True)
+
+
+def test_a_difference_before_since_is_an_error(site):
+    with pytest.raises(RaftError, match=r"does not reproduce the state up to since=.*the field orders"):
+        replay(site.export, since=datetime.now(UTC))
+
+
+def test_a_saved_replay_starts_a_cluster_with_its_keys(site, tmp_path):
+    memory = Shop.in_memory(replay=site.export)
+    with memory:
+        memory.save(tmp_path / "fixed.backup")
+        with pytest.raises(ValueError, match="would overwrite the history"):
+            memory.save(site.export)
+    restored = Site(tmp_path)
+    with restored.running(restore=tmp_path / "fixed.backup") as shop:
+        with idempotency_key("first"):
+            assert shop.buy("tea") == site.tea
+        orders = site.orders | {"rice": shop.buy("rice")}
+    assert replay(restored.data)[0] == orders
+
+
+def test_replays_can_be_chained_unless_commands_were_added(site, tmp_path):
+    memory = Shop.in_memory(replay=site.export, until=site.deployed)
+    with memory as shop:
+        memory.save(tmp_path / "before")
+        shop.buy("rice")
+        memory.save(tmp_path / "edited")
+    orders, report = replay(site.export, BadShop, restore=tmp_path / "before")
+    assert ([*orders], report.difference) == (["salt", "tea"], "")
+    with pytest.raises(RaftError, match="was saved after further commands"):
+        replay(site.export, restore=tmp_path / "edited")
+
+
+@dataclass
+class CountingShop(Shop):
+    sales: int = 0
+
+    @command
+    def buy(self, item: str, note: str = "") -> str:
+        self.sales += 1
+        return super().buy(item)
+
+
+class ClosedShop(Shop):
+    @command
+    def buy(self, item: str) -> str:
+        raise SoldOutError(item)
+
+
+class PickyShop(Shop):
+    @command
+    def buy(self, item: int) -> None: ...
+
+
+def test_the_test_before_a_deploy(site):
+    assert [*check_replay(CountingShop, site.yesterday).not_compared] == ["sales"]
+    with pytest.raises(AssertionError, match=r"^a call behaves differently: \d+ \S+ buy\(item='tea'\): returned"):
+        check_replay(ClosedShop, site.yesterday)
+    with pytest.raises(AssertionError, match=r"^the field orders differs .*expire"):
+        check_replay(BadShop, site.yesterday)
+    with pytest.raises(RaftError, match=r"cannot replay entry \d+ \S+ buy\(\.\.\.\).*skip="):
+        check_replay(PickyShop, site.yesterday)
+
+
+@pytest.mark.parametrize("position", [0, 1])
+def test_a_corrupt_segment_fails_the_replay(site, tmp_path, position):
+    data = shutil.copytree(site.data, tmp_path / "data")
+    flip_byte(sorted(data.glob("history/*-*.entries"))[-position], 30)
+    with pytest.raises(RaftError, match="are missing or corrupt: use the history of a different node"):
+        replay(data)
+    assert "warning: the history" in run_program("raftadmin", str(data), "check").stdout
+
+
+def test_a_truncated_export_is_not_taken_for_a_backup_of_its_base(site, tmp_path):
+    with tarfile.open(site.export) as archive:
+        (tmp_path / "cut").write_bytes(site.export.read_bytes()[: archive.getmembers()[-2].offset])
+    with pytest.raises(RaftError, match="is corrupt"), Shop.in_memory(restore=tmp_path / "cut"):
+        pass
+
+
+def test_a_compressed_export_is_checked_and_replayed_with_progress(site, tmp_path, monkeypatch, capsys):
+    (tmp_path / "shop.gz").write_bytes(gzip.compress(site.export.read_bytes()))
+    assert "the last before a change of code" in run_program("raftadmin", str(tmp_path / "shop.gz"), "check").stdout
+    monkeypatch.setattr(run, "TURN", 0)
+    monkeypatch.setattr(run, "PROGRESS_INTERVAL", 0)
+    assert replay(tmp_path / "shop.gz")[0] == site.orders
+    assert "replaying: entry 1 of" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("options", "error", "text"),
+    [
+        ({"since": "yesterday"}, ValueError, "since is 'yesterday': want a log index"),
+        ({"until": 1.5e9}, ValueError, "until is 1500000000.0: want a log index"),
+        ({"until": 10**9}, RaftError, "is after the history"),
+        ({"skip": "expire"}, TypeError, "want a function"),
+    ],
+)
+def test_invalid_arguments_are_named(site, options, error, text):
+    with pytest.raises(error, match=text):
+        replay(site.export, **options)
