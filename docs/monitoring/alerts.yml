@@ -141,6 +141,14 @@ groups:
           next_step: Run "raftadmin HOST:PORT status" to see whether it is repaired. Then make these commands deterministic.
           runbook: runbooks.md#diverged-node
 
+      - alert: RaftDataRewritten
+        expr: raft_state_rewritten == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.job }} changed acknowledged data when it replayed its log"
+          next_step: Run "raftadmin HOST:PORT status" to see the fields and commands. Then undo the change, or accept it.
+          runbook: runbooks.md#rewritten-data
+
       - alert: RaftCertificateExpires
         # Fires if the certificate expires within two weeks and is in the last sixth of its lifetime.
         expr: |

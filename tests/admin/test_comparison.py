@@ -148,11 +148,18 @@ async def test_metrics_name_the_latest_difference_of_each_kind(nodes):
     found = await samples(node)
     manual = (ROOT / "docs/metrics.md").read_text().partition("### State checks")[2]
     assert {each.name for each in found} == set(re.findall(r"^\| `(\w+)` \|", manual, re.MULTILINE))
-    *states, count, repaired, lasting = found
+    *states, count, rewritten, repaired, lasting = found
+    assert rewritten.value == 0
     assert {x.labels["outcome"]: x.value for x in states} == {EQUAL: 0, DIFFERENT: 1, NOT_COMPARED: 0}
     assert (count.value, lasting.value, lasting.labels["rollout"]) == (3, 0, "true")
     labels = {"member": "node-b", "fields": "stock", "entries": "1 to 2", "commands": "b, a", "rollout": "false"}
     assert (repaired.labels, repaired.value > 900) == (labels, True)
+
+
+async def test_a_rewrite_has_its_own_metric(nodes):
+    nodes[1].differ(difference(resolution="kept", obstacle="delete the file"))
+    last = (await samples(nodes[1]))[-1]
+    assert (last.name, last.value) == ("raft_state_rewritten", 1)
 
 
 async def test_a_backup_comes_from_a_member_that_matches(nodes, tmp_path):

@@ -58,6 +58,21 @@ tests:
           - {labels: '{alertname="RaftCallsRefused"}', value: 1}
           - {labels: '{alertname="RaftHandshakesFail"}', value: 1}
 
+  - interval: 1m
+    input_series:
+      - {series: 'raft_state_rewritten{job="raft", instance="a"}', values: 0 1 0}
+    alert_rule_test:
+      - alertname: RaftDataRewritten
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {job: raft, instance: a, severity: critical}
+            exp_annotations:
+              summary: a of raft changed acknowledged data when it replayed its log
+              next_step: Run "raftadmin HOST:PORT status" to see the fields and commands. Then undo the change, or accept it.
+              runbook: runbooks.md#rewritten-data
+      - alertname: RaftDataRewritten
+        eval_time: 2m
+
   # "a" is repaired between two scrapes, "b" keeps differing, and "c" differs during a rollout.
   - interval: 1m
     input_series:

@@ -145,6 +145,7 @@ def test_an_interruption_is_reported_while_a_member_is_too_old_for_repairs():
 @story(size=1)
 async def test_a_single_node_reports_a_different_replay_once(world, depot):
     (node,) = world.machines
+    await asyncio.sleep(1)  # The next idle snapshot is now ten seconds away.
     await depot.draw(1)
     await asyncio.sleep(3)
     for _ in range(2):
@@ -154,7 +155,7 @@ async def test_a_single_node_reports_a_different_replay_once(world, depot):
         await asyncio.sleep(3)
     (found,) = node.differences
     assert found.resolution.startswith("kept")
-    assert (await status(world)).health == ClusterResponse.HEALTHY
+    assert "has rewritten acknowledged data: tickets" in (await status(world)).verdict
 
 
 @story()

@@ -13,7 +13,7 @@ from grpc_lite import system
 from grpc_lite.server.interface import GrpcServer
 from pyraft_lite.core.effects import LinkFault, RoleChanged
 from pyraft_lite.node.services.cluster_status import findings_of
-from pyraft_lite.node.services.verdict import LONGEST_SILENCE
+from pyraft_lite.node.services.verdict import LONGEST_SILENCE, is_rewrite
 from pyraft_lite.runtime import Raft, State
 from pyraft_lite.runtime.api import BUCKETS, Application
 from pyraft_lite.runtime.guard import Outcome
@@ -119,11 +119,13 @@ class NodeMetrics(Collector):
         outcomes = ((each.value, each == (Outcome.NOT_COMPARED if is_alone else findings.outcome)) for each in Outcome)
         yield _labelled(GaugeMetricFamily, "raft_state_check", "1 for the last check's outcome.", ["outcome"], outcomes)
         yield CounterMetricFamily("raft_state_differences", "Differences of this node's state.", findings.count)
+        is_rewritten = any(map(is_rewrite, findings.differences))
+        yield GaugeMetricFamily("raft_state_rewritten", "1 if a replay has changed acknowledged data.", is_rewritten)
         text = "Time since the latest difference was found; 0 while it lasts."
         labels = ["member", "fields", "entries", "commands", "rollout"]
         ages = GaugeMetricFamily("raft_state_difference_age_seconds", text, labels=labels)
         # The latest of each kind, so that a rollout does not hide a difference from the alert.
-        for each in {each.is_rollout: each for each in findings.differences}.values():
+        for each in {each.is_rollout: each for each in findings.differences if not is_rewrite(each)}.values():
             names = ", ".join(each.fields), f"{each.first} to {each.last}", ", ".join(each.commands)
             lasts = findings.outcome == Outcome.DIFFERENT and each == findings.differences[-1]
             age = 0 if lasts else max(system.unix_time() - each.time, 0)

@@ -34,6 +34,7 @@ class Difference:
         is_rollout: The nodes run different releases of the application, so it does not affect the cluster's health.
         resolution: Such as "repaired with the state of node2"; "" while the node differs.
         obstacle: Why it is not resolved yet, and the operator's next step; "" if a repair is under way.
+            Only a rewrite that awaits an operator's acknowledgement has both this and a resolution (G16).
     """
 
     time: float

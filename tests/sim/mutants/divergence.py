@@ -11,12 +11,15 @@ import pytest
 from pyraft_lite.node.node import Node
 from pyraft_lite.objects.messages import Overrule
 from pyraft_lite.objects.server.checks import comparison, guard, leadership, repair, rounds
+from pyraft_lite.objects.server.checks.rewrites import Rewrites
 from pyraft_lite.objects.server.interruptions import Interruptions
 from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.runtime import Raft
 from pyraft_lite.runtime.fsm_runner import FsmRunner
+from pyraft_lite.runtime.snapshots import Snapshots
 from tests.sim.mutants.mutant import Mutant, NodeMutant, mutant
 from tests.stories import test_divergence as stories
+from tests.stories import test_rewrites as rewrites
 from tests.stories import test_succession as succession
 from tests.support.sim import depot_harness
 from tests.support.sim.divergence import run_depot
@@ -209,6 +212,18 @@ def a_stop_takes_no_snapshot(patch: pytest.MonkeyPatch) -> None:
 def a_follower_stops_before_the_commit(patch: pytest.MonkeyPatch) -> None:
     """The followers replay the last command with the new release, and outvote the leader."""
     patch.setattr(Node, "_apply_own_log", nothing)
+
+
+@told("G16", rewrites.test_idle_nodes_that_are_killed_keep_their_results)
+def an_idle_node_takes_no_snapshot(patch: pytest.MonkeyPatch) -> None:
+    """A kill makes the next release replay all commands."""
+    patch.setattr(Snapshots, "take_idle", nothing)
+
+
+@told("G16", partial(rewrites.test_a_rewrite_is_degraded_until_acknowledged, 3, "repair"))
+def a_rewrite_is_not_recorded(patch: pytest.MonkeyPatch) -> None:
+    """The status is healthy, though acknowledged data has changed."""
+    patch.setattr(Rewrites, "record", nothing)
 
 
 @found_by(run_rollout, "G19", budget=20)

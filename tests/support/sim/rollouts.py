@@ -83,6 +83,7 @@ class Record:
         hold: The longest time for which leaders without a backlog admitted no command.
         planned, elections: The changes of leader that the steps have asked for, and all of them.
         rejections: Why transfers and removals failed.
+        is_rewritten: A node has reported that its replay changed acknowledged data.
     """
 
     world: World
@@ -94,6 +95,7 @@ class Record:
     planned: int = 0
     elections: int = 0
     rejections: list[str] = field(default_factory=list)
+    is_rewritten: bool = False
 
 
 def draw_plan(seed: int) -> Plan:
@@ -150,6 +152,8 @@ def find_harms(plan: Plan, off: Record, repair: Record) -> list[str]:
     found = [f"{what}: {sorted(facts)[:5]}" for what, facts in harms.items() if facts]
     if plan.changes_command:  # Its nodes do diverge, and the checks protect the leader's results.
         return found
+    if repair.is_rewritten:
+        found.append("a node has reported rewritten data")
     if repair.hold > max(off.hold, MAX_HOLD + SAMPLE):
         found.append(f"commands were held for {repair.hold:.2f} s")
     if repair.pause > off.pause + MAX_HOLD + ELECTION:
@@ -207,6 +211,7 @@ class Rollout:
                     await task
             await self._settle()
         record.elections = self._count_elections()
+        record.is_rewritten = any((each.directory / "rewritten").exists() for each in world.machines)
         record.surviving = {fact for each in world.machines for fact in each.fsm.state.facts()}
         record.served = {*world.leader.fsm.state.facts()}
 

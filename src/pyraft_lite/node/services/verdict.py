@@ -169,14 +169,22 @@ def _busy(member: Member) -> str:
     return f"has been running {member.node.busy.method} for {member.node.busy.seconds:.0f} s"
 
 
+def is_rewrite(difference: Difference) -> bool:
+    """Returns whether a difference is a change of acknowledged data that no operator has accepted yet (G16)."""
+    return bool(difference.resolution and difference.obstacle)
+
+
 def _divergences(members: Sequence[Member]) -> tuple[list[str], str]:
-    """Returns a phrase for each member that differs outside a rollout, and the next steps, each after a semicolon."""
+    """Returns a phrase for each rewrite or divergence outside a rollout, and the steps, each after a semicolon."""
     phrases, steps = [], []
     for member in members:
         latest = (member.node.findings.differences or [Difference()])[-1]
         if member.comparison.outcome == DIFFERENT and not latest.is_rollout:
             phrases.append(f"{member.id} has diverged: {member.comparison.reason}")
             steps.append(f"; {latest.obstacle or 'wait for the repair, which is under way'}")
+        for rewrite in filter(is_rewrite, member.node.findings.differences):
+            phrases.append(f"{member.id} has rewritten acknowledged data: {rewrite.text}")
+            steps.append(f"; {rewrite.obstacle}")
     return phrases, "".join(dict.fromkeys(steps))
 
 

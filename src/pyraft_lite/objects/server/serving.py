@@ -25,6 +25,7 @@ from pyraft_lite.objects.routes import Routes, unary
 from pyraft_lite.objects.server.checks.comparison import Comparison
 from pyraft_lite.objects.server.checks.guard import StateGuard
 from pyraft_lite.objects.server.host import Host
+from pyraft_lite.objects.server.idle_snapshots import snapshot_when_idle
 from pyraft_lite.objects.server.inspect_service import add_inspect_service
 from pyraft_lite.objects.server.json_service import add_json_service
 from pyraft_lite.objects.server.linter import Linter
@@ -125,6 +126,7 @@ class NodeHost(Host):
             )
             raft.supervise("running timed commands", run_timers(raft, machine, versions, guard.leadership))
             raft.supervise("watching the state thread", relieve_when_stuck(node, machine))
+            raft.supervise("taking idle snapshots", snapshot_when_idle(raft, self._comparison))
             yield node, service
 
     def _add_services(self, guard: StateGuard) -> ObjectService:

@@ -4,6 +4,7 @@ import logging
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from textwrap import shorten
 
 import msgspec
 
@@ -22,6 +23,9 @@ CURRENT = 32
 
 LAGGING_SHARE, MAX_CREDIT = 0.1, 0.05
 """The part of its time that a node spends on older checks, and the seconds that it may save up. It skips the others."""
+
+REPLAYED = 2000
+"""A node that replays the log of a different release skips none of about so many last checks and digests (G16)."""
 
 REST, MAX_REST = 50, 60.0
 """After a slice, a node starts no other for so many times its duration, but at most for so many seconds."""
@@ -78,6 +82,7 @@ class Comparison:
         wrong: The fields that have differed since the node was last known to be right.
         other_copies: Those among them of which the leader has a different copy: see ``filled.py``.
         difference: How this node differs; None if it does not, as far as it knows.
+        contradiction: How the replay at startup has contradicted the logged digests, while the node differs; or "".
         logged_term: The term of the last digests that this node has compared.
         history: The latest differences, including the current one.
         entries: The number of entries of checks that this process has applied.
@@ -95,6 +100,8 @@ class Comparison:
         self._observers: list[Callable[[], object]] = []
         self.checked_at = system.monotonic()
         self._credit = self.rests_until = 0.0
+        self._logged_release = self.release
+        self._first_entry = 0  # The index of the first of ``entries``.
         self.reset("")
         Round(machine.state)  # The first one may run the constructor, whose failure must not stop a running node.
 
@@ -118,6 +125,7 @@ class Comparison:
         """Closes the current difference, if there is one."""
         self.wrong: set[str] = set()
         self.other_copies: set[str] = set()
+        self.contradiction = ""
         if difference := self.difference:
             difference.resolution, difference.obstacle, self.difference = resolution, "", None
             logger.warning("the state of this node no longer differs: %s", resolution)
@@ -187,11 +195,13 @@ class Comparison:
     def apply(self, entry: Entry, check: CheckEntry) -> None:
         """Applies an entry that compares the replicas."""
         self.entries += 1
+        self._first_entry = self._first_entry or entry.index
         if isinstance(check, Overrule):
             self.machine.interruptions.overrule(check)
             self.note_interruption(check.index, check.command, "the leader")
         elif isinstance(check, Digests):
             self.machine.interruptions.note_digests(check.check)
+            self._logged_release = check.release
             if check.release == self.release:
                 is_member = entry.index <= self.machine.host.replays_to or self._last_index() - entry.index <= CURRENT
                 mark_seen(self.machine.filled, check.filled or {}, entry.index, is_member=is_member)
@@ -203,7 +213,8 @@ class Comparison:
         now, state = system.monotonic(), self.machine.state
         self._credit, self.checked_at = min(self._credit + (now - self.checked_at) * LAGGING_SHARE, MAX_CREDIT), now
         walk = self.walk if check.round else Walk(entry.index, entry.term, Round(state, is_spot=check.round is None))
-        may_skip = not check.is_urgent and self._last_index() - entry.index > CURRENT
+        is_old = self._last_index() - entry.index > CURRENT
+        may_skip = is_old and not check.is_urgent and not self._may_show_rewrite(entry.index)
         if walk is None or check.round not in (None, 0, walk.index) or (may_skip and self._credit < 0):
             if check.round is not None:
                 self.walk = self.finished = None
@@ -217,6 +228,14 @@ class Comparison:
         estimate = (sum(walk.round.costs.values()) - spent) * SECONDS_PER_COST  # In the simulator, work takes no time.
         self._credit = max(self._credit, -MAX_CREDIT) - max(estimate, system.monotonic() - now)
         self._latest = _Latest(entry.index, entry.term, walk, found, {**self.machine.last_runs})
+
+    def _may_show_rewrite(self, index: int) -> bool:
+        """Returns whether a check is among the last ones in a replay of the commands of a different release."""
+        end = min(self.machine.host.replays_to, self._last_index())
+        if index > end or self._logged_release == self.release or self.contradiction or not self.machine.last_runs:
+            return False
+        density = self.entries / (index - self._first_entry + 1)
+        return density * (end - index) <= REPLAYED
 
     def _advance(self, round: Round, share: int) -> Slice:
         """Computes a slice. Its cost does not bound its duration: for example, an integer of any size counts as one."""
@@ -240,6 +259,8 @@ class Comparison:
             self.other_copies |= (copied := find_other_copies(self.machine.filled, logged.filled, different, own))
             cause = "a node has filled in a default after an upgrade or a rollback" if copied else ""
             self.diverge(different, logged.check, cause, is_rollout=logged.release != self.release)
+            if entry.index <= self.machine.host.replays_to:
+                self._note_contradiction([name for name in different if name not in copied], self._latest.last_runs)
         elif not (walk.different or walk.skipped):
             self.matched = logged.check
         done = {name for name, part in theirs.parts.items() if part.is_last}
@@ -254,6 +275,14 @@ class Comparison:
             found = self.difference
             if found and all(self._equal_at.get(name, 0) > found.last for name in self.wrong) and not walk.different:
                 self.resolve("equal again")
+
+    def _note_contradiction(self, fields: Sequence[str], last_runs: dict[str, int]) -> None:
+        """Notes that these fields differ in the replay, unless no finished command can be the cause."""
+        if not fields or self.contradiction or INTERRUPTION in self.wrong:
+            return
+        equal_at = min(self._equal_at.get(name, self._origin) for name in fields)
+        if commands := [name for name, index in last_runs.items() if index > equal_at]:
+            self.contradiction = f"{_abridge(fields)} changed (commands: {_abridge(commands)})"
 
     def note_interruption(self, index: int, command: str, node: str = "this node") -> None:
         """Records that ``node`` has interrupted a command, so that the replicas may differ."""
@@ -283,3 +312,8 @@ class Comparison:
             logger.error("the state of this node has diverged: %s", difference.text)
         for observer in self._observers:
             observer()
+
+
+def _abridge(names: Sequence[str]) -> str:
+    """Lists a few names, since the status cuts off long texts."""
+    return shorten(", ".join(names), 100, placeholder=" ...")

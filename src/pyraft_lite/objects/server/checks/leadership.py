@@ -14,6 +14,7 @@ from pyraft_lite.core.errors import NotLeaderError, RaftError, TransferError
 from pyraft_lite.objects.messages import ClusterVersion
 from pyraft_lite.objects.server.checks.comparison import Comparison
 from pyraft_lite.objects.server.checks.peers import RETRY_INTERVAL, Peers, Question, Report
+from pyraft_lite.objects.server.checks.rewrites import Rewrites
 from pyraft_lite.objects.server.checks.rounds import WITHOUT_COMMAND, Rounds
 from pyraft_lite.objects.server.filled import UNSEEN, without_others
 from pyraft_lite.runtime import Raft, State
@@ -36,12 +37,13 @@ logger = logging.getLogger("node")
 class Leadership:
     """Holds calls until a new leader knows that its state wins, and while a leader steps down."""
 
-    def __init__(self, raft: Raft, comparison: Comparison, peers: Peers, rounds: Rounds):
+    def __init__(self, raft: Raft, comparison: Comparison, peers: Peers, rounds: Rounds, rewrites: Rewrites):
         self._raft = raft
         self._comparison = comparison
         self._interruptions = comparison.machine.interruptions
         self._peers = peers
         self._rounds = rounds
+        self._rewrites = rewrites
         self._thread = comparison.machine.state_thread
         self._confirmed = 0, comparison.machine.version  # A new cluster version may permit the first check.
         self._confirming: asyncio.Task[None] | None = None
@@ -135,7 +137,16 @@ class Leadership:
                 comparison.diverge(fields, index, "it was outvoted as the new leader", is_rollout=is_rollout)
             if comparison.needs_repair and not await self._prevail(reports, term):
                 return
+        await self._record_rewrite(term)  # With --state_checks=report, every leader keeps its state.
         self._confirmed = term, version
+
+    async def _record_rewrite(self, term: int) -> None:
+        """Tells the operator if the state that this leader keeps contradicts the log (G16)."""
+        if contradiction := self._comparison.contradiction:
+            await self._wait_turn(term)
+            await self._rewrites.record(contradiction)
+            await self._wait_turn(term)
+            self._comparison.contradiction = ""
 
     async def _wait_turn(self, term: int) -> None:
         """Returns when this node may change its comparison as the leader of ``term``."""
@@ -223,6 +234,7 @@ class Leadership:
             return False
         for each in [*self._interruptions.found.values()]:
             await self._raft.apply(msgspec.msgpack.encode(each))
+        await self._record_rewrite(term)
         await self._wait_turn(term)
         comparison.reset("kept, since this node leads and knows no better state; the other nodes adopt it")
         self._raft.supervise("storing the leader's state", self._store())
