@@ -16,11 +16,12 @@ from tests.sim.mutants import MUTANTS
 from tests.support.sim.divergence import MISTAKES, run_depot
 from tests.support.sim.guarantees import run_shop
 from tests.support.sim.ledger import Ledger, run_ledger
+from tests.support.sim.lottery import run_lottery
 from tests.support.sizes import size
 
 pytestmark = pytest.mark.usefixtures("short_runs")
 
-QUICK = ["a_set_returns_as_a_list"]
+QUICK = ["a_set_returns_as_a_list", "the_history_rounds_times"]
 """Bugs that the shortest simulations reveal."""
 
 SLOWER = ["a_heartbeat_connection_is_forgotten", "a_restore_continues_at_the_index_of_its_backup"]
@@ -83,6 +84,12 @@ def test_nodes_converge_under_faults(mistakes: tuple[str, ...]) -> None:
     """Runs seeds until the nodes have diverged in one."""
     worlds = (run_depot(seed, mistakes=mistakes) for seed in range(3, 13))
     assert any(each.differences for world in worlds for each in world.machines)
+
+
+def test_histories_replay_under_faults_and_the_seed_repeats() -> None:
+    first, second = run_lottery(1), run_lottery(1)
+    assert first.counts["replayed response"]
+    assert (first.log, first.counts) == (second.log, second.counts)
 
 
 def test_each_guarantee_has_a_known_bug() -> None:

@@ -1,4 +1,4 @@
-"""Bugs in calls, watches, timers, locks, work on the leader, and backups. Each breaks a guarantee of docs/rules.md."""
+"""Bugs in calls, watches, timers, locks, work on the leader, backups and histories. Each breaks a guarantee."""
 
 import asyncio
 from functools import partial
@@ -12,6 +12,7 @@ from pyraft_lite import OutcomeUnknownError, UpgradeNeededError, locks
 from pyraft_lite.admin import backup
 from pyraft_lite.core.entry import Position
 from pyraft_lite.core.formation import Formation
+from pyraft_lite.history import recorder, store
 from pyraft_lite.objects.client import sending
 from pyraft_lite.objects.client.calls import ObjectClient
 from pyraft_lite.objects.leader_work import LeaderWork
@@ -32,7 +33,7 @@ from pyraft_lite.testing.world import loop
 from tests.sim.mutants import nodes
 from tests.sim.mutants.mutant import NodeMutant, mutant
 from tests.sim.mutants.nodes import choose_faults
-from tests.support.sim import busy, guarantees
+from tests.support.sim import busy, guarantees, lottery
 
 
 class ShopMutant(NodeMutant):
@@ -368,3 +369,35 @@ def a_restore_continues_at_the_index_of_its_backup(patch: pytest.MonkeyPatch) ->
 def each_restore_jumps_equally_far(patch: pytest.MonkeyPatch) -> None:
     """The second restore of a backup issues the tokens of the first again."""
     patch.setattr(bootstrap, "restored_index", lambda meta, _: meta.index + 2**32)
+
+
+# -- history and replay ------------------------------------------------------------------------------------------------
+
+
+class LotteryMutant(NodeMutant):
+    """A bug that only a replay shows."""
+
+    __slots__ = ()
+    seed_takes = 6.0
+
+    def run(self, seed: int) -> None:
+        lottery.run_lottery(seed)
+
+
+@mutant("G21", budget=5, kind=LotteryMutant)
+def the_history_rounds_times(patch: pytest.MonkeyPatch) -> None:
+    """``self.log.time`` has only whole seconds in a replay."""
+    original = recorder.encode_block
+
+    def encode_block(entries, responses, *, compress=True) -> bytes:
+        rounded = [each._replace(appended_at=round(each.appended_at, -9)) for each in entries]
+        return original(rounded, responses, compress=compress)
+
+    patch.setattr(recorder, "encode_block", encode_block)
+
+
+@mutant("G21", budget=20, kind=LotteryMutant)
+def a_torn_block_stays_in_the_history(patch: pytest.MonkeyPatch) -> None:
+    """After a power loss or a full disk, a node appends to the part of a block that it has written."""
+    original = store.intact_part
+    patch.setattr(store, "intact_part", lambda segment, first: (original(segment, first)[0], len(segment)))

@@ -214,8 +214,9 @@ class Machine:
         if self.process.is_alive and "writing" in self.process.parts:
             self.process.parts["writing"].interrupt()
         self.process.end()
-        if loses_power and (self.directory / "snapshots").exists():
-            self._loop.disks.lose_unsynced(self.directory / "snapshots")
+        for folder in (self.directory / "snapshots", self.directory / "history"):
+            if loses_power and folder.exists():
+                self._loop.disks.lose_unsynced(folder)
 
     async def _run(self, process: Process, options: NodeOptions) -> None:
         try:
