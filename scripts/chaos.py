@@ -5,6 +5,7 @@ import json
 import re
 import secrets
 import shutil
+import signal
 import tempfile
 import time
 from collections import Counter
@@ -22,6 +23,7 @@ from pyraft_lite.testing import check_linearizability
 from scripts.chaos_bank import Bank
 from scripts.chaos_clients import Load, Payments, Words
 from scripts.chaos_machines import NODES, Cluster
+from tests.support.replays import replay_unbroken_parts
 
 KINDS = {
     Kind.CRASH: 10,
@@ -75,6 +77,20 @@ async def play(cluster: Cluster, plan: Sequence[Fault], random: Random, load: Lo
     return counts
 
 
+async def replay_histories(cluster: Cluster) -> dict[str, int]:
+    """Stops the nodes and replays their histories (G21). Returns how many responses it has compared, by host."""
+    for machine in cluster.machines:
+        machine.signal(signal.SIGTERM)
+    compared = {}
+    for machine in cluster.machines:
+        reports = [each.report for each in await replay_unbroken_parts(Bank, machine.directory / "data")]
+        for report in reports:
+            if report.difference:
+                raise Violation("G21", f"the state differs in the replay of {machine.host}:\n{report}")
+        compared[machine.host] = sum(each.commands - each.unknown for each in reports)
+    return compared
+
+
 @click.command(context_settings={"show_default": True})
 @click.option(
     "--seconds", type=click.FloatRange(min=1), default=60.0, help="How long faults are injected, after the upgrade."
@@ -88,7 +104,8 @@ def main(seconds: float, seed: int | None, go: int, keep: bool) -> None:
     wrong result, if a node reports a different state, or if the cluster does not recover.
 
     Without --go, clients also take backups and hold a lock. Each backup must have all writes that were acknowledged
-    before it started, and fencing tokens must only rise."""
+    before it started, and fencing tokens must only rise. Finally, a replay of each node's history must reproduce its
+    state and its responses."""
     seed = secrets.randbelow(2**32) if seed is None else seed
     random = Random(seed)
     kinds = {kind: weight for kind, weight in KINDS.items() if not (go and kind in WITHOUT_GO)}
@@ -106,10 +123,14 @@ def main(seconds: float, seed: int | None, go: int, keep: bool) -> None:
     for log in directory.glob("*.log"):
         if alarm := re.search(".*has diverged.*", log.read_text(errors="replace")):
             raise Violation("G12", f"false alarm in {log}: {alarm[0]}")
+    replayed = {} if go else asyncio.run(replay_histories(cluster))
+    if replayed and not any(replayed.values()) and not counts[Kind.FULL_DISK.label]:  # A full disk deletes a history.
+        raise Violation("G21", "no replay has compared a response")
     summary = {
         "seed": seed,
         "seconds": round(time.monotonic() - began),
         **load.counts(),
+        "replayed responses": replayed,
         "longest time without a write": round(max(load.gaps), 2),
         "faults": dict(sorted(counts.items())),
     }
