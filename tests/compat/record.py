@@ -1,7 +1,7 @@
 """``python -m tests.compat.record VERSION`` records what all later versions must keep. Run it for each release.
 
 It adds what is new to ``surface.txt``, and removes nothing. ``VERSION``, a name for a Python package, gets the
-directories of killed nodes, a backup, and copies of the programs that use them.
+directories of killed nodes, backups, a history, and copies of the programs that use them.
 """
 
 import asyncio
@@ -153,6 +153,33 @@ def record_orders(cluster: LocalCluster, release: Path) -> None:
     (release / "orders.json").write_text(json.dumps(ids, default=str) + "\n")
 
 
+def export_history(cluster: LocalCluster, file: Path) -> None:
+    command = [*program("raftadmin"), cluster.nodes["a"].address, "backup", file, "--history"]
+    subprocess.run(command, check=True)
+
+
+def record_history(release: Path) -> None:
+    """Leaves an export and a directory with two bases, results, an exception and a deduplicated call."""
+    with TemporaryDirectory() as directory, object_cluster(Shop, Path(directory)) as cluster:
+        with Shop.connect(ADDRESS) as shop, idempotency_key("placed"):
+            shop.place(Order(name="base"))
+        cluster.operate("a", "Snapshot")
+        cluster.stop("a")
+        owner = cluster.directory / "a/history/owner"
+        owner.write_text(f"{owner.read_text().split()[0]} {0:016x}\n")  # A change of code adds a base.
+        cluster.start("a")
+        with Shop.connect(ADDRESS) as shop:
+            with idempotency_key("placed"):
+                shop.place(Order(name="base"))
+            with suppress(DuplicateError):
+                shop.place(Order(name="base"))
+            shop.place(Order(name="export"))
+            export_history(cluster, release / "history.backup")
+            shop.place(Order(name="directory"))
+        cluster.stop("a")
+        pack(cluster.directory, release / "history.tar.xz")
+
+
 def pack(directory: Path, archive: Path) -> None:
     with tarfile.open(archive, "w:xz") as packed:
         packed.add(directory / "a", "a")
@@ -188,6 +215,7 @@ def main(version: str) -> None:
     with TemporaryDirectory() as directory, object_cluster(Shop, Path(directory)) as cluster:
         record_orders(cluster, release)
         pack(cluster.directory, release / "orders.tar.xz")
+    record_history(release)
 
 
 if __name__ == "__main__":

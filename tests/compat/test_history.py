@@ -1,0 +1,54 @@
+"""Stored histories still replay, and 0.13.0, which keeps none, accepts data that has one."""
+
+from importlib import import_module
+
+import pytest
+
+from pyraft_lite.testing import check_replay
+from tests.compat.orders import Order, Shop
+from tests.compat.record import RELEASES, export_history
+from tests.compat.test_mixed_cluster import MixedCluster, sources_of
+from tests.support.archives import unpack
+
+
+@pytest.mark.parametrize("release", sorted(each.parent.name for each in RELEASES.glob("*/history.backup")))
+def test_a_stored_history_replays(release, tmp_path):
+    kind = import_module(f"tests.compat.releases.{release}.orders").Shop
+    unpack(RELEASES / release / "history.tar.xz", tmp_path)
+    for history in (RELEASES / release / "history.backup", tmp_path / "a"):
+        report = check_replay(kind, history)
+        assert (report.first, report.unknown) == (1, 0)
+        assert report.matched
+        assert check_replay(kind, history, since=report.last - 1).first > 1
+    with kind.in_memory(replay=tmp_path / "a") as shop:
+        assert [each.name for each in shop.placed()[0].values()] == ["base", "export", "directory"]
+
+
+def test_0_13_opens_a_directory_with_a_history_and_restores_an_export(tmp_path):
+    sources, export, orders = sources_of("3dd708b", tmp_path), tmp_path / "export", {}
+
+    def place(cluster, name):
+        with Shop.connect(cluster.addresses, 30) as shop:
+            orders[shop.place(Order(name=name))] = Order(name=name)
+            assert shop.placed() == (orders, len(orders))
+
+    cluster = MixedCluster(tmp_path / "nodes", sources, Shop, size=1)
+    cluster.old.clear()
+    with cluster:
+        place(cluster, "before")
+        cluster.stop("a")
+        assert any(cluster.directory.glob("a/history/*.entries"))
+        cluster.old.add("a")
+        cluster.start("a")
+        place(cluster, "rolled back")
+        cluster.upgrade("a")
+        place(cluster, "after")
+        export_history(cluster, export)
+        report = check_replay(Shop, export)
+        assert (report.first, report.commands, report.unknown) == (1, 3, 1)
+
+        cluster.stop("a")
+        (cluster.directory / "a").rename(tmp_path / "lost")
+        cluster.old.add("a")
+        cluster.start("a", "--restore", str(export), "--peers", cluster.nodes["a"].address)
+        place(cluster, "restored")
