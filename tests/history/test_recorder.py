@@ -1,6 +1,7 @@
 """A real node keeps its history, and never depends on it."""
 
 import shutil
+from datetime import UTC, datetime
 
 import pytest
 
@@ -9,6 +10,7 @@ from pyraft_lite.history import recorder, retention
 from pyraft_lite.history.layout import BEFORE_CHANGE
 from pyraft_lite.history.reader import open_history
 from pyraft_lite.testing import LocalCluster
+from tests.compat.test_mixed_cluster import PATIENT
 from tests.history.shop import BadShop, Shop, Site, flip_byte, index_of, replay
 from tests.objects.client.test_direct import wait_for
 from tests.support.programs import run_program
@@ -138,3 +140,18 @@ def test_an_export_takes_the_longest_history(tmp_path):
         assert run_program("raftadmin", nodes, "backup", str(export), "--history").returncode == 0
     found, report = replay(export)
     assert (found, report.commands, report.unknown) == (orders, 3, 0)
+
+
+def test_a_replay_starts_after_the_repairs_of_an_earlier_rolling_upgrade(tmp_path):
+    cluster = LocalCluster(Shop, tmp_path)
+    cluster.flags += PATIENT
+    with cluster, Shop.connect(cluster.addresses, timeout=60) as shop:
+        orders = {"tea": shop.buy("tea")}
+        follower = min(cluster.nodes.keys() - {cluster.leader()})
+        cluster.stop(follower)
+        cluster.kind = BadShop
+        cluster.start(follower)
+        shop.expire()
+        wait_for(lambda: "after a repair" in [x.read_text() for x in tmp_path.glob(f"{follower}/history/*/reason")])
+        cluster.stop(follower)
+    assert replay(tmp_path / follower, BadShop, since=datetime.now(UTC))[0] == orders

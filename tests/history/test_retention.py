@@ -34,6 +34,11 @@ def test_a_flood_of_writes_costs_the_oldest_entries_but_not_their_base():
     assert oldest_unbroken(bases, segments, 500).last == 200
 
 
+def test_small_bases_outlast_entries_that_exceed_the_budget_between_two_snapshots():
+    bases, segments = trim(*history(4, 10, 100), budget=540)
+    assert (len(bases), segments[0].first) == (4, 451)
+
+
 def test_a_base_expires_only_when_the_next_one_is_old_enough():
     bases, segments = trim(*history(4, 1, 1), budget=1000, oldest_time=299)
     assert (bases[0].time, segments[0].first) == (200, 201)
@@ -45,4 +50,5 @@ def test_the_rest_fits_and_reaches_the_end_if_possible(seed):
     count, base_bytes, segment_bytes, budget = (random.randint(1, top) for top in (12, 1000, 100, 5000))
     bases, segments = trim(*history(count, base_bytes, segment_bytes), budget, random.randrange(1300))
     assert sum(each.size for each in (*bases, *segments)) <= budget
-    assert bool(oldest_unbroken(bases, segments, 100 * (count + 1))) == (base_bytes + 10 * segment_bytes <= budget)
+    if max(base_bytes, 10 * segment_bytes) <= budget / 2:
+        assert oldest_unbroken(bases, segments, 100 * (count + 1))

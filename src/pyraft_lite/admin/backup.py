@@ -141,7 +141,7 @@ async def from_best_member(
         noun: Names the data in messages.
         receive: Takes a connection to the member, and an index that follows all acknowledged writes.
         file: The stale backup to suggest if there is no quorum.
-        by_history: The longest unbroken history counts first.
+        by_history: The longest unbroken history counts first, unless its member differs.
     """
     index, status = await _ask_leader(target, partial(_require_quorum, target, file))
     # Under other roles, a node of a different cluster or an empty node answers at the member's address.
@@ -149,7 +149,13 @@ async def from_best_member(
     ranks = {EQUAL: -1, DIFFERENT: 1}
     members.sort(key=lambda each: (ranks.get(each.comparison.outcome, 0), each.node.role == "Leader", each.lag))
     if by_history:
-        members.sort(key=lambda each: (not each.node.HasField("history"), each.node.history.index))
+        members.sort(
+            key=lambda each: (
+                not each.node.HasField("history"),
+                each.comparison.outcome == DIFFERENT,
+                each.node.history.index,
+            )
+        )
     for number, member in enumerate(members, 1):
         try:
             with await reach(member, target) as node:

@@ -146,7 +146,7 @@ class Recorder:
             if is_export:
                 await run_to_end(store.drop_corrupt)
             await self._write_waiting(store)
-            await run_to_end(partial(self._maintain, store, self._raft.latest_snapshot))
+            await run_to_end(partial(self._maintain, store, self._raft.latest_snapshot, self._last_repaired()))
             if is_export:
                 await run_to_end(store.seal)
         except Exception as error:  # The history is worth less than the node.
@@ -157,6 +157,12 @@ class Recorder:
         if oldest := oldest_unbroken(store.bases, store.segments, self._recorded):
             self.reach = HistoryReach(oldest.time, oldest.last, store.size)
         self._report("" if store.bases else "the disk has too little room for it")
+
+    def _last_repaired(self) -> int:
+        """Returns the last entry at which the state had diverged, if that is resolved; otherwise 0."""
+        findings = self._raft.guard.findings()
+        differences = findings.differences if findings else ()
+        return max((each.last for each in differences if each.resolution), default=0)
 
     def _report(self, problem: str) -> None:
         if problem and not self._problem:
@@ -208,11 +214,13 @@ class Recorder:
             store.note_release(self._release)
         return store
 
-    def _maintain(self, store: HistoryStore, latest: SnapshotMeta | None) -> None:
+    def _maintain(self, store: HistoryStore, latest: SnapshotMeta | None, repaired: int) -> None:
         budget, index = self._budget(store, latest), latest.index if latest else 0
         reason = ""
         if not oldest_unbroken(store.bases, store.segments, self._recorded):
             reason = "after a gap"
+        elif store.bases[-1].last < repaired <= index:  # No single version of the code reproduces a rolling upgrade.
+            reason = "after a repair"
         elif retention.is_base_due(store.bases[-1], store.segments, system.unix_time(), self._seconds, budget):
             reason = "periodic"
         is_wanted = bool(reason) and budget > _size_of(latest)

@@ -70,6 +70,8 @@ def next_to_delete(
         covered = [each for each in segments if each.last <= base.last]
         if covered:
             return covered[-1]  # The earlier ones still lead from their own base to a later time.
+    if base_bytes <= budget / 2:  # The history has a gap until the next snapshot.
+        return segments[0]
     return bases[0]
 
 

@@ -77,6 +77,11 @@ def test_a_difference_before_since_is_an_error(site):
         replay(site.export, since=datetime.now(UTC))
 
 
+def test_a_changed_outcome_before_until_is_an_error_even_without_a_check(site):
+    with pytest.raises(RaftError, match=r"does not reproduce the state up to until=.*now raised SoldOutError"):
+        replay(site.export, ClosedShop, until=index_of(site.tea))
+
+
 def test_a_saved_replay_starts_a_cluster_with_its_keys(site, tmp_path):
     memory = Shop.in_memory(replay=site.export)
     with memory:
@@ -163,6 +168,7 @@ def test_a_compressed_export_is_checked_and_replayed_with_progress(site, tmp_pat
     ("options", "error", "text"),
     [
         ({"since": "yesterday"}, ValueError, "since is 'yesterday': want a log index"),
+        ({"since": "2999-01-01"}, ValueError, "is in the future"),
         ({"until": 1.5e9}, ValueError, "until is 1500000000.0: want a log index"),
         ({"until": 10**9}, RaftError, "is after the history"),
         ({"skip": "expire"}, TypeError, "want a function"),

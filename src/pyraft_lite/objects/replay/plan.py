@@ -9,6 +9,7 @@ from os import PathLike
 from pathlib import Path
 from typing import NamedTuple
 
+from grpc_lite import system
 from pyraft_lite.objects.replay.report import RecordedCall
 
 
@@ -49,7 +50,10 @@ def make_plan(
     if skip is not None and not callable(skip):
         raise TypeError(f"skip is {skip!r}: want a function, such as lambda call: call.command == 'expire'")
     base = None if restore is None else Path(restore).expanduser()
-    return Plan(Path(replay).expanduser(), base, _to_point("since", since), _to_point("until", until), skip)
+    start = _to_point("since", since)
+    if start is not None and system.unix_time() < start.time < inf:
+        raise ValueError(f"{start.text} is in the future: check its time zone")
+    return Plan(Path(replay).expanduser(), base, start, _to_point("until", until), skip)
 
 
 def _to_point(name: str, value: object) -> Point | None:

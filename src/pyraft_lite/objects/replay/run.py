@@ -62,6 +62,8 @@ class Replay:
             self._checks.start(self.machine, self.position.index)
             self.report.first, self.report.last = self.position.index + 1, self.position.index
             reason = await self._apply(history)
+        if self._plan.since is not None and self._since is not None:
+            reason += f"; no entry came after {self._since.text}, so nothing was undone"
         self.report.ended = self._now(reason)
         self.position = replace(self.position, index=self.report.last)
 
@@ -81,10 +83,12 @@ class Replay:
         oldest = history.bases[0]
         earlier = [each for each in history.bases if not self._until.is_before(each.last, each.time)] or [oldest]
         base = layout.oldest_unbroken(earlier, history.segments, earlier[-1].last) or oldest
-        if history.corrupt:  # The replay must not skip the corrupt part in silence.
+        if history.corrupt or self._plan.skip:  # The accident may lie before the gap, so the replay must fail there.
             base = oldest
         self._load(*history.read_base(base))
-        return self._now("the oldest base" if base is oldest else "the first base after a gap in the history")
+        if base is oldest:
+            return self._now("the oldest base")
+        return self._now(f"the first base after a gap; until={oldest.last} opens the oldest one")
 
     def _start_before(self, history: History, since: Point) -> None:
         oldest = history.bases[0]
@@ -149,9 +153,20 @@ class Replay:
         self.report.last = entry.index
         if entry.index == history.snapshot_index and history.snapshot is not None:
             self._checks.compare_with(history.snapshot, entry.index)
-        if self.report.difference and self._since is not None:
-            text = f"this version does not reproduce the state up to {self._since.text}: {self.report.difference}"
-            raise StorageError(f"{text}; use the version that ran then, or pass since={self.report.first - 1}")
+        if self._since is None:
+            return
+        if self.report.difference:
+            raise self._not_reproduced(self._since, self.report.difference, history)
+        if self.report.changes and self._plan.since is None:
+            raise self._not_reproduced(self._since, str(self.report.changes[0]), history)
+
+    def _not_reproduced(self, since: Point, difference: str, history: History) -> StorageError:
+        text = f"this version does not reproduce the state up to {since.text}: {difference}"
+        steps = f"use the version that ran at {format_time(self.machine.applied_time)}"
+        steps += "; if the bad version already ran then, pass a since= before its deploy"
+        if later := next((each for each in history.bases if each.last >= self.report.last), None):
+            steps += f"; if it first ran after {format_time(later.time)}, pass since={later.last}"
+        return StorageError(f"{text}; {steps}")
 
     def _gap(self, last: int) -> StorageError:
         text = f"the entries {self.report.last + 1} to {last} of the history are missing or corrupt"

@@ -107,7 +107,7 @@ def _reduce_by_own_method(value: Any) -> Any:
     if not parts[1] and is_standard(kind):
         return _without_constructor(parts)
     if isinstance(value, BaseException) and parts[1] is value.args:  # Its constructor may format them again.
-        has_all_attributes = not vars(value) or (len(parts) > 2 and parts[2] is vars(value))
+        has_all_attributes = not attributes_of(value) or (len(parts) > 2 and parts[2] is vars(value))
         if has_all_attributes:
             return _without_constructor(parts)
     can_skip_constructor = not parts[1] or isinstance(value, BaseException)

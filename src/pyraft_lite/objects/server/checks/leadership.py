@@ -144,7 +144,8 @@ class Leadership:
         """Tells the operator if the state that this leader keeps contradicts the log (G16)."""
         if contradiction := self._comparison.contradiction:
             await self._wait_turn(term)
-            await self._rewrites.record(contradiction)
+            last_command = max([*self._comparison.machine.last_runs.values()])
+            await self._rewrites.record(contradiction, last_command)
             await self._wait_turn(term)
             self._comparison.contradiction = ""
 

@@ -37,9 +37,12 @@ class Rewrites:
         with suppress(OSError):
             self._report_until_deleted(self._file.read_text("utf-8", "replace").strip(), self._file.stat().st_mtime)
 
-    async def record(self, contradiction: str) -> None:
-        """Records that this leader keeps its replayed state. Call it before the leader admits a command."""
-        text = f"{contradiction} in a replay up to entry {self._raft.applied_index}"
+    async def record(self, contradiction: str, last_command: int) -> None:
+        """Records that this leader keeps its replayed state. Call it before the leader admits a command.
+
+        The message names the index of the last command, because a snapshot at any later one may be rewritten.
+        """
+        text = f"{contradiction} in a replay up to entry {last_command}"
         if self.pending is not None:  # A recovery has to start at the first rewrite.
             logger.error("this node has rewritten acknowledged data again: %s", text)
             return
