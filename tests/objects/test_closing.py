@@ -7,7 +7,7 @@ from threading import Event
 
 import pytest
 
-from pyraft_lite.objects.workers.client import WorkerClient
+from pyraft_lite.objects.client.calls import ObjectClient
 from pyraft_lite.objects.workers.roster import Roster
 from pyraft_lite.store import Store
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
@@ -28,14 +28,14 @@ async def test_a_node_with_open_watches_closes_quietly(node, caplog):
 
 @pytest.mark.parametrize("is_late", [False, True])
 async def test_a_cancelled_start_releases_the_directory(node, monkeypatch, is_late):
-    may_start, has_started, enter = Event(), Event(), WorkerClient.__aenter__
+    may_start, has_started, enter = Event(), Event(), ObjectClient.__aenter__
 
     async def enter_later(client):
         assert may_start.wait(WAIT_TIMEOUT)  # Otherwise the task could finish in its first step.
         await enter(client)
         has_started.set()
 
-    monkeypatch.setattr(WorkerClient, "__aenter__", enter_later)
+    monkeypatch.setattr(ObjectClient, "__aenter__", enter_later)
     entering = asyncio.create_task(node.__aenter__())
     await asyncio.sleep(0)
     may_start.set()
@@ -44,10 +44,10 @@ async def test_a_cancelled_start_releases_the_directory(node, monkeypatch, is_la
     entering.cancel()
     with pytest.raises(asyncio.CancelledError):
         await entering
-    with closing(Roster(node._client._options.directory, "a different node")) as roster:
+    with closing(Roster(node._client.node._options.directory, "a different node")) as roster:
         assert not roster.has_host()
     async with node:
-        assert node._client._is_host
+        assert node._client.node._running_here()
 
 
 def test_a_first_call_says_that_a_different_thread_has_closed_the_connection(monkeypatch):

@@ -92,7 +92,7 @@ def test_a_closed_or_dropped_watch_releases_its_stream(is_closed: bool, address:
     with Counter.connect(address) as counter:
         results = counter.watch(Counter.read)
         next(results)
-        (stream,) = counter.__replicated_client__._client._watches._streams.values()
+        (stream,) = counter.__replicated_client__._client._own.watches._streams.values()
         if is_closed:
             results.close()
         else:
@@ -151,7 +151,7 @@ async def test_a_watch_that_waits_releases_its_stream(how, address):
     async with Counter.connect(address) as counter:
         watches = [counter.watch(Counter.read)]
         await anext(watches[0])
-        (stream,) = counter.__replicated_client__._watches._streams.values()
+        (stream,) = counter.__replicated_client__._own.watches._streams.values()
 
         async def consume():
             async for _ in watches[0]:

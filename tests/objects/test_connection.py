@@ -119,9 +119,9 @@ def test_a_forked_process_that_leaves_the_context_does_not_close_it_for_its_pare
             connection.__exit__(None, None, None)
             os._exit(0)
         assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
-        session = connection._client._session
+        session = connection._client._own.session
         seats.take(301, "parent")
-        assert connection._client._session is session
+        assert connection._client._own.session is session
 
 
 def test_a_module_opens_a_connection_that_begins_with_the_first_call(
@@ -173,7 +173,7 @@ def test_gevent_shows_the_event_loop_of_one_greenlet_to_all(cluster: LocalCluste
     from pyraft_lite.objects.client.threads import shared_thread
 
     with Seats.connect(cluster.addresses) as seats:
-        asyncio._set_running_loop(shared_thread._loop)
+        asyncio._set_running_loop(shared_thread._own.loop)
         try:
             seats.guests()
         finally:

@@ -31,8 +31,10 @@ from tests.support.sim.harness import elected, operate, remove
 
 def play_work(story, work, size=3):
     async def program(options):
-        async with embedded.NodeClient(Counter, options, 10, LeaderWork(work, LoopThread.current())) as client:
-            await asyncio.wait([client._running])
+        async with embedded.EmbeddedNode(
+            Counter, options, 10, LeaderWork(work, LoopThread.current())
+        ).new_client() as client:
+            await asyncio.wait([client.node.hosted.running])
 
     return play(story, [program], size)
 
@@ -256,7 +258,7 @@ def test_the_cleanup_after_sigterm_can_make_calls(tmp_path):
 
 async def test_a_program_with_work_waits_until_its_names_resolve(node, monkeypatch):
     monkeypatch.setattr(embedded, "RESOLVE_INTERVAL", 0.01)
-    connect, failures, started = ObjectClient.__aenter__, [ValueError("unknown host")] * 2, Queue()
+    connect, failures, started = ObjectClient._connect, [ValueError("unknown host")] * 2, Queue()
 
     async def resolve_late(client):
         if failures:
@@ -266,9 +268,9 @@ async def test_a_program_with_work_waits_until_its_names_resolve(node, monkeypat
     async def work(counter, token):
         started.put(await counter.add())
 
-    monkeypatch.setattr(ObjectClient, "__aenter__", resolve_late)
+    monkeypatch.setattr(ObjectClient, "_connect", resolve_late)
     options = replace(read_arguments(Counter, *node.args, **node.keywords), owns_process=True)
-    async with embedded.NodeClient(Counter, options, WAIT_TIMEOUT, LeaderWork(work)):
+    async with embedded.EmbeddedNode(Counter, options, WAIT_TIMEOUT, LeaderWork(work)).new_client():
         assert await asyncio.to_thread(started.get, timeout=WAIT_TIMEOUT) == 1
 
 

@@ -147,8 +147,8 @@ class Channel:
 
 async def connected(machine, *outcomes):
     client = ObjectClient(type(machine.state), "localhost:1", 10, None)
-    client._loop, client._process = asyncio.get_running_loop(), os.getpid()
-    client._channel = Channel(machine, *outcomes)
+    client._own.loop = asyncio.get_running_loop()
+    client._own.channel = Channel(machine, *outcomes)
     return make_proxy(type(machine.state), client)
 
 
@@ -163,7 +163,7 @@ async def test_a_command_that_never_ran_is_sent_again_in_a_new_session(details, 
     machine = ObjectMachine(Account)
     account = await connected(machine)
     assert await account.deposit(5) == 5
-    account.__replicated_client__._channel.outcomes = [unavailable(details)]
+    account.__replicated_client__._own.channel.outcomes = [unavailable(details)]
     machine._sessions.by_token.clear()
     if is_certain:
         assert await account.deposit(5) == 10
@@ -176,7 +176,7 @@ async def test_a_client_ends_its_session():
     machine = ObjectMachine(Account)
     account = await connected(machine)
     await account.deposit(5)
-    token = account.__replicated_client__._session.token
+    token = account.__replicated_client__._own.session.token
     assert token in machine._sessions.by_token
     await account.__replicated_client__.__aexit__(None, None, None)
     assert token not in machine._sessions.by_token

@@ -12,7 +12,7 @@ from weakref import WeakSet
 
 from pyraft_lite.objects.client.interface import Client
 from pyraft_lite.objects.client.proxy import make_proxy
-from pyraft_lite.objects.client.threads import AwaitedCalls, BlockingCalls, LoopThread, shared_thread
+from pyraft_lite.objects.client.threads import AwaitedCalls, BlockingCalls, ClientThread, LoopThread, shared_thread
 from pyraft_lite.objects.keywords import Duration, to_seconds
 
 if TYPE_CHECKING:
@@ -172,7 +172,8 @@ class Connection(Generic[S]):
             TimeoutError: No leader was found in time.
             RuntimeError: The connection is closed, or its embedded node has stopped.
         """
-        (self._thread or shared_thread).run(self._opened().ready(to_seconds(timeout)))
+        client = self._opened()
+        ClientThread(self._thread or shared_thread, client.node).run(client.ready(to_seconds(timeout)))
 
     def _opened(self) -> Client:
         if self._client is None:
@@ -180,7 +181,9 @@ class Connection(Generic[S]):
         return self._client
 
     async def _wait(self, work: Any) -> Any:
-        return await (self._thread.wait(work) if self._thread else work)
+        if self._thread is None:
+            return await work
+        return await ClientThread(self._thread, self._opened().node).wait(work)
 
     def _open(self, new_client: Callable[[], Client], stack: ExitStack | AsyncExitStack) -> Client:
         if not self._is_open.acquire(blocking=False):

@@ -21,7 +21,9 @@ def test_thousands_of_calls_at_once_succeed_without_a_flood(tmp_path):
             for method in (tally.add, tally.read):
                 calls = [asyncio.create_task(method()) for _ in range(COUNT)]
                 await calls[0]
-                assert len(tally.__replicated_client__._channel.connection().http2.streams) <= MAX_IN_FLIGHT + WATCHES
+                assert (
+                    len(tally.__replicated_client__._own.channel.connection().http2.streams) <= MAX_IN_FLIGHT + WATCHES
+                )
                 await asyncio.gather(*calls)
             assert await tally.add() == COUNT + 1
 
@@ -48,7 +50,7 @@ class BusyLeader:
 @pytest.mark.virtual_time
 async def test_a_call_that_waits_until_its_timeout_is_not_sent():
     tally = await connected(ObjectMachine(Tally))
-    tally.__replicated_client__._channel = leader = BusyLeader()
+    tally.__replicated_client__._own.channel = leader = BusyLeader()
     tally.__replicated_client__._timeout = 0.2
     calls = [asyncio.create_task(tally.read()) for _ in range(MAX_IN_FLIGHT)]
     await asyncio.sleep(0)

@@ -168,8 +168,8 @@ def test_ctrl_c_at_any_line_leaves_the_client_usable_and_the_outcome_settled(app
         with suppress(KeyboardInterrupt), tracing(trace):
             app.add()
         after = app.read()
-        assert client_of(app)._session.is_settled
-        assert not client_of(app)._session.in_flight
+        assert client_of(app)._own.session.is_settled
+        assert not client_of(app)._own.session.in_flight
         assert after - before in (0, 1)
         assert app.add() == after + 1
 
@@ -245,7 +245,7 @@ def test_the_exception_of_a_signal_handler_is_not_a_socket_error(app, builtin):
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports the send queue")
 def test_the_exception_of_a_signal_handler_interrupts_a_probe(app):
-    queue = client_of(app)._query_lane.link.connection._queue
+    queue = client_of(app)._own.query_lane.link.connection._queue
     check_signal_after("getsockopt", queue.look, TimeoutError("limit"))
 
 
@@ -265,7 +265,7 @@ def test_the_exception_of_a_signal_handler_interrupts_the_call_that_opens_a_link
 
 def test_the_exception_of_a_signal_handler_interrupts_the_wakeup_of_a_thread(app, monkeypatch):
     monkeypatch.setattr(lane, "LINGER", 1000)
-    commands = client_of(app)._command_lane
+    commands = client_of(app)._own.command_lane
     assert commands.link.acquire(app)
     with ThreadPoolExecutor() as threads:
         other = threads.submit(app.add)
@@ -277,7 +277,7 @@ def test_the_exception_of_a_signal_handler_interrupts_the_wakeup_of_a_thread(app
 
 
 def test_the_exception_of_a_signal_handler_is_not_a_write_error_of_a_worker(host, address):
-    with new_worker(address, client_of(host)._options.directory) as worker:
+    with new_worker(address, client_of(host).node._options.directory) as worker:
         warm_up(worker.add)
         check_signal_after("pwrite", worker.add, TimeoutError("limit"))
 
@@ -293,7 +293,7 @@ def test_the_exception_of_a_signal_handler_interrupts_a_local_query(host):
 
 @pytest.mark.parametrize("name", ["send", "recv"])
 def test_a_timeout_of_the_socket_is_retried(app, monkeypatch, name):
-    connection, original = client_of(app)._command_lane.link.connection, getattr(socket.socket, name)
+    connection, original = client_of(app)._own.command_lane.link.connection, getattr(socket.socket, name)
 
     def time_out(self, *arguments):
         if self is connection._socket:
@@ -316,13 +316,13 @@ def test_a_signal_handler_at_any_line_can_make_more_calls_than_a_session_keeps(a
         with tracing(trace):
             results.append(app.add())
         assert sorted(results) == [*range(before + 1, app.read() + 1)]
-        assert not client_of(app)._session.in_flight
+        assert not client_of(app)._own.session.in_flight
         results.clear()
 
 
 def test_an_interrupted_thread_loses_no_call_of_its_batch(app, monkeypatch):
     monkeypatch.setattr(lane, "LINGER", 1000)
-    commands = client_of(app)._command_lane
+    commands = client_of(app)._own.command_lane
 
     def add(trace):
         with suppress(KeyboardInterrupt), tracing(trace):
@@ -345,7 +345,7 @@ def test_an_interrupted_thread_loses_no_call_of_its_batch(app, monkeypatch):
 @pytest.mark.parametrize("threads", [4, 30])
 def test_threads_get_their_own_results_while_connections_break(app, threads):
     def call(number):
-        if not number % 25 and (connection := client_of(app)._command_lane.link.connection):
+        if not number % 25 and (connection := client_of(app)._own.command_lane.link.connection):
             connection.abort()
         assert app.repeat(b"x", number) == b"x" * number
         return app.add()
@@ -356,7 +356,7 @@ def test_threads_get_their_own_results_while_connections_break(app, threads):
 
 
 def test_a_slow_query_runs_once(app, monkeypatch):
-    connection = client_of(app)._query_lane.link.connection
+    connection = client_of(app)._own.query_lane.link.connection
     probe, probes = connection._http2.probe, count(1)
 
     def probe_without_timeout():
@@ -373,7 +373,7 @@ def test_a_slow_query_runs_once(app, monkeypatch):
 
 
 def test_a_thread_that_holds_the_connection_does_not_block_others(app):
-    before, commands = app.read(), client_of(app)._command_lane.link
+    before, commands = app.read(), client_of(app)._own.command_lane.link
     assert commands.acquire(app)
     assert app.add() == before + 1
     commands.release(app)
@@ -385,7 +385,7 @@ def test_a_timeout_leaves_the_outcome_unknown_until_the_next_call(app):
         app.slow_add()
     GATE.set()
     assert app.read() == before + len(ENTERED)
-    assert client_of(app)._session.is_settled
+    assert client_of(app)._own.session.is_settled
 
 
 def test_close_fails_a_call_in_flight(app, host, monkeypatch):
@@ -407,12 +407,12 @@ def test_a_command_keeps_its_key_and_replaces_an_expired_session(app, host):
     with idempotency_key("once"):
         assert is_direct(app.add)
         assert app.add() == before + 1
-    client_of(host)._service.machine._sessions.by_token.clear()
+    client_of(host).node.hosted.service.machine._sessions.by_token.clear()
     assert app.add() == before + 2
 
 
 def test_an_idle_client_disconnects_and_rare_calls_do_not_reconnect(app, monkeypatch):
-    queries = client_of(app)._query_lane.link
+    queries = client_of(app)._own.query_lane.link
     connection, task = queries.connection, queries._task
     monkeypatch.setattr(link, "IDLE_TIMEOUT", 0.001)
     monkeypatch.setattr(link, "WARM_UP", 2)
@@ -427,7 +427,7 @@ def test_an_idle_client_disconnects_and_rare_calls_do_not_reconnect(app, monkeyp
 def test_a_dropped_client_closes_without_a_collection(host, address):
     app = App.connect(address).open()
     warm_up(app.add)
-    owner, connection = weakref.ref(app.__replicated_client__), client_of(app)._command_lane.link.connection
+    owner, connection = weakref.ref(app.__replicated_client__), client_of(app)._own.command_lane.link.connection
     gc.disable()
     try:
         with pytest.warns(ResourceWarning, match="unclosed connection to App"):
@@ -443,9 +443,9 @@ def test_a_worker_shares_the_index_of_its_commands_and_takes_over(tmp_path):
     with (first := new_worker(address, tmp_path)), new_worker(address, tmp_path) as worker:
         for call in (worker.add, worker.local_read):
             warm_up(call)
-        before = client_of(worker)._board.acknowledged()
+        before = client_of(worker).node._roster.board.acknowledged()
         assert is_direct(worker.add)
-        assert client_of(worker)._board.acknowledged() > before
+        assert client_of(worker).node._roster.board.acknowledged() > before
         total = worker.local_read()
         first.close()
         assert worker.add() == worker.local_read() == total + 1
@@ -458,7 +458,7 @@ def test_calls_with_tls_survive_a_corrupt_record_and_a_paused_leader(tmp_path, m
     monkeypatch.setenv("RAFT_TLS_PEER_NAMES", "node")
     with LocalCluster(App, tmp_path) as cluster, App.connect(cluster.addresses, timeout=WAIT_TIMEOUT) as app:
         warm_up(lambda: app.repeat(bytes(30_000), 100))
-        connection = client_of(app)._query_lane.link.connection
+        connection = client_of(app)._own.query_lane.link.connection
         connection._tls._incoming.write(b"not a record")
         assert app.repeat(b"x") == b"x"
         assert not connection.accepts_calls
@@ -478,7 +478,7 @@ blocking.PROBE_INTERVAL = link.IDLE_TIMEOUT = 1000
 counter = Counter.connect(address, timeout=40).open()
 client = counter.__replicated_client__._client
 counter.add()
-while client._command_lane.link.connection is None:
+while client._own.command_lane.link.connection is None:
     counter.add()
 before = counter.read()
 """
@@ -522,7 +522,7 @@ print(left)
 def test_a_forked_child_drops_the_socket(host, address):
     program = """
 warnings.simplefilter("ignore", DeprecationWarning)
-connection = client._command_lane.link.connection
+connection = client._own.command_lane.link.connection
 if not os.fork():
     is_dropped = os.path.samestat(os.fstat(connection._socket.fileno()), os.stat(os.devnull))
     print(is_dropped, max(counter.add() for _ in range(50)) - before, flush=True)

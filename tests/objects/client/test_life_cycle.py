@@ -45,7 +45,7 @@ def client_of(proxy):
 
 def wait_closed(client):
     deadline = time.monotonic() + 30
-    while not client._channel._closed:
+    while not client._own.channel._closed:
         assert time.monotonic() < deadline
         gc.collect()
         time.sleep(0.01)
@@ -87,19 +87,38 @@ def test_a_client_closes_after_its_last_user(user, address, recwarn):
     assert [each.category for each in recwarn if "connection to App" in str(each.message)] == [ResourceWarning]
 
 
+def test_a_fork_that_skips_the_hooks_of_python_gets_its_own_session(address):
+    program = """
+import ctypes, signal, sys, time
+sys.setswitchinterval(100)  # The child would wait forever for a thread that has asked for the GIL.
+counter = Counter.connect(address, timeout=40).open()
+counter.add()
+client = counter.__replicated_client__._client
+token = client._own.session.token
+time.sleep(0.3)  # Lets the event loop become idle.
+if not ctypes.PyDLL(None).fork():
+    signal.alarm(30)
+    counter.add()
+    print(client._own.session.token != token, flush=True)
+    os._exit(0)
+os.wait()
+"""
+    assert run(PRELUDE + program, address) == ["True"]
+
+
 def test_neither_a_fork_nor_the_exit_finalizes_a_client(address):
     program = """
 warnings.filterwarnings("ignore", ".*multi-threaded")
 warnings.filterwarnings("always", "unclosed connection")
 counter = Counter.connect(address, timeout=40).open()
 counter.add()
-session = counter.__replicated_client__._client._session
+session = counter.__replicated_client__._client._own.session
 if not os.fork():
     del counter
     os._exit(0)
 os.wait()
 counter.add()
-print(counter.__replicated_client__._client._session is session)
+print(counter.__replicated_client__._client._own.session is session)
 """
     assert run(PRELUDE + program, address) == ["True"]
 
@@ -112,7 +131,7 @@ def test_a_pickled_proxy_is_a_client_with_a_new_session(node, recwarn):
             copy = pickle.loads(pickle.dumps(original))
             assert copy.add() == before + 1
             client = client_of(copy)
-            assert client._session.token != client_of(original)._session.token
+            assert client._own.session.token != client_of(original)._own.session.token
             del copy
             wait_closed(client)
             assert original.add() == before + 2

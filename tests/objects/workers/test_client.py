@@ -17,7 +17,7 @@ from pyraft_lite.core.errors import StorageError
 from pyraft_lite.core.follower import Follower
 from pyraft_lite.core.leader import Leader
 from pyraft_lite.objects.server import freshness, serving
-from pyraft_lite.objects.workers import client
+from pyraft_lite.objects.workers import standby
 from pyraft_lite.runtime import State
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from tests.objects.server.test_busy import wait_for
@@ -64,7 +64,7 @@ class Worker(ExitStack):
 
     @property
     def leads(self):
-        return self.client._node.raft.state is State.LEADER
+        return self.client.node.hosted.raft.state is State.LEADER
 
 
 @pytest.fixture
@@ -108,12 +108,12 @@ def test_each_worker_in_turn_hosts_the_node_and_its_work(start):
 def test_only_a_waiting_call_hastens_the_takeover_and_the_newest_worker_goes_first(start, monkeypatch, caplog):
     caplog.set_level(logging.INFO)
     for name in ("TAKEOVER_DELAY", "HEAD_START", "MAX_HEAD_START"):
-        monkeypatch.setattr(client, name, 1000)
+        monkeypatch.setattr(standby, name, 1000)
     first, older, newest = start(), start(), start()
     assert [each.tally.add() for each in (first, older, newest)] == [1, 2, 3]
     first.close()
     assert older.tally.add() == 4
-    assert newest.client._is_host
+    assert newest.client.node._running_here()
     idle = [start(), start()]
     assert [each.tally.add() for each in idle] == [5, 6]
     for each in (newest, *idle, older):
@@ -127,25 +127,25 @@ def test_the_parent_of_a_reloader_leaves_the_node_to_its_children(start, monkeyp
     assert parent.tally.add() == 1
     monkeypatch.setenv(variable, "true")
     with start() as child:
-        assert child.client._is_host
+        assert child.client.node._running_here()
     start(kind=Newer.Tally).tally.reward()
     assert parent.tally.add() == 2
 
 
 def test_an_upgraded_node_accepts_its_new_command_before_it_has_announced_it(start, monkeypatch):
     with start() as older:
-        wait_for(lambda: older.client._service.versions.announced)
+        wait_for(lambda: older.client.node.hosted.service.versions.announced)
     monkeypatch.setattr(serving, "_announce", lambda *_: asyncio.Event().wait())
     newer = start(kind=Newer.Tally)
     newer.tally.reward()
-    assert newer.client._service.machine.state.bonus == 1
+    assert newer.client.node.hosted.service.machine.state.bonus == 1
 
 
 def test_a_different_class_is_rejected_even_while_no_worker_hosts(start, monkeypatch):
     class Other(Replicated):
         pass
 
-    monkeypatch.setattr(client, "TAKEOVER_DELAY", 1000)
+    monkeypatch.setattr(standby, "TAKEOVER_DELAY", 1000)
     host, other = start(), start()
     other.tally.add()
     host.close()
@@ -156,7 +156,7 @@ def test_a_different_class_is_rejected_even_while_no_worker_hosts(start, monkeyp
 def test_a_worker_that_cannot_read_the_snapshot_names_the_cause_until_a_newer_one_arrives(start):
     host, older = start(kind=Newer.Tally), start()
     host.tally.reward()
-    wait_for(lambda: host.client._node.raft.guard.snapshots_at_stop)  # It needs the newest cluster version.
+    wait_for(lambda: host.client.node.hosted.raft.guard.snapshots_at_stop)  # It needs the newest cluster version.
     host.close()
     wait_for(lambda: "bonus" in error_of(older.tally.peek).partition("no worker can run the node: ")[2])
     start(kind=Newer.Tally)
@@ -210,7 +210,7 @@ def test_local_queries_see_the_commands_of_all_workers_also_while_the_host_is_st
     for _ in range(20):
         assert writer.tally.add() == host.tally.peek()
         assert writer.tally.add() == reader.tally.peek()
-    own = id(host.client._service.machine.state)
+    own = id(host.client.node.hosted.service.machine.state)
     BLOCKED[own] = threading.Event()
     try:
         for _ in range(3):
@@ -223,27 +223,27 @@ def test_local_queries_see_the_commands_of_all_workers_also_while_the_host_is_st
 
 def test_a_command_stays_visible_after_all_workers_were_recycled_together(follower, start, monkeypatch):
     host, writer, reader, _ = follower
-    monkeypatch.setattr(client, "TAKEOVER_DELAY", 1000)
+    monkeypatch.setattr(standby, "TAKEOVER_DELAY", 1000)
     monkeypatch.setattr(freshness, "CUT_OFF", 1000)
     reader.close()
     writer.tally.add()
     host.close()
     total = writer.tally.add()
     writer.close()
-    assert start(int(host.client._options.directory.name), 3).tally.peek() == total
+    assert start(int(host.client.node._options.directory.name), 3).tally.peek() == total
 
 
 def test_an_index_of_a_previous_cluster_is_forgotten(start):
     worker = start()
-    worker.client._board.acknowledge(1_000_000)
+    worker.client.node._roster.board.acknowledge(1_000_000)
     assert worker.tally.add() == worker.tally.peek() == 1
-    assert 0 < worker.client._board.acknowledged() <= worker.client._node.raft.applied_index
+    assert 0 < worker.client.node._roster.board.acknowledged() <= worker.client.node.hosted.raft.applied_index
 
 
 @pytest.mark.usefixtures("lasting_leader")
 def test_a_query_leaves_a_host_that_is_stuck_in_the_command_of_a_different_machine(follower):
     host, _, reader, others = follower
-    machine = host.client._service.machine
+    machine = host.client.node.hosted.service.machine
     BLOCKED[id(machine.state)] = threading.Event()
     try:
         others[0].tally.add()
@@ -261,5 +261,5 @@ def test_a_node_that_is_cut_off_answers_from_what_it_has(follower, monkeypatch):
     total = host.tally.add()
     for each in others:
         each.close()
-    writer.client._board.acknowledge(1_000_000)  # As if the node had missed the last commands.
+    writer.client.node._roster.board.acknowledge(1_000_000)  # As if the node had missed the last commands.
     assert reader.tally.peek() == host.tally.peek() == total

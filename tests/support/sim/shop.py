@@ -27,7 +27,7 @@ from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.client.proxy import make_proxy
 from pyraft_lite.objects.client.sending import LARGE_CALL
 from pyraft_lite.objects.client.threads import LoopThread
-from pyraft_lite.objects.embedded import NodeClient
+from pyraft_lite.objects.embedded import EmbeddedNode
 from pyraft_lite.objects.leader_work import GRACE_PERIOD, LeaderWork
 from pyraft_lite.objects.server.clock import MAX_LAG
 from pyraft_lite.objects.server.machine import ObjectMachine
@@ -227,19 +227,20 @@ class Customers:
     async def run_node(self, options: NodeOptions) -> None:
         """Runs a node inside of a program that reads its own writes, and works while it leads."""
         work = LeaderWork(partial(self._lead, PROCESS.get()), LoopThread.current())
-        async with NodeClient(Shop, options, FOREVER, work) as client:
-            using = asyncio.create_task(self._use_node(make_proxy(Shop, client), client))
-            await asyncio.wait([client._running])
+        node = EmbeddedNode(Shop, options, FOREVER, work)
+        async with node.new_client() as client:
+            using = asyncio.create_task(self._use_node(make_proxy(Shop, client), node))
+            await asyncio.wait([node.hosted.running])
             using.cancel()
 
-    async def _use_node(self, shop: Shop, client: NodeClient) -> None:
+    async def _use_node(self, shop: Shop, node: EmbeddedNode) -> None:
         written = 0
-        while client._node.raft.state is not State.SHUTDOWN:
+        while node.hosted.raft.state is not State.SHUTDOWN:
             count, age = await shop.glance()
             self.require("G4", count >= written, f"a local query sees {count} orders after its own order {written}")
             self.require("G5", age >= 0, f"a query runs {-age} s before the last order")
             await asyncio.sleep(self.random.expovariate(0.5))
-            if self.is_open and not client._running.done():
+            if self.is_open and not node.hosted.running.done():
                 order, padding = next(self._numbers), bytes(LARGE_CALL if self.random.random() < 0.2 else 0)
                 with suppress(OutcomeUnknownError):
                     written = await self._acknowledged(order, shop.order(order, padding))

@@ -3,10 +3,10 @@
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator, Callable, Coroutine
-from contextlib import aclosing, suppress
+from contextlib import AbstractContextManager, aclosing, suppress
 from contextvars import copy_context
 from functools import cached_property, partial
-from typing import Any, Self
+from typing import Any, Protocol, Self
 
 from pyraft_lite.objects.client.contexts import Key
 from pyraft_lite.objects.client.withdrawals import Withdrawals
@@ -20,6 +20,24 @@ RunOnLoop = Callable[[Coroutine[Any, Any, ExactResponse]], ExactResponse]
 """Runs a coroutine on the client's event loop, and waits for its result."""
 
 BlockingRespond = Callable[[Method, bytes, Key | None], ExactResponse]
+
+
+class StateAccess(Protocol):
+    """Tells whether the calling thread is using the state of the node; see ``LocalQueries``."""
+
+    @property
+    def is_inside(self) -> bool: ...
+    @property
+    def is_state_thread(self) -> bool: ...
+    def suspended(self) -> AbstractContextManager[None]: ...
+
+
+class LocalState(Protocol):
+    """The part of an embedded node that callers use on their own threads."""
+
+    @property
+    def state_access(self) -> StateAccess | None: ...
+    def query_here(self, method: Method, arguments: bytes) -> tuple[Any] | None: ...
 
 
 class Responder(ABC):
@@ -69,7 +87,13 @@ class Responder(ABC):
 
 
 class Client(Responder):
-    """Calls a replicated object, within its context."""
+    """Calls a replicated object, within its context.
+
+    Attributes:
+        node: The embedded node that runs within the same context, if there is one.
+    """
+
+    node: LocalState | None = None
 
     @cached_property
     def withdrawals(self) -> Withdrawals:
@@ -78,6 +102,11 @@ class Client(Responder):
     @property
     def is_connected(self) -> bool:
         """Whether this process has network connections that closing the client would release."""
+        return False
+
+    @property
+    def awaits_leader(self) -> bool:
+        """Whether a call of this process is waiting for a leader."""
         return False
 
     def blocking(self, run: RunOnLoop) -> BlockingRespond:

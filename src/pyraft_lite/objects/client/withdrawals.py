@@ -1,7 +1,6 @@
 """Commands that a client sends when it closes, to withdraw its waits for locks."""
 
-import os
-
+from grpc_lite.per_process import PerProcess
 from pyraft_lite.objects.methods import Method
 
 
@@ -12,16 +11,16 @@ class Withdrawals:
     """
 
     def __init__(self) -> None:
-        self._commands: dict[tuple[int, int], tuple[Method, bytes]] = {}
+        self._commands = PerProcess[dict[int, tuple[Method, bytes]]]()
 
     def add(self, waiter: int, method: Method, arguments: bytes) -> None:
-        self._commands[os.getpid(), waiter] = method, arguments
+        self._commands.get_or_create(dict)[waiter] = method, arguments
 
     def remove(self, waiter: int) -> bool:
         """Removes the command of a waiter. Returns False if the closing client has already taken it."""
-        return self._commands.pop((os.getpid(), waiter), None) is not None
+        return self._commands.get_or_create(dict).pop(waiter, None) is not None
 
     def take_all(self) -> list[tuple[Method, bytes]]:
         """Removes and returns the commands, each with its arguments."""
-        own = [key for key in self._commands.copy() if key[0] == os.getpid()]
-        return [command for key in own if (command := self._commands.pop(key, None))]
+        own = self._commands.get_or_create(dict)
+        return [command for waiter in own.copy() if (command := own.pop(waiter, None))]

@@ -1,7 +1,5 @@
 """Runs the local queries of a node inside a program on their callers' threads, which saves two thread switches."""
 
-import os
-import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -23,29 +21,27 @@ class LocalQueries:
 
     Args:
         acknowledged: Returns the index of the latest command that queries must see.
-
-    Attributes:
-        is_open: The node runs in this process.
     """
 
-    def __init__(self, kind: type[Base], acknowledged: Callable[[], int]) -> None:
+    def __init__(self, kind: type[Base], machine: ObjectMachine, raft: Raft, acknowledged: Callable[[], int]) -> None:
         self._kind = kind
+        self._machine = machine
+        self._raft = raft
         self._acknowledged = acknowledged
-        self._lock: Any = threading.RLock()
-        self._process = self._count = self._suspensions = 0
-        self.is_open = False
+        self._lock: Any = machine.lock
+        self._count = self._suspensions = 0
+        self._is_open = True
 
-    def open(self, machine: ObjectMachine, raft: Raft) -> None:
-        self._machine, self._raft, self._lock = machine, raft, machine.lock
-        self._process = os.getpid()
-        self.is_open = True
+    def close(self) -> None:
+        """Notes that the node has stopped."""
+        self._is_open = False
 
     def run(self, method: Method, arguments: bytes) -> tuple[Any] | None:
         """Returns the result of a query; None if the node's state thread must run it."""
         self._count += 1
-        if not self._count % QUERIES_PER_TURN or not self.is_open or self._machine.is_busy:
+        if not self._count % QUERIES_PER_TURN or not self._is_open or self._machine.is_busy:
             return None
-        if os.getpid() != self._process or self._lock._is_owned() or self._machine.interruptions.found:
+        if self._lock._is_owned() or self._machine.interruptions.found:
             return None
         if (applied := self._raft.applied_index) < self._acknowledged():
             return None
@@ -66,12 +62,12 @@ class LocalQueries:
     @property
     def is_inside(self) -> bool:
         """A signal handler has interrupted a query on this thread."""
-        return bool(self._lock._is_owned()) and os.getpid() == self._process
+        return bool(self._lock._is_owned())
 
     @property
     def is_state_thread(self) -> bool:
         """The caller is a command or query of this node, or a task that one of them has started."""
-        return os.getpid() == self._process and self._machine.state_thread.is_current
+        return self._machine.state_thread.is_current
 
     @contextmanager
     def suspended(self) -> Iterator[None]:
