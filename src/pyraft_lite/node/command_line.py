@@ -18,7 +18,7 @@ from grpc_lite.server.engines import ENGINES
 from pyraft_lite.clients.targets import parse_target
 from pyraft_lite.core import Settings
 from pyraft_lite.core.errors import RaftError
-from pyraft_lite.core.settings import MAX_APPEND_ENTRIES
+from pyraft_lite.core.settings import MAX_APPEND_ENTRIES, TRAILING_LOGS
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.program.addresses import check_address
 from pyraft_lite.program.flags import (
@@ -74,7 +74,7 @@ _FLAGS = (
     click.option("--commit_timeout", type=Duration(), default=_seconds(_SETTINGS.commit_timeout)),
     click.option("--snapshot_interval", type=Duration(), default="2m", help="How often to check if a snapshot is due."),
     click.option("--snapshot_threshold", type=int, default=8192, help="Entries after which a snapshot is due."),
-    click.option("--trailing_logs", type=int, default=_SETTINGS.trailing_logs, help="Entries kept after a snapshot."),
+    click.option("--trailing_logs", type=int, default=TRAILING_LOGS, help="Entries kept after a snapshot."),
     click.option("--max_append_entries", type=int, default=MAX_APPEND_ENTRIES, help="Maximum entries per message."),
     # "h2corn" was a third server in the first release. Now it selects the default one.
     click.option("--grpc_engine", type=click.Choice((*ENGINES, "h2corn")), default=ENGINES[0], help="The gRPC server."),

@@ -46,6 +46,7 @@ def play_members(story: Callable[[World], Coroutine[Any, Any, None]]) -> None:
 
 def test_a_node_has_the_flags_of_raft_example():
     code, text = run_forked(ROOT / "examples/counter.py", "--help")
+    assert "10240" in text  # The default of --trailing_logs.
     assert code == 0, text
     known = set(re.findall(r"--\w+", text))
     assert {flag for each in raft_example.main.params for flag in each.opts} - known == OWN_FLAGS
