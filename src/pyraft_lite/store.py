@@ -7,6 +7,7 @@ import math
 from bisect import bisect_left, bisect_right, insort
 from dataclasses import dataclass, field
 from datetime import timedelta
+from numbers import Number
 from typing import Any
 
 from pyraft_lite import Replicated, command, query, serve
@@ -69,10 +70,12 @@ class Store(Replicated):
         """
         if limit < 1:
             raise ValueError(f"invalid limit={limit}: want at least 1")
-        start = bisect_left(self.store_keys, prefix)
+        start = bisect_left(self.store_keys, _key_order(prefix), key=_key_order)
         if after is not None:
-            start = bisect_right(self.store_keys, after, start)
-        keys = [key for key in self.store_keys[start : start + limit + 1] if key.startswith(prefix)]
+            start = bisect_right(self.store_keys, _key_order(after), start, key=_key_order)
+        group = _key_group(prefix)
+        following = self.store_keys[start : start + limit + 1]
+        keys = [key for key in following if _key_group(key) == group and key.startswith(prefix)]
         items = {key: value for key in keys[:limit] if (value := self._read_key(key)) is not None}
         return Page(items, keys[limit - 1] if len(keys) > limit else None)
 
@@ -167,24 +170,41 @@ class Store(Replicated):
             self._remove_key(key)
             return
         if key not in self.store_values:
-            insort(self.store_keys, key)
+            insort(self.store_keys, key, key=_key_order)
         self.store_values[key] = value
         self._set_key_deadline(key, deadline)
 
     def _remove_key(self, key: str) -> None:
         if key in self.store_values:
             del self.store_values[key]
-            del self.store_keys[bisect_left(self.store_keys, key)]
+            del self.store_keys[bisect_left(self.store_keys, _key_order(key), key=_key_order)]
             self._set_key_deadline(key, None)
 
     def _set_key_deadline(self, key: str, deadline: float | None) -> None:
         if deadline == self.store_deadlines.get(key):
             return
         if key in self.store_deadlines:
-            del self.store_expiries[bisect_left(self.store_expiries, (self.store_deadlines.pop(key), key))]
+            expiry = self.store_deadlines.pop(key), key
+            del self.store_expiries[bisect_left(self.store_expiries, _expiry_order(expiry), key=_expiry_order)]
         if deadline is not None:
             self.store_deadlines[key] = deadline
-            insort(self.store_expiries, (deadline, key))
+            insort(self.store_expiries, (deadline, key), key=_expiry_order)
+
+
+def _key_group(key: object) -> int:
+    """Separates keys that cannot be compared. Clients send only strings, but a subclass's command can pass any key."""
+    if isinstance(key, str):
+        return 0
+    return 1 if isinstance(key, Number) else 2
+
+
+def _key_order(key: str) -> tuple[int, str]:
+    return _key_group(key), key
+
+
+def _expiry_order(expiry: tuple[float, str]) -> tuple[float, int, str]:
+    deadline, key = expiry
+    return deadline, _key_group(key), key
 
 
 def _deadline(now: float, ttl: float | timedelta | None) -> float | None:

@@ -121,3 +121,25 @@ def test_the_store_combines_with_locks():
         now += 2
         assert app.holder("lock") is None
         assert not memory.state.store_values
+
+
+@pytest.mark.parametrize("keys", [[10, 9, 2.5], [7, "b", None, "a", 8], ["b", (1, 2), 7, "a"]])
+def test_keys_of_other_types_break_no_later_call(keys):
+    @dataclass
+    class App(Store):
+        @command
+        def fill(self) -> list[int]:
+            return [self.increment(key, ttl=1) for key in keys * 2]
+
+    now = 1000.0
+    memory = App.in_memory(clock=lambda: now)
+    with memory as app:
+        assert app.fill() == [1] * len(keys) + [2] * len(keys)
+        strings = sorted(key for key in keys if isinstance(key, str))
+        if not strings:
+            assert memory.state.store_keys == sorted(keys)  # As in the snapshots of 0.13.0.
+        app.set("theme", "dark")
+        assert [key for key, _ in list_all(app, "", 2)] == [*strings, "theme"]
+        now += 2
+        assert app.delete("theme")
+    assert asdict(memory.state) == asdict(App())
