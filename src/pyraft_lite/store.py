@@ -11,6 +11,7 @@ from numbers import Number
 from typing import Any
 
 from pyraft_lite import Replicated, command, query, serve
+from pyraft_lite.objects.methods import METHOD
 
 # Nodes replay stored commands, so the effects of the commands must never change. That includes these two numbers.
 _EVICTIONS_PER_RUN = 1000
@@ -51,10 +52,28 @@ class Store(Replicated):
 
         Args:
             key: The key to read.
-            default: The result if the key is missing.
+            default: The result if the key is missing. It can be any object, since a call does not send it.
         """
         value = self._read_key(key)
         return default if value is None else value
+
+    @query(local=True)
+    def get_local(self, key: str, default: Any = None) -> Any:
+        """Returns the value of a key as :meth:`get` does, but without consulting a quorum.
+
+        An embedded node answers from its own replica, so the value may be stale, or may have expired. While that node
+        is cut off from the leader, its values neither change nor expire.
+
+        Args:
+            key: The key to read.
+            default: The result if the key is missing. It can be any object, since a call does not send it.
+        """
+        # It calls no helper, so that its bytecode shows that it reads only the state.
+        if key not in self.store_values:
+            return default
+        if key in self.store_deadlines and self.store_deadlines[key] <= self.log.time:
+            return default
+        return self.store_values[key]
 
     @query
     def page(self, prefix: str = "", after: str | None = None, limit: int = 100) -> Page:
@@ -189,6 +208,11 @@ class Store(Replicated):
         if deadline is not None:
             self.store_deadlines[key] = deadline
             insort(self.store_expiries, (deadline, key), key=_expiry_order)
+
+
+getattr(Store.get, METHOD).keeps_default = True
+getattr(Store.get_local, METHOD).keeps_default = True
+getattr(Store.get_local, METHOD).yields_name = True  # 0.13.0 lacked it.
 
 
 def _key_group(key: object) -> int:

@@ -34,7 +34,9 @@ def test_the_guide_works_and_keys_survive_a_crash_until_they_expire(tmp_path: Pa
         cluster.start("a")
         with Store.connect(address, WAIT_TIMEOUT) as store:
             assert store.increment("visits") == 2
+            assert store.get_local("visits") == 2
             values = store.watch(Store.get, "session/7")
             assert next(values) == {"user": "Ada"}
             store.set("session/7", {"user": "Ada"}, ttl=0.2)
             assert next(values) is None
+            assert store.get_local("session/7", ...) is ...

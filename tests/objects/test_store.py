@@ -3,11 +3,12 @@
 import math
 from dataclasses import asdict, dataclass
 from datetime import timedelta
+from decimal import Decimal
 from random import Random
 
 import pytest
 
-from pyraft_lite import command
+from pyraft_lite import Replicated, command
 from pyraft_lite.locks import Locks
 from pyraft_lite.store import Page, Store
 from tests.support.sizes import size
@@ -38,6 +39,7 @@ def test_random_calls_agree_with_a_model(seed):
                 ttl = timedelta(seconds=ttl)
             old, old_deadline = model.get(key, (None, deadline))
             assert repr(store.get(key, "missing")) == repr(old if key in model else "missing")
+            assert repr(store.get_local(key)) == repr(old)
             match random.choice(["set", "delete", "increment", "compare", "list"]):
                 case "set":
                     store.set(key, value, ttl)
@@ -143,3 +145,55 @@ def test_keys_of_other_types_break_no_later_call(keys):
         now += 2
         assert app.delete("theme")
     assert asdict(memory.state) == asdict(App())
+
+
+@pytest.mark.parametrize("name", ["get", "get_local"])
+@pytest.mark.parametrize("default", [Decimal("0"), object(), []])
+async def test_the_default_is_returned_untouched(name, default):
+    with Store.in_memory() as store:
+        get = getattr(store, name)
+        assert get("key", default) is get("key", default=default) is get(default=default, key="key") is default
+        store.set("key", False)
+        assert get("key", default) is False
+        for args, kwargs in ((), {}), ((7,), {}), (("key", 1, 2), {}), (("key", 1), {"default": 2}):
+            with pytest.raises(TypeError):
+                get(*args, **kwargs)
+    async with Store.in_memory() as store:
+        get = getattr(store, name)
+        assert await get("key", default) is default
+        await store.set("key", False)
+        assert await get("key", default) is False
+
+
+@pytest.mark.parametrize("get", [Store.get, Store.get_local])
+def test_watches_and_commands_get_the_default(get):
+    @dataclass
+    class App(Store):
+        @command
+        def read(self) -> int:
+            return get.on(self, "key", 5)
+
+    with App.in_memory() as app:
+        assert app.read() == app.wait(get, "key", 5) == next(app.watch(get, "key", default=5)) == 5
+
+
+@dataclass
+class Branches(Replicated):
+    @command
+    def get_local(self, city: str, number: int) -> str:
+        return f"{city} {number}"
+
+
+@pytest.mark.parametrize("bases", [(Store, Branches), (Branches, Store)])
+def test_get_local_of_a_different_base_wins_without_a_warning(bases):
+    @dataclass
+    class Shop(*bases):
+        pass
+
+    @dataclass
+    class App(Locks, Shop):
+        pass
+
+    for kind in Shop, App:
+        with kind.in_memory() as app:
+            assert app.get_local("Delft", 2) == "Delft 2"

@@ -15,6 +15,15 @@ _IGNORED = {"renamed_fields", "removed_fields", "_abc_impl", "_is_protocol"}
 """The first two are merged from all bases. Python adds the others."""
 
 
+def yield_names(kind: type) -> None:
+    """Gives a new class the members of its later bases that a method with ``yields_name`` would hide."""
+    names = [name for base in kind.__mro__ for name, value in vars(base).items() if _yields_name(value)]
+    for name in names:
+        first, *others = (vars(base)[name] for base in kind.__mro__ if name in vars(base))
+        if others and _yields_name(first) and name not in vars(kind):
+            setattr(kind, name, others[0])
+
+
 def check_bases(kind: type) -> None:
     """Warns of each name that one base of a new class hides from an unrelated one, unless the class defines it.
 
@@ -66,6 +75,8 @@ def _hidden(kind: type, base: type) -> dict[str, tuple[type, type]]:
         lost = members[loser][name]
         if getattr(lost, "__isabstractmethod__", False) or vars(loser).get("_is_protocol") or _is_library(loser):
             continue
+        if _yields_name(lost):
+            continue
         for each in (each for each in kind.__mro__ if name in members[each]):
             value = members[each][name]
             # ``count = Jobs.count`` in a subclass is still the method of Jobs.
@@ -99,6 +110,10 @@ def _is_library(kind: type) -> bool:
 
 def _is_timed(value: object) -> bool:
     return inspect.isfunction(value) and METHOD in vars(value) and vars(value)[METHOD].every > 0
+
+
+def _yields_name(value: object) -> bool:
+    return inspect.isfunction(value) and METHOD in vars(value) and vars(value)[METHOD].yields_name
 
 
 def _calls_super(value: object, name: str) -> bool:

@@ -24,6 +24,8 @@ class Proxy:
         """Keeps the hooks of the program from seeing this class."""
 
     def __replicated_call__(self, method: Method, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+        if method.keeps_default:
+            return _call_without_default(self.__replicated_client__, method, args, kwargs)
         # All this happens now: a coroutine may be awaited after its arguments or the idempotency key have changed.
         began = system.monotonic()
         arguments = method.encode_arguments(args, kwargs)
@@ -49,6 +51,23 @@ class Proxy:
     # Those of a dataclass would read the fields.
     __eq__ = object.__eq__
     __hash__ = object.__hash__
+
+
+def _call_without_default(client: Any, method: Method, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+    """Calls a query ``(key, default=None)``. The default stays here, since the trip to a node could convert it."""
+    default = args[1] if len(args) > 1 else kwargs.pop("default", None)
+    if len(args) in (1, 2):
+        args = args[0], None
+    arguments = method.encode_arguments(args, kwargs)
+    if not isinstance(client, BlockingCalls):
+        return _await_or_default(client, method, arguments, default)
+    result = client.call(method, arguments)
+    return default if result is None else result
+
+
+async def _await_or_default(client: Any, method: Method, arguments: bytes, default: object) -> Any:
+    result = await client.call(method, arguments)
+    return default if result is None else result
 
 
 class _RemoteField:
