@@ -65,6 +65,7 @@ async def generator(counter, token):
         ({"version": "1.2\n"}, ValueError, "at most 100 printable"),
         ({"on_leader": lambda counter, token: None}, TypeError, "want `async def work"),
         ({"on_leader": generator}, TypeError, "want `async def work"),
+        ({"on_leader": lambda counter, token, stop: (yield)}, TypeError, "must not yield"),
         ({"on_leader": "work"}, TypeError, "on_leader='work': want `async def work"),
         ({"on_leader": work}, TypeError, "missing a required argument: 'pool'"),
     ],

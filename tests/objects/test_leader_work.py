@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import re
 import sys
 import threading
 from dataclasses import replace
@@ -14,6 +15,7 @@ import pytest
 from examples.counter import Counter
 from pyraft_lite import call_timeout, idempotency_key
 from pyraft_lite.core.entry import EntryType
+from pyraft_lite.locks import Locks
 from pyraft_lite.objects import embedded, leader_work
 from pyraft_lite.objects.client.calls import ObjectClient
 from pyraft_lite.objects.client.threads import LoopThread
@@ -279,3 +281,89 @@ def test_a_local_cluster_rejects_work_that_its_nodes_cannot_import(tmp_path):
 
     with pytest.raises(TypeError, match="cannot import on_leader"), LocalCluster(Counter, tmp_path, on_leader=work):
         pass
+
+
+class CallableWork:
+    def __init__(self):
+        self.counts = Queue()
+
+    async def __call__(self, counter, token, step=3):
+        self.counts.put(await counter.add(step))
+
+
+def test_an_object_with_an_asynchronous_call_is_awaited(node):
+    work = CallableWork()
+    with node(on_leader=work):
+        assert work.counts.get(timeout=WAIT_TIMEOUT) == 3
+
+
+# -- plain functions ---------------------------------------------------------------------------------------------------
+
+
+async def test_a_plain_function_runs_outside_any_event_loop_until_it_must_stop(node, caplog):
+    results = Queue()
+
+    def work(locks, token, stop):
+        with locks.hold("report") as held:
+            results.put(asyncio._get_running_loop())  # Django's ORM rejects a thread that has one.
+            results.put(stop.wait(WAIT_TIMEOUT))
+            results.put(locks.holder("report") == held > token)
+
+    async with Locks.node(*node.args, **node.keywords, on_leader=work):
+        assert await asyncio.to_thread(results.get, timeout=WAIT_TIMEOUT) is None
+    assert [*results.queue] == [True, True]
+    assert "on_leader failed" not in caplog.text
+
+
+def test_the_stop_interrupts_current_and_later_watches(node, caplog):
+    results = Queue()
+
+    def work(counter, token, stop):
+        try:
+            for count in counter.watch(Counter.read):
+                results.put(count)
+        except RuntimeError:
+            results.put(stop.is_set())
+        counter.wait(Counter.read)
+
+    with node(on_leader=work):
+        assert results.get(timeout=WAIT_TIMEOUT) == 0
+    assert results.get_nowait() is True
+    assert "on_leader failed" not in caplog.text
+    assert "still running" not in caplog.text
+
+
+def test_a_plain_function_restarts_if_it_raises_or_returns_an_awaitable(node, caplog):
+    finished = threading.Event()
+    steps = [sys.exit, iter(()).__next__, partial(asyncio.sleep, 0), finished.set]
+    with node(on_leader=lambda counter, token, stop: steps.pop(0)()):
+        assert finished.wait(WAIT_TIMEOUT)
+    assert caplog.text.count("on_leader failed") == 3
+    assert "is a plain function, but returned an awaitable" in caplog.text
+
+
+def linger(counter, token, stop):
+    print("work: start", flush=True)
+    stop.wait()
+    print("work: stop", flush=True)
+    while not counter.read():
+        threading.Event().wait(0.05)
+    print("work: finish", flush=True)
+
+
+def test_a_plain_function_that_outlives_its_term_never_runs_twice(tmp_path):
+    def events():
+        return re.findall("work: (start|stop|finish)", cluster.nodes[first].log.read_text())
+
+    with LocalCluster(Counter, tmp_path, size=2, on_leader=linger) as cluster:
+        first = cluster.leader()
+        (second,) = {*cluster.nodes} - {first}
+        cluster.wait_for(events, "the work has started")
+        for old, new in (first, second), (second, first):
+            cluster.operate(old, "LeadershipTransfer")
+            cluster.wait_for(lambda new=new: cluster.leader() == new, f"{new} leads")
+        cluster.wait_for(lambda: "once its stop event is set" in cluster.nodes[first].log.read_text(), "it is reported")
+        with Counter.connect(cluster.addresses, WAIT_TIMEOUT) as counter:
+            counter.add()
+        cluster.wait_for(lambda: len(events()) >= 4, "the work has restarted")
+        assert events()[:4] == ["start", "stop", "finish", "start"]

@@ -2,8 +2,9 @@
 
 from collections.abc import Awaitable, Callable, Iterable
 from datetime import timedelta
-from inspect import iscoroutinefunction, signature
+from inspect import isasyncgenfunction, iscoroutinefunction, isgeneratorfunction, signature
 from os import PathLike
+from threading import Event
 from typing import Any, TypedDict, TypeVar
 
 import durationpy
@@ -11,7 +12,9 @@ import durationpy
 S = TypeVar("S")
 
 Duration = float | timedelta | str
-Work = Callable[[S, int], Awaitable[object]]
+AsyncWork = Callable[[S, int], Awaitable[object]]
+BlockingWork = Callable[[type[S], int, Event], object]
+Work = AsyncWork[S] | BlockingWork[S]
 
 MAX_VERSION_LENGTH = 100
 
@@ -22,6 +25,11 @@ def to_seconds(duration: Duration) -> float:
     return found.total_seconds() if isinstance(found, timedelta) else found
 
 
+def is_async(work: Work[Any]) -> bool:
+    """Returns whether an ``on_leader`` function runs on an event loop, as opposed to a thread."""
+    return iscoroutinefunction(work) or iscoroutinefunction(type(work).__call__)
+
+
 def check_keywords(on_leader: Work[Any] | None, version: str | None) -> None:
     """Raises TypeError or ValueError at the start, so that a mistake does not wait for the node's election."""
     if not isinstance(version, str | None):
@@ -29,11 +37,16 @@ def check_keywords(on_leader: Work[Any] | None, version: str | None) -> None:
     if version and (len(version) > MAX_VERSION_LENGTH or not version.isprintable()):
         raise ValueError(f"invalid version={version!r:.100}: want at most {MAX_VERSION_LENGTH} printable characters")
     if on_leader is not None:
-        problem = f"invalid on_leader={on_leader!r}: want `async def work(app, token)`, or a functools.partial of one"
-        if not (iscoroutinefunction(on_leader) or iscoroutinefunction(type(on_leader).__call__)):
+        problem = f"invalid on_leader={on_leader!r}: want `async def work(app, token)` or `def work(app, token, stop)`"
+        if not callable(on_leader):
             raise TypeError(problem)
+        arguments = ["app", "token"]
+        if not is_async(on_leader):
+            if isgeneratorfunction(on_leader) or isasyncgenfunction(on_leader):
+                raise TypeError(f"{problem}: it must not yield")
+            arguments.append("stop")
         try:
-            signature(on_leader, follow_wrapped=False).bind("app", "token")
+            signature(on_leader, follow_wrapped=False).bind(*arguments)
         except TypeError as error:
             raise TypeError(f"{problem}: {error}") from None
 

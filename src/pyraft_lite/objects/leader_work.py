@@ -3,14 +3,16 @@
 import asyncio
 import logging
 from contextlib import suppress
-from typing import Any
+from functools import partial
+from typing import Any, cast
 
 from pyraft_lite.clients.backoff import Backoff
 from pyraft_lite.core.effects import RoleChanged, State
 from pyraft_lite.core.errors import RaftError
+from pyraft_lite.objects.blocking_work import run_blocking
 from pyraft_lite.objects.client.contexts import CALL_TIMEOUT, IDEMPOTENCY_KEY
 from pyraft_lite.objects.client.threads import LoopThread
-from pyraft_lite.objects.keywords import Work
+from pyraft_lite.objects.keywords import AsyncWork, BlockingWork, Work, is_async
 from pyraft_lite.objects.server.checks.leadership import Leadership
 from pyraft_lite.program.daemon_pool import DaemonPool
 from pyraft_lite.runtime import Raft
@@ -34,13 +36,19 @@ class LeaderWork:
     """Starts and cancels the work. Call its methods on the node's event loop.
 
     Args:
-        thread: Runs the work. By default, it gets a thread of its own.
+        thread: Runs the work, if that is a coroutine function. By default, it gets a thread of its own.
     """
 
     def __init__(self, work: Work[Any], thread: LoopThread | None = None) -> None:
-        self._work = work
-        self._thread = thread or LoopThread(DaemonPool)
-        self._owns_thread = thread is None
+        if is_async(work):
+            self._thread = thread or LoopThread(DaemonPool)
+            self._work = cast(AsyncWork[Any], work)
+            self._advice = "it must not block or suppress CancelledError"
+        else:
+            self._thread = LoopThread(DaemonPool)
+            self._work = partial(run_blocking, cast(BlockingWork[Any], work), self._thread)
+            self._advice = "it must return once its stop event is set"
+        self._owns_thread = self._thread is not thread
         self._term = 0  # In which this node leads, or 0.
         self._changed = asyncio.Event()
         self._is_stopped = False
@@ -113,7 +121,7 @@ class LeaderWork:
         while self._run is not None and not self._run.done():
             self._thread.submit(self._cancel())
             if not (await asyncio.wait([self._run], timeout=GRACE_PERIOD))[0]:
-                logger.error("on_leader is still running after its term: it must not block or suppress CancelledError")
+                logger.error("on_leader is still running after its term: %s", self._advice)
 
     # -- on the event loop of the work --------------------------------------------------------------------------------
 

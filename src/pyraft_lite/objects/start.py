@@ -19,8 +19,8 @@ def serve(kind: type[S], *others: Never, on_leader: Work[S] | None = None, versi
     Args:
         kind: The replicated class. To serve several classes, combine them by inheritance.
         *others: Must be empty. It exists only to give a helpful error when several classes are passed.
-        on_leader: A coroutine function ``work(app, token)`` that runs on its own thread while this node is the leader.
-            See :meth:`.Replicated.node`.
+        on_leader: A coroutine function ``work(app, token)``, or a plain function ``work(app, token, stop)``, that runs
+            on its own thread while this node is the leader. See :meth:`.Replicated.node`.
         version: Your application's version, which ``raftadmin status`` shows. At most 100 printable characters.
 
     Raises:

@@ -33,7 +33,7 @@ class LocalCluster(ProcessCluster):
 
     Raises:
         LocalClusterError: On entering the block, if a node exits or the cluster does not form within 30 seconds.
-        TypeError: ``on_leader`` is not a suitable coroutine function, or the nodes cannot import it.
+        TypeError: ``on_leader`` is not a suitable function, or the nodes cannot import it.
     """
 
     def __init__(
