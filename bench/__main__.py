@@ -21,6 +21,7 @@ from bench.busy import EmbeddedCluster, ServedCluster, busy
 from bench.calls import reads, streamed, unary
 from bench.classes import CounterCluster, SyncObjCluster, class_failover, classes
 from bench.clusters import ROOT, BenchCluster, EtcdCluster, GoCluster
+from bench.embedded import Machines, embedded
 from bench.failover import failover
 from bench.idle_clients import idle_clients
 from bench.log_size import log_size
@@ -28,12 +29,13 @@ from bench.network import SYSTEMS as NETWORK_SYSTEMS
 from bench.network import network
 from bench.objects import ObjectCluster, records
 from bench.overload import overload
-from bench.peers import Etcd, install_peers, peer_versions
+from bench.peers import Etcd, Redis, install_peers, peer_versions
 from bench.results import Measurement, Samples, table
 from bench.simulated_network import why_unavailable
 from bench.snapshot import LargeStateCluster, snapshot
 from bench.takeover import Workers, takeover
 from bench.values import MSGSPEC, PICKLE, ValueCluster, values
+from bench.web import LOCAL_READS, NoStore, StoreCluster, web
 from bench.workers import TableCluster, workers
 from pyraft_lite.testing.processes import LocalClusterError
 
@@ -41,10 +43,14 @@ BUILD = ROOT / "build" / "bench"
 """On the repository's disk, because a temporary directory may be in memory."""
 
 Workload = Callable[[Any, Path, float], Iterator[Measurement] | Iterator[tuple[str, Measurement]]]
-"""Measures one system. Only ``workers`` takes all systems at once, and yields their titles too."""
+"""Measures one system. Those in ``INTERLEAVED`` take all systems at once, and yield their titles too."""
+
+INTERLEAVED = ("web", "workers")
 
 WORKLOADS: dict[str, tuple[Workload, Sequence[Any]]] = {
     "workers": (workers, [TableCluster]),
+    "web": (web, [StoreCluster, NoStore]),
+    "embedded": (embedded, [Machines]),
     "unary": (unary, [BenchCluster, GoCluster, EtcdCluster]),
     "streamed": (streamed, [BenchCluster]),
     "reads": (reads, [BenchCluster, GoCluster, EtcdCluster]),
@@ -62,7 +68,7 @@ WORKLOADS: dict[str, tuple[Workload, Sequence[Any]]] = {
     "busy": (busy, [ServedCluster, EmbeddedCluster]),
 }
 
-COMPARABLE = ("workers", "unary", "streamed", "reads", "failover", "classes", "class-failover", "values")
+COMPARABLE = ("workers", "embedded", "unary", "streamed", "reads", "failover", "classes", "class-failover", "values")
 """The workloads that ``--base`` supports."""
 
 
@@ -89,6 +95,8 @@ def main(only: tuple[str, ...], rounds: int, seconds: float, output: Path, base:
             plan = {name: WORKLOADS[name][1] for name in only or WORKLOADS}
             if "workers" in plan:
                 plan["workers"] = [TableCluster, *install_peers(BUILD)]
+            if "web" in plan:
+                plan["web"] = [StoreCluster, *(each for each in install_peers(BUILD) if each is not Etcd), NoStore]
         else:
             plan = plan_comparison(only or COMPARABLE, base, Path(directory))
         if "network" in plan and (reason := why_unavailable()):
@@ -103,7 +111,7 @@ def main(only: tuple[str, ...], rounds: int, seconds: float, output: Path, base:
                 ordered = systems[::-1] if base and number % 2 == 0 else systems
                 succeeded &= measure(name, ordered, seconds, samples)
     results = samples.summary()
-    has_peers = Etcd in plan.get("workers", ())
+    has_peers = any(Redis in systems for systems in plan.values())
     run = describe_run() | ({"peers of workers": peer_versions()} if has_peers else {})
     (output / "results.json").write_text(json.dumps({"run": run, **results}, indent=1, ensure_ascii=False) + "\n")
     for name, cases in results.items():
@@ -112,6 +120,8 @@ def main(only: tuple[str, ...], rounds: int, seconds: float, output: Path, base:
             print(f"Ratios to {base}:\n\n{samples.ratios(name, *(system.title for system in plan[name]))}\n")
         if name == "workers" and has_peers and succeeded:
             print(f"Ratios to etcd:\n\n{samples.ratios(name, TableCluster.title, Etcd.title)}\n")
+        if name == "web" and has_peers and succeeded:
+            print(f"Ratios of local reads to Redis:\n\n{samples.ratios(name, LOCAL_READS, Redis.title)}\n")
     if "unary" in results:
         chart.draw(results["unary"], output / "unary.svg")
     sys.exit(not succeeded)
@@ -134,11 +144,11 @@ def measure(name: str, systems: Sequence[Any], seconds: float, samples: Samples)
     """Runs a workload once on each system; returns False if one of them failed."""
     workload, _ = WORKLOADS[name]
     succeeded = True
-    for group in [systems] if workload is workers else [[system] for system in systems]:
+    for group in [systems] if name in INTERLEAVED else [[system] for system in systems]:
         try:
             with tempfile.TemporaryDirectory(dir=BUILD) as directory:
-                if workload is workers:
-                    measured = workers(group, Path(directory), seconds)
+                if name in INTERLEAVED:
+                    measured = workload(group, Path(directory), seconds)
                 else:
                     measured = ((group[0].title, each) for each in workload(group[0], Path(directory), seconds))
                 for title, measurement in measured:

@@ -127,15 +127,15 @@ def install_peers(directory: Path) -> list[Any]:
     """Installs the servers if necessary, and returns those that can run in ``directory``. Prints why others cannot."""
     if not all((BIN / program).exists() for program in PACKAGES):
         if not shutil.which("micromamba"):
-            print("workers: skipping etcd, PostgreSQL and Redis; put micromamba on the PATH", file=sys.stderr)
+            print("skipping etcd, PostgreSQL and Redis; put micromamba on the PATH", file=sys.stderr)
             return []
-        print(f"workers: installing etcd, PostgreSQL and Redis into {PREFIX}", file=sys.stderr)
+        print(f"installing etcd, PostgreSQL and Redis into {PREFIX}", file=sys.stderr)
         flags = ["--quiet", "--yes", "--prefix", PREFIX, "--override-channels", "--channel", "conda-forge"]
         subprocess.run(["micromamba", "create", *flags, *PACKAGES.values()], stdout=sys.stderr, check=True)
     for path in (BIN, directory):
         if subprocess.call(["test", "-x", path], **POSTGRES_USER):
             reason = f"the user nobody cannot reach {path}; move the repository, or do not run as root"
-            print(f"workers: skipping PostgreSQL, because {reason}", file=sys.stderr)
+            print(f"skipping PostgreSQL, because {reason}", file=sys.stderr)
             return [Etcd, Redis]
     return [Etcd, Postgres, Redis]
 

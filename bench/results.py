@@ -63,7 +63,7 @@ def table(cases: Cases) -> str:
 
 def _cell(metric: str, value: float) -> str:
     # Two significant digits would hide the difference between 1.0 and 1.04 round trips.
-    return f"{value:.2f}" if metric.endswith("round trips") else shown(value)
+    return f"{value:.2f}" if metric.endswith(("round trips", "ratio")) else shown(value)
 
 
 def markdown(header: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
