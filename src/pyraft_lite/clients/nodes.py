@@ -14,7 +14,7 @@ from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.client.connection_group import ConnectionGroup
 from grpc_lite.tls import Tls
 from pyraft_lite.clients.members import Cluster, KnownNode
-from pyraft_lite.clients.targets import endpoints_of
+from pyraft_lite.clients.targets import endpoints_of, without_wildcard
 from pyraft_lite.pb.raft_status_pb2 import Members, WatchMembersRequest
 
 RECONNECT_FIRST = 0.05
@@ -55,6 +55,7 @@ class Nodes:
         refused: Called when :attr:`refusal` is set.
         first_call: A method that is called first on each connection, or an empty string. The outcome does not matter.
         own_node: The address of a node that is retried without backoff while calls wait, or an empty string.
+        own_listen: The address on which that node listens, or an empty string.
     """
 
     def __init__(
@@ -66,6 +67,7 @@ class Nodes:
         refused: Callable[[], None],
         first_call: str = "",
         own_node: str = "",
+        own_listen: str = "",
     ) -> None:
         self._addresses = addresses
         self._service = service
@@ -73,6 +75,7 @@ class Nodes:
         self._refused = refused
         self._first_call = first_call
         self._own_node = own_node
+        self._own_listen = own_listen
         self._nodes: dict[str, KnownNode] = {}  # By IP address and port.
         self.cluster = Cluster(addresses, self._nodes.values())
         self._learned: set[str] = set()
@@ -157,7 +160,10 @@ class Nodes:
 
     async def _resolve(self, address: str) -> None:
         """Finds the nodes at an address, and drops lost ones that are no longer there."""
-        endpoints = await endpoints_of(address)
+        if address == self._own_node and self._own_listen:  # Behind NAT, its public address may be unreachable.
+            endpoints = await endpoints_of(without_wildcard(self._own_listen))
+        else:
+            endpoints = await endpoints_of(address)
         is_given = address in self._addresses
         if not endpoints:
             self._unresolved.add(address)

@@ -15,6 +15,7 @@ class OwnNode(LocalState, Protocol):
 
     id: str
     address: str
+    listen: str
 
     # -- on any thread ------------------------------------------------------------------------------------------------
 

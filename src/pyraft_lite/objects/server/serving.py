@@ -192,9 +192,10 @@ def _is_in_use(error: Exception) -> bool:
 async def _announce(routes: Routes, options: NodeOptions, member: Member, nodes: Sequence[str]) -> None:
     """Tells the leader the version of this node, as soon as there is a leader."""
     request, reported = msgspec.msgpack.encode(to_announcement(member)), ""
+    tls, address = options.security.outgoing, options.raft.local_address
     while True:
         try:
-            async with LeaderChannel(nodes, tls=options.security.outgoing) as channel:
+            async with LeaderChannel(nodes, tls=tls, own_node=address, own_listen=options.listen) as channel:
                 await routes.call(unary(channel), "Announce", request, _TIMEOUT)
                 return
         except CallError as error:
