@@ -77,7 +77,7 @@ class HostedNode:
 
     async def catch_up(self, index: int, timeout: float) -> None:
         """Waits until local queries see an entry, unless the node is cut off from the leader (G4)."""
-        if self.raft.applied_index >= index:
+        if self.raft.applied_index >= index or self.raft.is_removed:
             return
         with suppress(RaftError, TimeoutError):
             async with asyncio.timeout(timeout):

@@ -31,6 +31,8 @@ class Freshness:
     async def reaches(self, index: int) -> bool:
         """Returns whether this node may answer a query that must see the entry at ``index``. It may wait briefly."""
         raft = self._raft
+        if raft.is_removed:  # It receives no more entries.
+            return False
         if system.monotonic() > self._alone_since + CUT_OFF:
             index = min(index, raft.commit_index)
         self._missed = min(self._missed, index)  # The workers lower an index that dates from a previous cluster.

@@ -41,6 +41,8 @@ class LocalQueries:
         self._count += 1
         if not self._count % QUERIES_PER_TURN or not self._is_open or self._machine.is_busy:
             return None
+        if self._raft.removed.is_set() and self._raft.is_removed:  # The event is cheaper, but stays set.
+            return None
         if self._lock._is_owned() or self._machine.interruptions.found:
             return None
         if (applied := self._raft.applied_index) < self._acknowledged():
