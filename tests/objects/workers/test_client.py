@@ -153,6 +153,25 @@ def test_a_different_class_is_rejected_even_while_no_worker_hosts(start, monkeyp
         start(kind=Other)
 
 
+def test_a_subclass_joins_the_workers_of_its_base_and_takes_over(start):
+    class App(Tally):
+        @command
+        def double(self) -> int:
+            self.total *= 2
+            return self.total
+
+    class Sibling(Tally):
+        pass
+
+    old, new = start(), start(kind=App)
+    assert new.tally.add() == new.tally.peek() == 1
+    start().close()  # The reload can be rolled back.
+    with pytest.raises(StorageError, match=r"in use by a node of App at .*, not of Sibling at"):
+        start(kind=Sibling)
+    old.close()
+    assert start(kind=App).tally.double() == 2
+
+
 def test_a_worker_that_cannot_read_the_snapshot_names_the_cause_until_a_newer_one_arrives(start):
     host, older = start(kind=Newer.Tally), start()
     host.tally.reward()

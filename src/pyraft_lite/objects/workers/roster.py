@@ -2,6 +2,7 @@
 
 import fcntl
 import os
+from collections.abc import Sequence
 from contextlib import ExitStack, closing, suppress
 from io import FileIO
 from pathlib import Path
@@ -22,19 +23,24 @@ class Roster:
     """One worker's membership. It uses these files:
 
     - ``node`` describes the node. A worker locks it while it joins.
+    - ``successor`` describes it with the class that a reload has introduced since, if any.
     - ``candidates`` has a shared lock from each worker that can be the host.
     - ``host`` is locked by the host.
     - ``failure`` says why the latest host has given up.
+
+    Args:
+        node: Describes the node.
+        predecessors: Describe it with each class from which this worker's class can be an upgrade.
 
     Raises:
         StorageError: Running workers use the directory for a different node.
         OSError: The files cannot be created.
     """
 
-    def __init__(self, directory: Path, node: str) -> None:
+    def __init__(self, directory: Path, node: str, predecessors: Sequence[str] = ()) -> None:
         self._folder = directory / "workers"
         make_directory(self._folder)
-        with ExitStack() as opened, self._open("node") as description:
+        with ExitStack() as opened, self._open("node") as description, self._open("successor") as successor:
             fcntl.flock(description, fcntl.LOCK_EX)
             self._host = opened.enter_context(self._open("host"))
             self._candidates = opened.enter_context(self._open("candidates"))
@@ -43,8 +49,12 @@ class Roster:
             if not self.has_candidates():
                 self.board.clear_fields()
                 _write(description, node)
+                _write(successor, "")
             elif (theirs := _read(description)) != node:
-                raise StorageError(f"{directory} is in use by a node of {theirs}, not of {node}; {HOW_TO_SHARE}")
+                latest = _read(successor) or theirs
+                if latest != node and latest not in predecessors:
+                    raise StorageError(f"{directory} is in use by a node of {latest}, not of {node}; {HOW_TO_SHARE}")
+                _write(successor, node)
             fcntl.flock(self._candidates, fcntl.LOCK_SH)
             self._arrival = self.board[Field.ARRIVALS] = self.board[Field.ARRIVALS] + 1
             self._is_reloaded = any(os.environ.get(name) == "true" for name in _RELOADER_VARIABLES)
