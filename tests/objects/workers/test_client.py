@@ -172,6 +172,15 @@ def test_a_subclass_joins_the_workers_of_its_base_and_takes_over(start):
     assert start(kind=App).tally.double() == 2
 
 
+def test_a_redefined_class_gets_a_warning_while_the_previous_one_is_open(start, caplog):
+    start(kind=Newer.Tally).close()
+    start()
+    start()
+    assert "new definition" not in caplog.text
+    start(kind=Newer.Tally)
+    assert "the new definition of Tally is not in effect" in caplog.text
+
+
 def test_a_worker_that_cannot_read_the_snapshot_names_the_cause_until_a_newer_one_arrives(start):
     host, older = start(kind=Newer.Tally), start()
     host.tally.reward()
