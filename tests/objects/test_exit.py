@@ -163,3 +163,42 @@ os.wait()
 print(counter.add())
 """
     assert run(PRELUDE + program, data=tmp_path) == ["stopped", "2", "stopped"]
+
+
+CHILD = """
+import multiprocessing
+
+def count(counter):
+    print("counted", counter.increment("visits"), flush=True)
+
+def child(later):
+    started = threading.Event()
+
+    async def work(counter, token):
+        try:
+            started.set()
+            await asyncio.Event().wait()
+        finally:
+            print("closed", flush=True)
+
+    from pyraft_lite.store import Store
+    store = Store.node(address, data=data, bootstrap=True, on_leader=work, timeout=60).open()
+    started.wait()
+    globals()[later](lambda: count(store))
+
+def main(method, later):
+    if __name__ == "__main__":
+        process = multiprocessing.get_context(method).Process(target=child, args=[later])
+        process.start()
+        process.join()
+"""
+
+
+@pytest.mark.parametrize(
+    "how", [("fork", "in_thread"), ("forkserver", "in_thread"), ("spawn", "at_exit")], ids="-".join
+)
+def test_a_child_of_multiprocessing_closes_its_node_after_its_last_call(how, tmp_path):
+    script = tmp_path / "parent.py"
+    script.write_text(f"{PRELUDE}{CHILD}main{how}")
+    _, output = run_forked(script, f"127.0.0.1:{free_ports(1)[0]}", tmp_path / "data")
+    assert [line for line in output.splitlines() if line in ("counted 1", "closed")] == ["counted 1", "closed"], output

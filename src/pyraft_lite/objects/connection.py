@@ -1,7 +1,6 @@
 """Connections to replicated objects, for coroutines and for ordinary code."""
 
 import asyncio
-import atexit
 import os
 from collections.abc import Callable
 from contextlib import AsyncExitStack, ExitStack
@@ -120,16 +119,11 @@ class Connection(Generic[S]):
 
     def _open_node(self) -> type[S]:
         from pyraft_lite.objects.server.early_start import check_definitions  # A client imports no server.
+        from pyraft_lite.program.exit_handlers import calling_at_exit
 
         check_definitions(self._kind)
-        proxy, process = self.__enter__(), os.getpid()
-
-        def close_at_exit() -> None:
-            if os.getpid() == process:  # A fork inherits the exit handlers.
-                self.close()
-
-        atexit.register(close_at_exit)
-        self._exit.callback(atexit.unregister, close_at_exit)
+        proxy = self.__enter__()
+        self._exit.enter_context(calling_at_exit(self.close))
         return proxy
 
     def close(self) -> None:
