@@ -14,6 +14,7 @@ from ipaddress import ip_address
 from typing import Any, TypeAlias
 
 from grpc_lite import system
+from grpc_lite.per_process import PerProcess
 
 AddressInfo: TypeAlias = tuple[int, int, int, str, Any]
 """A result of :func:`socket.getaddrinfo`: family, type, protocol, name and socket address."""
@@ -63,9 +64,8 @@ def split_address(address: str) -> tuple[str, int]:
     return match[1].strip("[]"), int(match[2])
 
 
-_lookups: dict[str, Future[Sequence[AddressInfo]]] = {}
+_lookups = PerProcess[dict[str, Future[Sequence[AddressInfo]]]]()  # A fork lacks the threads that run them.
 _previous: dict[str, Sequence[AddressInfo]] = {}
-os.register_at_fork(after_in_child=_lookups.clear)  # The threads are those of the parent.
 
 
 async def resolve(address: str) -> Sequence[AddressInfo]:
@@ -78,7 +78,8 @@ async def resolve(address: str) -> Sequence[AddressInfo]:
         OSError: The host is unknown, or no thread can be started.
     """
     host, port = split_address(address)
-    lookup = _lookups.get(address)
+    lookups = _lookups.get_or_create(dict)
+    lookup = lookups.get(address)
     if lookup is None:
         lookup = Future()
         lookup.set_running_or_notify_cancel()  # No caller can cancel the lookup for the others.
@@ -91,7 +92,7 @@ async def resolve(address: str) -> Sequence[AddressInfo]:
             if threading.main_thread().is_alive():
                 raise OSError(f"cannot look up {host!r}: {error}") from error
             _look_up(host, port, lookup)  # Early Python 3.12 starts no threads at exit, so a retry would fail too.
-        _lookups[address] = lookup
+        lookups[address] = lookup
         lookup.add_done_callback(partial(_remember, address))
     if previous := _previous.get(address):
         with contextlib.suppress(TimeoutError):
@@ -104,7 +105,7 @@ def _remember(address: str, lookup: Future[Sequence[AddressInfo]]) -> None:
     error = lookup.exception()
     if getattr(error, "errno", None) != socket.EAI_AGAIN:  # A temporary failure says nothing about the name.
         _previous[address] = () if error else lookup.result()
-    _lookups.pop(address, None)
+    _lookups.get_or_create(dict).pop(address, None)
 
 
 def is_ip(host: str) -> bool:

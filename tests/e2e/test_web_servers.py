@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from pyraft_lite.testing.processes import free_ports
+from tests.e2e.uwsgi_command import uwsgi_command
 from tests.e2e.web_app import Hall
 from tests.support import forks
 from tests.support.certificates import Authority
@@ -34,6 +35,10 @@ SERVERS = {
     "sync-preload": f"{GUNICORN} --preload",
     "gthread": f"{GUNICORN} --threads=4",
     "gthread-preload": f"{GUNICORN} --threads=4 --preload",
+    "uwsgi": "--module=web_app:wsgi() --http-socket=127.0.0.1:PORT --master --lazy-apps --enable-threads"
+    f" --max-requests={RECYCLING} --min-worker-lifetime=1",
+    "granian": "-m granian web_app:wsgi --factory --interface=wsgi --port=PORT --blocking-threads=4"
+    " --respawn-failed-workers --respawn-interval=0.5 --workers-kill-timeout=10",  # A loading worker ignores SIGTERM.
 }
 
 SOME = [
@@ -42,6 +47,8 @@ SOME = [
     ("gthread", 3, True),
     ("sync-preload", 3, False),
     ("gthread-preload", 1, False),
+    ("uwsgi", 1, False),
+    ("granian", 1, False),
 ]
 
 
@@ -49,7 +56,8 @@ class Server:
     def __init__(self, kind, port, log):
         self.port, self.log = port, log
         self.booked, self.cut, self.killed = [], [], set()
-        command = [sys.executable, *SERVERS[kind].replace("PORT", str(port)).split(), "--workers=3"]
+        program = uwsgi_command() if kind == "uwsgi" else [sys.executable]
+        command = [*program, *SERVERS[kind].replace("PORT", str(port)).split(), "--workers=3"]
         with log.open("ab") as file:
             self.process = forks.start(command, file, Path(__file__).parent)
 
@@ -133,8 +141,11 @@ def test_no_booking_is_lost_or_doubled(kind, nodes, has_tls, tmp_path, monkeypat
         victim = servers[max(tokens())[1]]
         is_preloaded = "preload" in kind
         loads += [pool.submit(each.book, seats, done) for each in (victim, victim, *servers[-1:])]
+        faults = [victim.kill, lambda _: victim.process.send_signal(signal.SIGHUP)]
+        if kind != "granian":  # It cannot recycle workers by their number of requests.
+            faults.append(lambda recycled: None)
         try:
-            for fault in (victim.kill, lambda _: victim.process.send_signal(signal.SIGHUP), lambda recycled: None):
+            for fault in faults:
                 wait_for_progress()
                 fault(pid := (victim.workers if is_preloaded else victim.hosts)[-1])
                 wait_for(lambda pid=pid: is_gone(pid) and victim.hosts[-1] != pid)
@@ -148,7 +159,9 @@ def test_no_booking_is_lost_or_doubled(kind, nodes, has_tls, tmp_path, monkeypat
 
     assert {*bookings.values()} == {1}
     assert len(tokens()) == len(dict(tokens()))
-    assert victim.hosts == [victim.process.pid] if is_preloaded else len(victim.hosts) > 3
+    assert victim.hosts == [victim.process.pid] if is_preloaded else len(victim.hosts) > len(faults)
+    if kind in ("uwsgi", "granian"):
+        assert victim.find(r"process (\d+) cleans up"), "no worker has closed its node at exit"
     for each in servers:
         assert bookings.keys() >= {*each.booked}
         assert {*each.find(r"process (\d+) leads")} <= {*each.hosts}

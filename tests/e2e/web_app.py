@@ -33,7 +33,10 @@ def note(text):
 
 async def lead(hall, token):
     note(f"leads with token {token}")
-    await asyncio.Event().wait()
+    try:
+        await asyncio.Event().wait()
+    finally:
+        note("cleans up")
 
 
 def node():

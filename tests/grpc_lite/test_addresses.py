@@ -241,7 +241,7 @@ async def test_only_a_temporary_failure_keeps_the_previous_result(monkeypatch, f
     answers.put(True)
     with contextlib.suppress(socket.gaierror):  # On a busy machine, the previous result comes first.
         await resolve(name)
-    while name in addresses._lookups:  # noqa: ASYNC110  # The lookup ends in its own thread.
+    while name in addresses._lookups.get():  # noqa: ASYNC110  # The lookup ends in its own thread.
         await asyncio.sleep(0)
     waiting = asyncio.create_task(resolve(name))
     await asyncio.wait([waiting], timeout=10 if is_kept else 3 * addresses.SLOW_LOOKUP)
