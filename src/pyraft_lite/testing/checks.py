@@ -154,6 +154,9 @@ def check_linearizability(kind: type[Replicated]) -> Iterator[None]:
         called_kind: type, method: Method, arguments: bytes, key: Key | None
     ) -> Iterator[list[ExactResponse]]:
         """Records a call. The block appends its response to the list."""
+        if method.is_local:
+            yield []
+            return
         if key:
             raise TypeError(f"{method.name} has an idempotency key, so its calls cannot be checked")
         if "log" in method.function.__code__.co_names:
@@ -171,9 +174,8 @@ def check_linearizability(kind: type[Replicated]) -> Iterator[None]:
                 outcome = repr(error)
             raise
         finally:
-            if not method.is_local:
-                call, returned = Call(method, msgspec.Raw(arguments)), None if outcome is UNKNOWN else next(ticks)
-                history.append(Operation(call, called, returned, outcome, not method.is_command))
+            call, returned = Call(method, msgspec.Raw(arguments)), None if outcome is UNKNOWN else next(ticks)
+            history.append(Operation(call, called, returned, outcome, not method.is_command))
 
     async def record(client: ObjectClient, method: Method, arguments: bytes, key: Key | None = None) -> ExactResponse:
         if method is READ_INDEX:

@@ -19,6 +19,7 @@ from pyraft_lite.core.leader import Leader
 from pyraft_lite.objects.server import freshness, serving
 from pyraft_lite.objects.workers import standby
 from pyraft_lite.runtime import State
+from pyraft_lite.testing import check_linearizability
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from tests.objects.server.test_busy import wait_for
 
@@ -44,6 +45,10 @@ class Tally(Replicated):
     @query(local=True)
     def replica(self) -> int:
         return id(self)
+
+    @query(local=True)
+    def index(self) -> int:
+        return self.log.index
 
 
 class Newer:
@@ -291,3 +296,11 @@ def test_a_node_that_is_cut_off_answers_from_what_it_has(follower, monkeypatch):
         each.close()
     writer.client.node._roster.board.acknowledge(1_000_000)  # As if the node had missed the last commands.
     assert reader.tally.peek() == host.tally.peek() == total
+
+
+def test_the_linearizability_check_ignores_a_local_query_that_reads_the_log(start, monkeypatch):
+    monkeypatch.setattr("pyraft_lite.objects.server.local_queries.QUERIES_PER_TURN", 1)
+    host, other = start(), start()
+    with check_linearizability(Tally):
+        host.tally.add()
+        assert 0 < host.tally.index() <= other.tally.index()
