@@ -8,6 +8,7 @@ from contextlib import AsyncExitStack, suppress
 import grpc
 import msgspec
 
+from grpc_lite import system
 from grpc_lite.fork_guard import delays_forks
 from grpc_lite.status import CallError
 from pyraft_lite.core.errors import IncompatibleError, RaftError
@@ -17,6 +18,7 @@ from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.server.local_queries import LocalQueries
 from pyraft_lite.objects.server.rejections import to_call_error
 from pyraft_lite.objects.server.serving import serving
+from pyraft_lite.objects.workers.board import Writer
 from pyraft_lite.runtime import State
 from pyraft_lite.runtime.state_loop import StateLoop
 
@@ -38,6 +40,8 @@ class HostedNode:
     def __init__(self, kind: type[Base], acknowledged: Callable[[], int]) -> None:
         self._kind = kind
         self._acknowledged = acknowledged
+        self._own_indexes = [0 for _ in Writer]
+        self._catch_up_deadline = 0.0
 
     async def start(self, options: NodeOptions, state_loop: StateLoop | None, stack: AsyncExitStack) -> None:
         """Returns when the node accepts connections. It runs until the stack is closed."""
@@ -54,7 +58,7 @@ class HostedNode:
             self.running.result()
         stack.push_async_callback(self._stop)
         self.raft = self.node.raft
-        self.local_queries = LocalQueries(self._kind, self.service.machine, self.raft, self._acknowledged)
+        self.local_queries = LocalQueries(self._kind, self.service.machine, self.raft, self._required_index)
         self.running.add_done_callback(lambda _: self.local_queries.close())
 
     async def _stop(self) -> None:
@@ -70,17 +74,27 @@ class HostedNode:
         machine = self.service.machine
         if not await self.service.freshness.reaches(self._acknowledged()):
             return None
+        await self.catch_up()
         await machine.state_thread.wait_turn(is_patient=True)
         if machine.is_provisional:
             return None
         return await machine.state_thread.begin(machine.query, method, msgspec.Raw(arguments), self.raft.applied_index)
 
-    async def catch_up(self, index: int, timeout: float) -> None:
-        """Waits until local queries see an entry, unless the node is cut off from the leader (G4)."""
+    def note_command(self, index: int, timeout: float, writer: Writer) -> None:
+        """Records a command of this process for :meth:`catch_up`. Each writer calls this on its own thread."""
+        self._catch_up_deadline = max(self._catch_up_deadline, system.monotonic() + timeout)
+        self._own_indexes[writer] = max(self._own_indexes[writer], index)
+
+    def _required_index(self) -> int:
+        return max(self._acknowledged(), *self._own_indexes)
+
+    async def catch_up(self) -> None:
+        """Waits until the replica has the commands of this process, or has lacked them for an entire timeout (G4)."""
+        index = max(self._own_indexes)
         if self.raft.applied_index >= index or self.raft.is_removed:
             return
         with suppress(RaftError, TimeoutError):
-            async with asyncio.timeout(timeout):
+            async with asyncio.timeout(self._catch_up_deadline - system.monotonic()):
                 await self.raft.wait_applied(index)
 
     def can_answer(self, name: str) -> bool:

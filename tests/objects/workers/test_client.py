@@ -4,8 +4,8 @@ import asyncio
 import logging
 import shutil
 import threading
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, suppress
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from math import inf
 from queue import SimpleQueue
@@ -304,3 +304,40 @@ def test_the_linearizability_check_ignores_a_local_query_that_reads_the_log(star
     with check_linearizability(Tally):
         host.tally.add()
         assert 0 < host.tally.index() <= other.tally.index()
+
+
+@contextmanager
+def stalled(host):
+    """Keeps a follower from learning of new entries, while its state thread stays free."""
+    raft, requests = host.client.node.hosted.raft, []
+    raft.handle = lambda *request: requests.append(request)
+
+    def resume():
+        del raft.handle
+        for request in requests:
+            raft.handle(*request)
+
+    try:
+        yield
+    finally:
+        host.client._own.loop.call_soon_threadsafe(resume)
+
+
+@pytest.fixture
+def lone_follower(start, monkeypatch):
+    """The host of a follower that has no board, as under ``serve``."""
+    monkeypatch.setattr("pyraft_lite.objects.embedded.Roster", lambda *_: None)
+    hosts = [start(machine, 3) for machine in range(3)]
+    assert [each.tally.add() for each in hosts] == [1, 2, 3]
+    return next(each for each in hosts if not each.leads)
+
+
+@pytest.mark.usefixtures("lasting_leader")
+def test_a_local_query_and_a_watch_wait_for_the_replica_but_a_command_does_not(lone_follower):
+    tally = lone_follower.tally
+    with ThreadPoolExecutor() as pool:
+        with stalled(lone_follower):
+            total = pool.submit(tally.add).result(WAIT_TIMEOUT / 2)
+            peek, watch = pool.submit(tally.peek), pool.submit(next, tally.watch(Tally.peek))
+            assert not wait([peek, watch], timeout=0.2).done
+        assert peek.result() == watch.result() == total
