@@ -32,11 +32,20 @@ class StateAccess(Protocol):
     def suspended(self) -> AbstractContextManager[None]: ...
 
 
+class ResponseCache(Protocol):
+    """Keeps responses for :meth:`LocalState.query_here`; see ``RecentResponses``."""
+
+    def expect(self, method: Method, arguments: bytes) -> Callable[[ExactResponse], None] | None: ...
+    def close(self) -> None: ...
+
+
 class LocalState(Protocol):
     """The part of an embedded node that callers use on their own threads."""
 
     @property
     def state_access(self) -> StateAccess | None: ...
+    @property
+    def recent(self) -> ResponseCache | None: ...
     def query_here(self, method: Method, arguments: bytes) -> tuple[Any] | None: ...
 
 

@@ -22,6 +22,13 @@ from grpc_lite.signal_handlers import is_from_signal_handler
 SLOTS = 2 * 1024
 """Two for each process that can record its commands at a time. Any further processes share the last pair."""
 
+PUBLISHING = 2
+"""The value of ``IS_SERVING`` under a host that publishes its revisions. A host of 0.13 replaces it with 1."""
+
+Revision = tuple[int, int]
+"""The epoch and the applied index, which together identify the state of the node."""
+
+_FIELDS = struct.Struct("6Q")
 _NUMBER = struct.Struct("Q")
 _USED = 8 * _NUMBER.size
 _FIRST_SLOT = _USED + SLOTS + _NUMBER.size
@@ -36,11 +43,15 @@ class Field(IntEnum):
     ARRIVALS = 0
     """How many workers have joined."""
     IS_SERVING = 8
-    """1 once the latest host has started the node."""
+    """1 or ``PUBLISHING`` once the latest host has started the node."""
     IS_WANTED = 16
     """1 if a call has waited for a leader since the node lost its host."""
     HAS_RELOADER = 24
     """1 if a development server's reloader has started a worker. Only such workers have the current code."""
+    APPLIED = 32
+    """The index of the last entry that the host has applied."""
+    EPOCH = 40
+    """Counts the takeovers and the restored snapshots. Both can change the state at the same index."""
 
 
 class Writer(IntEnum):
@@ -94,6 +105,13 @@ class Board:
         if self._map[first_unused]:
             first_unused, unpack = self._reader = _reader_of(self._map.find(b"\0", _USED) - _USED)
         return max(unpack(self._map, _FIRST_SLOT))
+
+    def revision(self) -> Revision | None:
+        """Returns the revision of the node's state; None if it is unknown, or lacks a worker's command."""
+        _, serving, _, _, applied, epoch = _FIELDS.unpack_from(self._map)
+        if serving != PUBLISHING or applied < self.acknowledged():
+            return None
+        return epoch, applied
 
     def acknowledge(self, index: int, writer: Writer = Writer.EVENT_LOOP) -> None:
         """Records the index of a command before its caller gets the result."""

@@ -10,7 +10,7 @@ from pathlib import Path
 from grpc_lite.forks import leave_in_children
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.server.serving import HOW_TO_SHARE
-from pyraft_lite.objects.workers.board import Board, Field
+from pyraft_lite.objects.workers.board import PUBLISHING, Board, Field
 from pyraft_lite.storage.files import make_directory
 
 _MAX_TEXT = 4096
@@ -95,9 +95,10 @@ class Roster:
             self.board[Field.IS_SERVING] = False
         return is_host
 
-    def announce_serving(self) -> None:
+    def announce_serving(self, *, is_publishing: bool = False) -> None:
         self.failure = ""
-        self.board[Field.IS_SERVING], self.board[Field.IS_WANTED] = True, False
+        self.board[Field.IS_SERVING] = PUBLISHING if is_publishing else 1
+        self.board[Field.IS_WANTED] = False
 
     def stop_hosting(self) -> None:
         self.board[Field.IS_SERVING] = False
