@@ -97,9 +97,14 @@ class HostedNode:
             async with asyncio.timeout(self._catch_up_deadline - system.monotonic()):
                 await self.raft.wait_applied(index)
 
+    @property
+    def is_leader(self) -> bool:
+        """Whether the node leads. Any thread may read this."""
+        return self.raft.state is State.LEADER
+
     def can_answer(self, name: str) -> bool:
         """Returns whether :meth:`attempt` can replace this RPC to the leader."""
-        return self.raft.state is State.LEADER and name in ("Commands", "Queries", "Query")
+        return self.is_leader and name in ("Commands", "Queries", "Query")
 
     async def attempt(self, name: str, request: bytes, timeout: float) -> bytes:
         """Calls the service, and raises the errors that an RPC would."""

@@ -21,6 +21,7 @@ from pyraft_lite.objects.workers import standby
 from pyraft_lite.runtime import State
 from pyraft_lite.testing import check_linearizability
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
+from tests.objects.client.test_direct import is_direct
 from tests.objects.server.test_busy import wait_for
 
 BLOCKED = {}
@@ -341,3 +342,18 @@ def test_a_local_query_and_a_watch_wait_for_the_replica_but_a_command_does_not(l
             peek, watch = pool.submit(tally.peek), pool.submit(next, tally.watch(Tally.peek))
             assert not wait([peek, watch], timeout=0.2).done
         assert peek.result() == watch.result() == total
+
+
+@pytest.mark.usefixtures("lasting_leader")
+def test_the_host_of_a_follower_uses_a_lane_and_sees_those_commands(lone_follower):
+    tally = lone_follower.tally
+    wait_for(lambda: is_direct(tally.add))
+    total = tally.peek()
+    with ThreadPoolExecutor() as pool:
+        with stalled(lone_follower):
+            tally.add()
+            peek = pool.submit(tally.peek)
+            assert not wait([peek], timeout=0.2).done
+        assert peek.result() == total + 1
+    with lone_follower.client.node.hosted.service.machine.lock:  # As in a signal handler during a local query.
+        assert not is_direct(tally.add)
