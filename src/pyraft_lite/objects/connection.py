@@ -68,16 +68,18 @@ class Connection(Generic[S]):
             raise RuntimeError("`async with` needs asyncio: in trio, use `with`, and call the proxy from threads")
         async with AsyncExitStack() as stack:
             client = self._open(self._new_async_client, stack)
+            calls: Client | AwaitedCalls = client
             if self._thread is None:
                 await client.__aenter__()
             else:
                 stack.push_async_callback(self._thread.aclose)
                 await _enter_on(self._thread, client)
+                calls = AwaitedCalls(client, self._thread)
+                calls.send_directly(stack)  # It closes after the client, which then retries no failed attempt.
             stack.push_async_callback(lambda: self._wait(client.__aexit__()))
             self._is_async = True
             stack.callback(setattr, self, "_is_async", False)
             self._async_exit = stack.pop_all()
-        calls = AwaitedCalls(client, self._thread) if self._thread else client
         return cast(S, make_proxy(self._kind, calls))
 
     async def __aexit__(self, *reason: Any) -> None:

@@ -17,6 +17,8 @@ from pyraft_lite.objects.client.calls import ObjectClient
 from pyraft_lite.objects.client.contexts import Key
 from pyraft_lite.objects.client.direct.caller import DirectCaller
 from pyraft_lite.objects.client.direct.lane import Lane
+from pyraft_lite.objects.client.direct.loop_caller import LoopCaller
+from pyraft_lite.objects.client.direct.loop_link import LoopLink
 from pyraft_lite.objects.codec.exceptions import unpack_exception
 from pyraft_lite.objects.codec.records import attributes_of
 from pyraft_lite.objects.codec.state.codec import StateCodec
@@ -147,7 +149,7 @@ def check_linearizability(kind: type[Replicated]) -> Iterator[None]:
     """
     history: list[Operation] = []
     ticks = count()
-    respond, respond_on = ObjectClient.respond, DirectCaller.respond_on
+    respond, respond_on, await_on = ObjectClient.respond, DirectCaller.respond_on, LoopCaller.respond_on
 
     @contextmanager
     def recording(
@@ -189,7 +191,18 @@ def check_linearizability(kind: type[Replicated]) -> Iterator[None]:
             responses.append(respond_on(caller, lane, method, arguments, key))
         return responses[0]
 
-    with patch.object(ObjectClient, "respond", record), patch.object(DirectCaller, "respond_on", record_on):
+    async def record_awaited(
+        caller: LoopCaller, link: LoopLink, method: Method, arguments: bytes, key: Key | None
+    ) -> ExactResponse:
+        with recording(caller.client.kind, method, arguments, key) as responses:
+            responses.append(await await_on(caller, link, method, arguments, key))
+        return responses[0]
+
+    with (
+        patch.object(ObjectClient, "respond", record),
+        patch.object(DirectCaller, "respond_on", record_on),
+        patch.object(LoopCaller, "respond_on", record_awaited),
+    ):
         yield
     found = check(ObjectModel(kind), history)
     assert found is None, f"the calls are not linearizable: {found}"

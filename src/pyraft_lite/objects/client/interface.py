@@ -2,8 +2,8 @@
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections.abc import AsyncGenerator, Callable, Coroutine
-from contextlib import AbstractContextManager, aclosing, suppress
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine
+from contextlib import AbstractContextManager, AsyncExitStack, aclosing, suppress
 from contextvars import copy_context
 from functools import cached_property, partial
 from typing import Any, Protocol, Self
@@ -20,6 +20,9 @@ RunOnLoop = Callable[[Coroutine[Any, Any, ExactResponse]], ExactResponse]
 """Runs a coroutine on the client's event loop, and waits for its result."""
 
 BlockingRespond = Callable[[Method, bytes, Key | None], ExactResponse]
+
+WaitOnLoop = Callable[[Coroutine[Any, Any, ExactResponse]], Awaitable[ExactResponse]]
+AwaitedRespond = Callable[[Method, bytes, Key | None], Awaitable[ExactResponse]]
 
 
 class StateAccess(Protocol):
@@ -121,6 +124,10 @@ class Client(Responder):
     def blocking(self, run: RunOnLoop) -> BlockingRespond:
         """Returns the form of :meth:`respond` for threads other than that of the event loop."""
         return lambda method, arguments, key: run(self.respond(method, arguments, key))
+
+    def awaiting(self, wait: WaitOnLoop, stack: AsyncExitStack) -> AwaitedRespond | None:
+        """Returns a form of :meth:`respond` with which the running event loop does its own I/O, if there is one."""
+        return None
 
     def __reduce__(self) -> tuple[Any, ...]:
         raise TypeError(f"cannot pickle the client of {self.kind.__name__} on {self.nodes}: use one from connect()")

@@ -59,7 +59,7 @@ class Writer(IntEnum):
 
     EVENT_LOOP = 0
     LANE = 1
-    """The thread that holds the blocking connection for commands."""
+    """The thread that holds the blocking connection for commands, or the event loop of an ``async with`` block."""
 
 
 def _reader_of(slots: int) -> tuple[int, Callable[[mmap.mmap | bytes, int], tuple[int, ...]]]:

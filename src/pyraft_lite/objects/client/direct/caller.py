@@ -25,6 +25,9 @@ class LoopClient(Protocol):
     def is_connected(self) -> bool: ...
     @property
     def time_limit(self) -> float: ...
+    @property
+    def has_ready_session(self) -> bool: ...
+    def may_bypass_loop(self, method: Method, arguments: bytes) -> bool: ...
     def lane_for(self, method: Method, arguments: bytes) -> Lane | None: ...
     def prepare(self, call: DirectCall) -> bool: ...
     def cancel(self, call: DirectCall) -> None: ...
@@ -66,18 +69,26 @@ class DirectCaller:
         try:
             if client.prepare(call) and not call.is_taken_over:
                 lane.send(call, msgspec.msgpack.encode(call.request))
-            if isinstance(call.outcome, bytes) and not call.is_taken_over:
-                response = decode_response(call.outcome)
-                if response.error != SESSION_ENDED:
-                    if call.session is not None:
-                        call.session.release(call)
-                    return response
-            if not client.is_connected:  # Its event loop may have stopped.
-                raise _closed(call)
+            response = first_response(client, call)
+            if response is not None:
+                return response
             return self._run(call.finish())
         except BaseException:
             client.cancel(call)
             raise
+
+
+def first_response(client: LoopClient, call: DirectCall) -> ExactResponse | None:
+    """Finishes a call whose first attempt has succeeded. Returns None if the event loop must take it over."""
+    if isinstance(call.outcome, bytes) and not call.is_taken_over:
+        response = decode_response(call.outcome)
+        if response.error != SESSION_ENDED:
+            if call.session is not None:
+                call.session.release(call)
+            return response
+    if not client.is_connected:  # Its event loop may have stopped.
+        raise _closed(call)
+    return None
 
 
 def _closed(call: DirectCall) -> Exception:

@@ -1,0 +1,115 @@
+"""Chooses between the caller's event loop and that of the embedded node for each awaited call.
+
+As on a lane, the caller makes only the first attempt, in the client's one session. The commands of its event loop use
+only one of the two paths at a time, so that they reach the leader in the order in which they started.
+"""
+
+import asyncio
+
+import msgspec
+
+from grpc_lite import system
+from grpc_lite.per_process import PerProcess
+from pyraft_lite.objects.client.contexts import Key, call_timeout, key_for
+from pyraft_lite.objects.client.direct.call import DirectCall
+from pyraft_lite.objects.client.direct.caller import LoopClient, first_response
+from pyraft_lite.objects.client.direct.loop_link import LoopLink
+from pyraft_lite.objects.client.interface import WaitOnLoop
+from pyraft_lite.objects.client.sending import MOST_CALLS
+from pyraft_lite.objects.messages import ExactResponse
+from pyraft_lite.objects.methods import Method
+
+MIN_TIMEOUT = 0.001
+"""Seconds that a command keeps after it has waited for its turn."""
+
+
+class LoopCaller:
+    """Any event loop may call :meth:`respond`, but only that of ``link`` sends calls itself."""
+
+    def __init__(self, client: LoopClient, link: LoopLink, wait: WaitOnLoop) -> None:
+        self.client = client
+        self._link = PerProcess[LoopLink]()
+        self._link.set(link)
+        self._wait = wait
+        self._direct_commands = self._relayed_commands = 0
+        self._has_drained = asyncio.Event()
+        self._turn = asyncio.Lock()
+        self._waiting = 0
+        self._latest_failure = self._handled_failure = object()  # See ``DirectCaller`` (G2).
+
+    async def close(self) -> None:
+        link = self._link.get()
+        if link is not None:
+            await link.close()
+
+    async def respond(self, method: Method, arguments: bytes, key: Key | None) -> ExactResponse:
+        """The form of :meth:`ObjectClient.respond` for other event loops."""
+        link = self._link.get()
+        try:
+            if method.is_local or link is None or link.loop is not asyncio.get_running_loop():
+                return await self._wait(self.client.respond(method, arguments, key))
+            # A call that has just been cancelled has yet to note its failure. All calls yield, to keep their order.
+            await asyncio.sleep(0)
+            if self._may_send(link, method, arguments):
+                return await self.respond_on(link, method, arguments, key or key_for(method, arguments))
+            return await self._relay(method, arguments, key)
+        except BaseException:
+            self._latest_failure = object()
+            raise
+
+    def _may_send(self, link: LoopLink, method: Method, arguments: bytes) -> bool:
+        if self._latest_failure is not self._handled_failure or link.in_flight >= MOST_CALLS:
+            return False
+        if method.is_command and (self._relayed_commands or not self.client.has_ready_session):
+            return False
+        return self.client.may_bypass_loop(method, arguments) and link.note_call()
+
+    async def respond_on(self, link: LoopLink, method: Method, arguments: bytes, key: Key | None) -> ExactResponse:
+        client = self.client
+        call = DirectCall(method, arguments, key, client.time_limit, client.resume)
+        self._direct_commands += method.is_command
+        try:
+            if client.prepare(call) and not call.is_taken_over:
+                await link.send(call, msgspec.msgpack.encode(call.request))
+            response = first_response(client, call)
+            if response is not None:
+                return response
+            self._latest_failure = object()  # Later commands must not overtake this call.
+            return await self._wait(call.finish())
+        except BaseException:
+            client.cancel(call)
+            raise
+        finally:
+            self._direct_commands -= method.is_command
+            if not self._direct_commands:
+                self._has_drained.set()
+
+    async def _relay(self, method: Method, arguments: bytes, key: Key | None) -> ExactResponse:
+        """Makes a call through the client's event loop."""
+        failure, timeout = self._latest_failure, self.client.time_limit
+        self._relayed_commands += method.is_command
+        try:
+            if method.is_command and (self._direct_commands or self._waiting):
+                with call_timeout(await self._wait_for_turn(timeout)):
+                    response = await self._wait(self.client.respond(method, arguments, key))
+            else:
+                response = await self._wait(self.client.respond(method, arguments, key))
+        finally:
+            self._relayed_commands -= method.is_command
+        self._handled_failure = failure
+        return response
+
+    async def _wait_for_turn(self, timeout: float) -> float:
+        """Waits for the commands that took the direct path, and returns the rest of the timeout."""
+        deadline = system.monotonic() + timeout
+        self._waiting += 1
+        try:
+            async with asyncio.timeout(timeout), self._turn:
+                if self._direct_commands:
+                    self._has_drained.clear()
+                    await self._has_drained.wait()
+        except TimeoutError:
+            raise TimeoutError(f"the call was not sent: previous commands got no response in {timeout:g} s") from None
+        finally:
+            self._waiting -= 1
+        return max(round(deadline - system.monotonic(), 3), MIN_TIMEOUT)
