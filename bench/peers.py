@@ -108,7 +108,8 @@ class Redis(PrimaryCluster):
         def is_replicated() -> bool:
             try:
                 writes = client.pipeline(transaction=False).set("ready", 1)
-                return writes.waitaof(1, len(REPLICAS), 100).execute()[1] == [1, len(REPLICAS)]
+                # Each replica reports its fsync once per second, and not at the same moment as the other.
+                return writes.waitaof(1, len(REPLICAS), 2000).execute()[1] == [1, len(REPLICAS)]
             except redis.ConnectionError:
                 return False
 
