@@ -113,3 +113,19 @@ def test_an_asynchronous_worker_reuses_responses_without_starving_its_loop_until
             await shelf.look()
 
     asyncio.run(main())
+
+
+def test_tasks_share_a_query_but_not_its_result_or_its_cancellation(host, new_worker):
+    async def main():
+        async with new_worker() as shelf:
+            await shelf.put("b")
+            runs = host.hosted.service.machine.runner.calls["look"]
+            results = await asyncio.gather(*(shelf.look() for _ in range(50)))
+            assert (results, len({*map(id, results)})) == ([["a", "b"]] * 50, 50)
+            assert runs.count < 10
+            first, second = (asyncio.create_task(shelf.look("other")) for _ in range(2))
+            await asyncio.sleep(0)
+            first.cancel()
+            assert await second == ["a", "b"]
+
+    asyncio.run(main())

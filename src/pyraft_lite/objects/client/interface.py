@@ -38,6 +38,9 @@ class StateAccess(Protocol):
 class ResponseCache(Protocol):
     """Keeps responses for :meth:`LocalState.query_here`; see ``RecentResponses``."""
 
+    async def fetch(
+        self, method: Method, arguments: bytes, send: Callable[[], Awaitable[ExactResponse]]
+    ) -> ExactResponse: ...
     def expect(self, method: Method, arguments: bytes) -> Callable[[ExactResponse], None] | None: ...
     def close(self) -> None: ...
 

@@ -4,7 +4,8 @@ The host publishes the revision of its state on the board. A worker reads it bef
 is at least that new. Responses stay encoded, so callers never share a mutable result.
 """
 
-from collections.abc import Callable
+import asyncio
+from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
 from grpc_lite import system
@@ -12,7 +13,7 @@ from pyraft_lite.objects.messages import ExactResponse
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.server.local_queries import QUERIES_PER_TURN
 from pyraft_lite.objects.server.machine import ObjectMachine
-from pyraft_lite.objects.workers.board import Board, Field, Revision
+from pyraft_lite.objects.workers.board import PUBLISHING, Board, Field, Revision
 from pyraft_lite.runtime import Raft
 
 MAX_AGE = 0.1
@@ -50,6 +51,7 @@ class RecentResponses:
         self._board = board
         self._methods = methods
         self._kept: dict[tuple[Method, bytes], _Kept] = {}
+        self._pending: dict[object, asyncio.Future[ExactResponse]] = {}
         self._hits = 0
         self._is_open = True
 
@@ -83,3 +85,28 @@ class RecentResponses:
             self._kept[method, arguments] = _Kept(revision, expires_at, response)
 
         return keep
+
+    async def fetch(
+        self, method: Method, arguments: bytes, send: Callable[[], Awaitable[ExactResponse]]
+    ) -> ExactResponse:
+        """Sends a call, and keeps its response. The tasks that miss a response at one revision share a single query."""
+        if method not in self._methods or self._board[Field.IS_SERVING] != PUBLISHING:
+            return await send()
+        keep, loop = self.expect(method, arguments), asyncio.get_running_loop()
+        # While the node lacks a worker's command, there is no revision, and the query waits for that command.
+        key = loop, method, arguments, self._board.revision(), self._board.acknowledged()
+        if pending := self._pending.get(key):
+            await asyncio.wait([pending], timeout=MAX_AGE)
+            if pending.done() and not pending.cancelled():
+                return pending.result()
+            return await send()
+        pending = self._pending[key] = loop.create_future()
+        try:
+            response = await send()
+            if keep is not None:
+                keep(response)
+            pending.set_result(response)
+            return response
+        finally:
+            pending.cancel()  # After a failure, each waiting task sends its own query.
+            del self._pending[key]
