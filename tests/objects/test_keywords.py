@@ -2,7 +2,7 @@
 
 import re
 from datetime import timedelta
-from functools import partial
+from functools import partial, wraps
 from pathlib import Path
 
 import pytest
@@ -66,6 +66,7 @@ async def generator(counter, token):
         ({"on_leader": lambda counter, token: None}, TypeError, "want `async def work"),
         ({"on_leader": generator}, TypeError, "want `async def work"),
         ({"on_leader": lambda counter, token, stop: (yield)}, TypeError, "must not yield"),
+        ({"on_leader": wraps(work)(lambda *args: work(*args))}, TypeError, "its decorator must return a coroutine"),
         ({"on_leader": "work"}, TypeError, "on_leader='work': want `async def work"),
         ({"on_leader": work}, TypeError, "missing a required argument: 'pool'"),
     ],

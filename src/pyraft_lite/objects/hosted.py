@@ -72,9 +72,9 @@ class HostedNode:
             ShutdownError: The node has stopped.
         """
         machine = self.service.machine
+        await self.catch_up()  # First, since the fallback may end at this node again once it is cut off.
         if not await self.service.freshness.reaches(self._acknowledged()):
             return None
-        await self.catch_up()
         await machine.state_thread.wait_turn(is_patient=True)
         if machine.is_provisional:
             return None

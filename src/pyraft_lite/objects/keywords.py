@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Iterable
 from datetime import timedelta
-from inspect import isasyncgenfunction, iscoroutinefunction, isgeneratorfunction, signature
+from inspect import isasyncgenfunction, iscoroutinefunction, isgeneratorfunction, signature, unwrap
 from os import PathLike
 from threading import Event
 from typing import Any, TypedDict, TypeVar
@@ -44,11 +44,13 @@ def check_keywords(on_leader: Work[Any] | None, version: str | None) -> None:
         if not is_async(on_leader):
             if isgeneratorfunction(on_leader) or isasyncgenfunction(on_leader):
                 raise TypeError(f"{problem}: it must not yield")
+            if iscoroutinefunction(unwrap(on_leader)):
+                raise TypeError(f"{problem}: its decorator must return a coroutine function")
             arguments.append("stop")
         try:
             signature(on_leader, follow_wrapped=False).bind(*arguments)
         except TypeError as error:
-            raise TypeError(f"{problem}: {error}") from None
+            raise TypeError(f"{problem}: it cannot be called with ({', '.join(arguments)}): {error}") from None
 
 
 class NodeKeywords(TypedDict, total=False):

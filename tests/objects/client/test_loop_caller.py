@@ -1,12 +1,15 @@
 """An asynchronous worker does its own I/O, and the node's event loop takes over whenever that fails."""
 
 import asyncio
+import time
 from unittest.mock import patch
 
 import pytest
 
-from pyraft_lite import OutcomeUnknownError
+from pyraft_lite import OutcomeUnknownError, call_timeout
 from pyraft_lite.objects.client import calls
+from pyraft_lite.objects.client.direct import loop_link
+from pyraft_lite.objects.client.sending import GRACE, Sender
 from pyraft_lite.objects.client.threads import LoopThread
 from pyraft_lite.testing import check_linearizability
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
@@ -90,3 +93,20 @@ async def test_closing_leaves_the_outcome_of_a_direct_command_unknown(nodes, mon
         slow = await start_slow_command(app)
     with pytest.raises(OutcomeUnknownError):
         await slow
+
+
+async def test_a_call_survives_an_event_loop_that_is_blocked_beyond_its_timeout(nodes, monkeypatch):
+    monkeypatch.setattr(loop_link, "RETRY_TIMEOUT", WAIT_TIMEOUT)
+    send = Sender.send
+
+    def send_late(self, request, deadline, *others):
+        monkeypatch.setattr(Sender, "send", send)
+        time.sleep(3.1 + GRACE)
+        return send(self, request, deadline, *others)
+
+    async with nodes[1] as app:
+        await warm_up(app.add)
+        before = await app.read()
+        monkeypatch.setattr(Sender, "send", send_late)
+        with call_timeout(3):
+            assert await app.add() == before + 1

@@ -1,7 +1,7 @@
 """Chooses between the caller's event loop and that of the embedded node for each awaited call.
 
 As on a lane, the caller makes only the first attempt, in the client's one session. The commands of its event loop use
-only one of the two paths at a time, so that they reach the leader in the order in which they started.
+only one of the two paths at a time, so that only a failover can change their order.
 """
 
 import asyncio

@@ -11,10 +11,13 @@ from grpc_lite import system
 from grpc_lite.status import CallError
 from pyraft_lite.clients.leader_channel import LeaderChannel, NotSentError
 from pyraft_lite.objects.client.direct import link
-from pyraft_lite.objects.client.direct.call import DirectCall
-from pyraft_lite.objects.client.sending import Sender
+from pyraft_lite.objects.client.direct.call import DirectCall, no_response
+from pyraft_lite.objects.client.sending import GRACE, Sender
 from pyraft_lite.objects.messages import REPORT_EFFECTS
 from pyraft_lite.objects.routes import Routes
+
+RETRY_TIMEOUT = 1.0
+"""Seconds for the retry of a call whose event loop was blocked beyond its deadline."""
 
 
 class LoopLink:
@@ -66,7 +69,11 @@ class LoopLink:
         try:
             response = await sender.send(request, self.loop.time() + call.timeout)
         except CallError as error:
-            call.set_outcome(None if error.had_no_effect else error)
+            outcome = error
+            if system.monotonic() > call.deadline + GRACE:  # This event loop was blocked, so the call gets a retry.
+                call.deadline = system.monotonic() + min(call.timeout, RETRY_TIMEOUT)
+                outcome = no_response()
+            call.set_outcome(None if error.had_no_effect else outcome)
         except asyncio.CancelledError:
             sender.drop_abandoned()
             raise
