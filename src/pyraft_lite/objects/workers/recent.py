@@ -102,6 +102,7 @@ class RecentResponses:
             return await send()
         pending = self._pending[key] = loop.create_future()
         try:
+            await asyncio.sleep(0)  # If the other thread is quick, ``send`` returns without a turn of the event loop.
             response = await send()
             if keep is not None:
                 keep(response)
