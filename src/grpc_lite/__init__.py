@@ -4,5 +4,5 @@
 - ``client``: connects to servers and calls them
 - ``http2``: the protocol below both
 - ``messages``, ``metadata``, ``status``: how gRPC uses HTTP/2
-- ``addresses``, ``tls``: helpers of both
+- ``addresses``, ``tls``, ``tls_secret``: helpers of both
 """

@@ -34,7 +34,9 @@ class _GuardedSslObject(ssl.SSLObject):
     unwrap = delays_forks(ssl.SSLObject.unwrap)
 
 
-class _Contexts(NamedTuple):
+class Contexts(NamedTuple):
+    """The SSL contexts for one version of the files, and the facts of its certificate."""
+
     server: ssl.SSLContext
     client: ssl.SSLContext
     valid_from: int
@@ -58,7 +60,7 @@ class Tls:
             address.
 
     Attributes:
-        files: The absolute paths of the certificate, key and CA files.
+        files: The absolute paths of the certificate, key and CA files. Empty for a secret in ``RAFT_TLS_SECRET``.
         failures: Counts and logs the incoming connections whose TLS handshake failed.
 
     Raises:
@@ -67,10 +69,13 @@ class Tls:
     """
 
     def __init__(self, certificate: Path, key: Path, authority: Path, server_name: str = "") -> None:
+        self._watch([Path(each).absolute() for each in (certificate, key, authority)], server_name)
+
+    def _watch(self, files: list[Path], server_name: str) -> None:
+        """Loads the certificates, which are reloaded whenever one of ``files`` has changed."""
         self.server_name = server_name
         self.failures = LimitedLog(logger)
-        self.files = [Path(each).absolute() for each in (certificate, key, authority)]
-        self._certificate, self._key, self._authority = self.files
+        self.files = files
         self._versions = self._read_versions()
         self._contexts = self._load()
         self._refused = LimitedLog(logger)
@@ -105,7 +110,7 @@ class Tls:
         """Returns whether the DER-encoded certificate ``encoded`` is the one that this process presents."""
         return encoded == self._contexts.encoded
 
-    def _current(self) -> _Contexts:
+    def _current(self) -> Contexts:
         versions = self._read_versions()
         if versions != self._versions or system.monotonic() >= self._retry_at:
             self._versions = versions
@@ -129,43 +134,48 @@ class Tls:
                 versions.append(None)
         return versions
 
-    @delays_forks
-    def _load(self) -> _Contexts:
-        server, client = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        server.num_tickets = 0  # Tickets take a third of a handshake's time, and gRPC clients resume no sessions.
-        files = ""
-        try:
-            for path in self.files:
-                _reject_pipe(path)
-            for context in (server, client):
-                context.sslobject_class = _GuardedSslObject
-                # A subclass of SSLContext would break if gevent patches ssl later.
-                context.wrap_bio = delays_forks(context.wrap_bio)  # type: ignore[method-assign]
-                context.minimum_version = ssl.TLSVersion.TLSv1_2
-                context.verify_mode = ssl.CERT_REQUIRED
-                # An authority need not be a root: the secrets of cert-manager and step often have only the issuer.
-                context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-                context.set_alpn_protocols(["h2"])
-                files = f"{self._certificate} with {self._key}"
-                # Without a password, OpenSSL would ask for it on the terminal, and block the event loop.
-                context.load_cert_chain(self._certificate, self._key, password="")
-                files = str(self._authority)
-                context.load_verify_locations(self._authority)
-            files = f"{self._certificate} with {self._authority}"
-            verified = _verify(server, self._certificate, self._key)
-        except OSError as error:
-            reason = getattr(error, "verify_message", "") or error.strerror
-            if isinstance(error, ssl.SSLError) and not isinstance(error, ssl.SSLCertVerificationError):
-                with suppress(OSError):  # A renewal may have removed a file just now.
-                    reason = find_defect(self._certificate, self._key, self._authority, str(error.reason))
-            elif "certificate purpose" in str(reason):
-                reason = "its extended key usage lacks clientAuth, which nodes and clients need"
-            raise ValueError(f"cannot use {files} for TLS: {reason}") from error
-        client.hostname_checks_common_name = False
-        return _Contexts(server, client, *verified)
+    def _load(self) -> Contexts:
+        return load_contexts(*self.files)
 
 
-def _reject_pipe(path: Path) -> None:
+@delays_forks
+def load_contexts(certificate: Path, key: Path, authority: Path) -> Contexts:
+    """Loads and checks the files of a :class:`Tls`; raises ValueError from OpenSSL's error if they are unusable."""
+    server, client = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    server.num_tickets = 0  # Tickets take a third of a handshake's time, and gRPC clients resume no sessions.
+    files = ""
+    try:
+        for path in (certificate, key, authority):
+            reject_pipe(path)
+        for context in (server, client):
+            context.sslobject_class = _GuardedSslObject
+            # A subclass of SSLContext would break if gevent patches ssl later.
+            context.wrap_bio = delays_forks(context.wrap_bio)  # type: ignore[method-assign]
+            context.minimum_version = ssl.TLSVersion.TLSv1_2
+            context.verify_mode = ssl.CERT_REQUIRED
+            # An authority need not be a root: the secrets of cert-manager and step often have only the issuer.
+            context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+            context.set_alpn_protocols(["h2"])
+            files = f"{certificate} with {key}"
+            # Without a password, OpenSSL would ask for it on the terminal, and block the event loop.
+            context.load_cert_chain(certificate, key, password="")
+            files = str(authority)
+            context.load_verify_locations(authority)
+        files = f"{certificate} with {authority}"
+        verified = _verify(server, certificate, key)
+    except OSError as error:
+        reason = getattr(error, "verify_message", "") or error.strerror
+        if isinstance(error, ssl.SSLError) and not isinstance(error, ssl.SSLCertVerificationError):
+            with suppress(OSError):  # A renewal may have removed a file just now.
+                reason = find_defect(certificate, key, authority, str(error.reason))
+        elif "certificate purpose" in str(reason):
+            reason = "its extended key usage lacks clientAuth, which nodes and clients need"
+        raise ValueError(f"cannot use {files} for TLS: {reason}") from error
+    client.hostname_checks_common_name = False
+    return Contexts(server, client, *verified)
+
+
+def reject_pipe(path: Path) -> None:
     """Raises ValueError for a pipe or a terminal, where a second read would block or find nothing."""
     with suppress(OSError):  # Loading the file reports the error.
         if path.is_fifo() or path.is_char_device():

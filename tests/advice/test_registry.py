@@ -7,11 +7,14 @@ from pathlib import Path
 from pyraft_lite.admin.raftadmin import SERVICE, command_name
 from tests.admin import test_backup, test_no_effect, test_raftadmin
 from tests.advice import test_commands
+from tests.e2e import test_secret
 from tests.stories import test_moves
 
 SOURCES = Path(__file__).parents[2] / "src"
 
 TESTS = {
+    ("addresses.py", "FILE secret"): test_secret.test_a_caller_without_the_secret_reaches_no_rpc,
+    ("tls_secret.py", "FILE secret"): test_secret.test_a_caller_without_the_secret_reaches_no_rpc,
     ("backup.py", "<host:port> snapshot"): test_commands.test_a_snapshot_replaces_the_backup_that_a_node_cannot_send,
     ("check.py", "is in use"): test_backup.test_check_says_what_there_is_and_changes_nothing,
     ("follower.py", "add_voter {shlex"): test_commands.test_the_log_adds_an_empty_node,

@@ -439,7 +439,7 @@ async def test_a_node_that_requires_tls_is_named_as_the_reason(flags, tmp_path):
             if "the server closed" in errors:
                 break
     assert code == 1
-    assert errors.endswith("the server closed the connection at once: it may require TLS, or reject the certificate\n")
+    assert "the server closed the connection at once: it may require TLS, or reject the certificate; if" in errors
 
 
 async def test_control_characters_of_a_server_do_not_reach_the_terminal():

@@ -3,9 +3,12 @@
 import contextlib
 import re
 import sys
+from collections.abc import Callable
 from datetime import datetime
+from functools import wraps
 from importlib import import_module
 from pathlib import Path
+from typing import Any
 
 import click
 import grpc
@@ -18,6 +21,7 @@ from grpc_lite.status import CallError
 from grpc_lite.tls import Tls
 from pyraft_lite.admin.entrance import NoNodeError, Target, reach_leader
 from pyraft_lite.admin.no_effect import CHANGES, explain
+from pyraft_lite.admin.secret import write_secret
 from pyraft_lite.admin.status_json import output_option, to_json
 from pyraft_lite.admin.textformat import multi_line, printable
 from pyraft_lite.clients.leader_channel import RAFT_LEADER
@@ -175,6 +179,26 @@ async def invoke(
     return response
 
 
+def _secret_command(command: Callable[..., None]) -> Callable[..., None]:
+    """Handles ``FILE secret`` before the TLS settings are loaded, since they may already name the new file."""
+
+    @wraps(command)
+    def main(*, arguments: tuple[str, ...], **flags: Any) -> None:
+        try:
+            match arguments:
+                case (file, "secret") if file != "-":
+                    write_secret(Path(file))
+                case (_, "secret", *_) | ("secret", *_) if "check" not in arguments:
+                    raise RaftError("Usage: raftadmin <file> secret")
+                case _:
+                    command(arguments=arguments, **flags)
+        except RaftError as error:
+            log(str(error))
+            sys.exit(1)
+
+    return main
+
+
 @click.command(
     cls=Program,
     context_settings={"allow_interspersed_args": False, "help_option_names": ["-h", "-help", "--help"]},
@@ -197,11 +221,14 @@ async def invoke(
     f"{OUTCOME_TIMEOUTS} times as long.",
 )
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED, metavar="TARGET COMMAND [ARGS]...")
+@_secret_command
 @tls_flags
 def main(leader: bool, health_check_service: str, timeout: float, tls: Tls | None, arguments: tuple[str, ...]) -> None:
     """Inspects or administers the node at TARGET, which is host:port or a list: host:port,host:port,…
 
     "PATH check" describes a backup or the data of a stopped node, and checks that it is intact.
+
+    "FILE secret" writes a new secret for --tls_secret_file.
 
     COMMAND is "status", which describes the whole cluster, "verify", which compares the states of its members,
     "backup FILE", which saves its state, or a method of the RaftAdmin service in any spelling: add_voter, AddVoter,
@@ -212,7 +239,7 @@ def main(leader: bool, health_check_service: str, timeout: float, tls: Tls | Non
     "dump [FIELD]" prints its state, and "log" prints its latest commands.
     """
     try:
-        commands = sorted(["check", *MODULES, *map(command_name, SERVICE.methods)])
+        commands = sorted(["check", "secret", *MODULES, *map(command_name, SERVICE.methods)])
         if len(arguments) < 2 or (arguments[0] in commands and arguments[1] != "check"):
             raise RaftError(f"Usage: raftadmin <host:port> <command> <args...>\nCommands: {', '.join(commands)}")
         nodes, command, *rest = arguments

@@ -79,6 +79,7 @@ class NodeKeywords(TypedDict, total=False):
     max_command_time: Duration | None
     history: Duration | None
     grpc_engine: str | None
+    tls_secret_file: str | PathLike[str] | None
     tls_cert: str | PathLike[str] | None
     tls_key: str | PathLike[str] | None
     tls_ca: str | PathLike[str] | None

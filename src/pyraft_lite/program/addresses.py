@@ -54,7 +54,12 @@ async def warn_of_exposure(address: str, *, is_encrypted: bool) -> None:
         return  # The server reports it when it listens.
     if not all(ip_address(ip).is_loopback for ip in ips):
         if not is_encrypted:
-            logger.warning("listening on %s without TLS: anyone who can reach it can change all data", address)
+            logger.warning(
+                "listening on %s without TLS: anyone who can reach it can change all data and run code in this "
+                "process, including other users of this machine; create a secret with `raftadmin FILE secret`, "
+                "set RAFT_TLS_SECRET_FILE, and use the TLS mode require",
+                address,
+            )
     elif host not in ("localhost", *ips):
         logger.warning(
             "listening on %s, which is %s here: other machines cannot connect; correct /etc/hosts, or use --listen",

@@ -215,6 +215,7 @@ def misspelled_variables(context: click.Context) -> dict[str, str]:
     Other unknown variables are fine: Kubernetes sets ``RAFT_PORT`` for a service named ``raft``.
     """
     known = [str(each.envvar) for each in context.command.params if each.envvar]
+    known.append("RAFT_TLS_SECRET")  # It has no flag, since other users can read a command line.
     unknown = sorted(name for name in os.environ if name.startswith(f"{context.auto_envvar_prefix}_"))
     return {name: near for name in unknown if name not in known for near in get_close_matches(name, known, 1, 0.85)}
 

@@ -12,6 +12,7 @@ import click
 
 from grpc_lite.tls import Tls as Tls  # Applications import it through this module.
 from grpc_lite.tls import explain_mismatch
+from grpc_lite.tls_secret import NAME, VARIABLE, Secret
 from pyraft_lite.program.flags import UserPath, add_flags, bare_value, warn_of_stray_text
 
 logger = logging.getLogger("node")
@@ -21,6 +22,8 @@ MODES = ("off", "allow", "prefer", "require")
 
 _FILES = ("RAFT_TLS_CERT", "RAFT_TLS_KEY", "RAFT_TLS_CA")
 """Environment variables with the same meaning as the flags."""
+
+_SECRET_FILE = "RAFT_TLS_SECRET_FILE"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -89,30 +92,49 @@ PLAINTEXT = Security()
 
 
 def read_tls(
-    certificate: Path | None, key: Path | None, authority: Path | None, *, server_name: str = ""
+    certificate: Path | None, key: Path | None, authority: Path | None, *, server_name: str = "", secret_file: str = ""
 ) -> Tls | None:
-    """Returns the TLS that the files describe; None if none is given.
+    """Returns the TLS that the files or RAFT_TLS_SECRET describe; None if none is given.
 
     Raises:
-        ValueError: Only some are given, or one cannot be used.
+        ValueError: The settings are incomplete or contradict each other, or one cannot be used.
     """
+    if secret_file or _variable(VARIABLE):
+        if certificate or key or authority or server_name:
+            raise ValueError(
+                "a TLS secret excludes --tls_cert, --tls_key, --tls_ca and --tls_server_name, and their RAFT_TLS_* "
+                "variables: use either the secret or certificates"
+            )
+        is_file_from_environment = secret_file and bare_value(secret_file) == _variable(_SECRET_FILE)
+        if is_file_from_environment and _variable(VARIABLE):
+            raise ValueError(f"both {_SECRET_FILE} and {VARIABLE} are set: unset one")
+        return Secret(bare_value(secret_file) if secret_file else None)
     if certificate and key and authority:
         return Tls(certificate, key, authority, server_name)
     if certificate or key or authority:
         raise ValueError("TLS needs three files: --tls_cert, --tls_key and --tls_ca")
+    if VARIABLE in os.environ:  # A failed "$(cat FILE)" must not turn TLS off.
+        raise ValueError(f"{VARIABLE} is empty: set it to the secret, or unset it for plaintext")
     return None
 
 
-def tls_from_environment() -> Tls | None:
-    """Returns the TLS that the variables RAFT_TLS_CERT, RAFT_TLS_KEY and RAFT_TLS_CA describe; see :func:`read_tls`."""
-    paths = (bare_value(os.environ.get(name, "")) for name in _FILES)
-    return read_tls(*[Path(os.path.expanduser(path)) if path else None for path in paths])
+def _variable(name: str) -> str:
+    return bare_value(os.environ.get(name, ""))
+
+
+def tls_from_environment(secret_file: str | os.PathLike[str] | None = None) -> Tls | None:
+    """Returns the TLS that ``secret_file`` and the RAFT_TLS_* variables describe; see :func:`read_tls`."""
+    paths = [Path(os.path.expanduser(path)) if path else None for path in map(_variable, _FILES)]
+    return read_tls(*paths, secret_file=os.fsdecode(secret_file or _variable(_SECRET_FILE)))
 
 
 def flags_for(tls: Tls | None) -> list[str]:
     """Returns the flags that give a different command of this shell the same TLS, for advice."""
     if tls is None:
         return []
+    if isinstance(tls, Secret):
+        is_from_environment = tls.file in (None, Path(_variable(_SECRET_FILE)).absolute())
+        return [] if is_from_environment else [f"--tls_secret_file={tls.file}"]
     typed = {name: file for name, file in zip(_FILES, tls.files, strict=True) if name not in os.environ}
     files = [f"--{name.removeprefix('RAFT_').lower()}={file}" for name, file in typed.items()]
     return [*files, f"--tls_server_name={tls.server_name}"] if tls.server_name else files
@@ -121,22 +143,36 @@ def flags_for(tls: Tls | None) -> list[str]:
 def tls_flags(command: Callable[..., Any]) -> Callable[..., Any]:
     """Adds the TLS flags of a client to a click command.
 
-    The flags are ``--tls_cert``, ``--tls_key``, ``--tls_ca`` and ``--tls_server_name``. The decorated function receives
-    them in its parameter ``tls``, as a :class:`Tls`, or as None if no files are given.
+    The flags are ``--tls_secret_file``, ``--tls_cert``, ``--tls_key``, ``--tls_ca`` and ``--tls_server_name``. The
+    decorated function receives them in its parameter ``tls``, as a :class:`Tls`, or as None for plaintext.
     """
 
     @wraps(command)
     def main(
-        *, tls_cert: Path | None, tls_key: Path | None, tls_ca: Path | None, tls_server_name: str, **others: Any
+        *,
+        tls_cert: Path | None,
+        tls_key: Path | None,
+        tls_ca: Path | None,
+        tls_server_name: str,
+        tls_secret_file: str = "",
+        **others: Any,
     ) -> Any:
         try:
-            tls = read_tls(tls_cert, tls_key, tls_ca, server_name=tls_server_name)
+            tls = read_tls(tls_cert, tls_key, tls_ca, server_name=tls_server_name, secret_file=tls_secret_file)
         except ValueError as error:
             raise click.UsageError(str(error)) from error
         return command(tls=tls, **others)
 
     return add_flags(
         main,
+        click.option(  # Not a UserPath, whose errors would quote a secret that was given in place of its path.
+            "--tls_secret_file",
+            default="",
+            show_default=False,
+            metavar="PATH",
+            envvar=_SECRET_FILE,
+            help="The cluster's secret; enables TLS.",
+        ),
         click.option("--tls_cert", type=UserPath(), envvar=_FILES[0], help="PEM file: the certificate; enables TLS."),
         click.option("--tls_key", type=UserPath(), envvar=_FILES[1], help="PEM file: the key of --tls_cert."),
         click.option("--tls_ca", type=UserPath(), envvar=_FILES[2], help="PEM file: the certificate authority (CA)."),
@@ -160,6 +196,11 @@ def security_flags(command: Callable[..., Any]) -> Callable[..., Any]:
         if tls is None and tls_mode is None and (tls_peer_names or tls_admin_names):
             text = f"names need certificates: set {', '.join(_FILES)}, or --tls_mode=off for plaintext"
             raise click.UsageError(text)
+        if isinstance(tls, Secret):
+            if tls_peer_names or tls_admin_names:
+                text = "a TLS secret excludes --tls_peer_names and --tls_admin_names: separate roles need a CA"
+                raise click.UsageError(text)
+            tls_peer_names = frozenset({NAME})
         try:
             security = Security(tls=tls, mode=mode, peer_names=tls_peer_names, admin_names=tls_admin_names)
         except ValueError as error:
@@ -169,7 +210,7 @@ def security_flags(command: Callable[..., Any]) -> Callable[..., Any]:
     return add_flags(
         tls_flags(main),
         click.option(
-            "--tls_mode", type=click.Choice(MODES), help="How TLS is used.  [require, if certificates are given]"
+            "--tls_mode", type=click.Choice(MODES), help="How TLS is used.  [require, with a secret or certificates]"
         ),
         click.option("--tls_peer_names", type=_Names(), default="", help="The TLS names of all nodes."),
         click.option("--tls_admin_names", type=_Names(), default="", help="The TLS names of administrators."),

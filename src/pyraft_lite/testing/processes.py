@@ -19,9 +19,11 @@ import grpc
 from google.protobuf.message import Message
 
 from grpc_lite import system
+from grpc_lite.tls_secret import Secret
 from pyraft_lite.core import State
 from pyraft_lite.core.configuration import Configuration, Server
 from pyraft_lite.pb import raft_admin_pb2
+from pyraft_lite.program.security import tls_from_environment
 from pyraft_lite.runtime import bootstrap_cluster
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore
 
@@ -195,10 +197,16 @@ class ProcessCluster(ABC):
         """Opens a gRPC channel to the node ``name``. The caller must close it.
 
         Each call opens a new channel, because an old one is slow to reconnect to a restarted node. Like the
-        command-line programs, it uses TLS if ``RAFT_TLS_CERT``, ``RAFT_TLS_KEY`` and ``RAFT_TLS_CA`` are set.
+        command-line programs, it uses TLS if the ``RAFT_TLS_*`` variables give a secret or certificates.
         """
         address = self.nodes[name].address
         options = (("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1))
+        has_secret = "RAFT_TLS_SECRET" in os.environ or "RAFT_TLS_SECRET_FILE" in os.environ
+        if has_secret and isinstance(secret := tls_from_environment(), Secret):
+            pem = secret.read()
+            credentials = grpc.ssl_channel_credentials(pem.trusted, pem.key, pem.certificate)
+            override = ("grpc.ssl_target_name_override", secret.server_name)
+            return grpc.secure_channel(address, credentials, (*options, override))
         if "RAFT_TLS_CERT" not in os.environ:
             return grpc.insecure_channel(address, options)
         files = (Path(os.environ[f"RAFT_TLS_{each}"]).read_bytes() for each in ("CA", "KEY", "CERT"))
