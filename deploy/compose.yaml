@@ -14,6 +14,7 @@ x-node: &node
 
 x-peers: &peers
   RAFT_PEERS: node1:50051,node2:50051,node3:50051
+  RAFT_TLS_SECRET: ${RAFT_TLS_SECRET:?set it to the content of the file that raftadmin FILE secret writes}
 
 services:
   node1:

@@ -46,6 +46,18 @@ def test_the_manifest_spreads_the_nodes_and_leaves_restarts_to_evictions():
     assert rules == [{"topologyKey": "kubernetes.io/hostname", "labelSelector": pods}]
 
 
+def test_the_pods_read_the_secret_that_the_page_creates():
+    yaml = pytest.importorskip("yaml")
+    page = (ROOT / PAGE).read_text()
+    ((name, file),) = re.findall(r"create secret generic (\S+) --from-file=(\S+)", page)
+    _, stateful_set, _ = yaml.safe_load_all(page.partition("```yaml")[2].partition("```")[0])
+    pod = stateful_set["spec"]["template"]["spec"]
+    (container,) = pod["containers"]
+    (volume,) = (each["name"] for each in pod["volumes"] if each["secret"]["secretName"] == name)
+    (directory,) = (each["mountPath"] for each in container["volumeMounts"] if each["name"] == volume)
+    assert {"name": "RAFT_TLS_SECRET_FILE", "value": f"{directory}/{file}"} in container["env"]
+
+
 def test_the_script_checks_the_status_before_each_eviction_and_waits_for_the_new_pod(tmp_path: Path):
     run([KUBECTL, *blocks(PAGE, "bash")], tmp_path, WAIT_TIMEOUT)
     expected = []

@@ -104,6 +104,10 @@ def test_the_backup_job_runs_as_the_user_of_the_service_and_saves_a_backup(tmp_p
     (directory,) = printed(GUIDE, rf"^ +install -d -o {user} -m 700 (\S+)")
     address = f"localhost:{free_ports(1)[0]}"
     settings = {"RAFT_ADDRESS": address, "RAFT_PEERS": address}
+    (create,) = printed(GUIDE, r"^/opt/pyraft-lite/bin/raftadmin /etc/pyraft-lite/(.+)")
+    subprocess.run([Path(sys.executable).with_name("raftadmin"), *create.split()], cwd=tmp_path, check=True)
+    ((variable, file),) = printed(GUIDE, r"^(RAFT_TLS_\w+)=/etc/pyraft-lite/(.+)")
+    settings[variable] = str(tmp_path / file)
     (tmp_path / "node1.env").write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
     job = job.replace(r"\%", "%").replace("/opt/pyraft-lite/bin", str(Path(sys.executable).parent))
     job = job.replace("/etc/pyraft-lite", str(tmp_path)).replace(directory, str(tmp_path))
