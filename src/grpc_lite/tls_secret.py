@@ -26,7 +26,7 @@ VARIABLE = "RAFT_TLS_SECRET"
 
 _BLOCK = re.compile(r"-----BEGIN ([A-Z ]+)-----([A-Za-z0-9+/=\s]+)-----END \1-----", re.ASCII)
 _ESCAPED_LINE_END = re.compile(r"\\+[rn]")
-_LOOKS_LIKE_CONTENT = re.compile(r"-----|[A-Za-z0-9+/,]{64}")
+_LOOKS_LIKE_CONTENT = re.compile(r"-----|^(?![/.]).*[A-Za-z0-9+/,]{64}")
 
 
 class Pem(NamedTuple):
@@ -61,6 +61,10 @@ class Secret(Tls):
     def read(self) -> Pem:
         """Reads the secret, and repairs the line ends that were lost or escaped when it was pasted."""
         text = _ESCAPED_LINE_END.sub("\n", self._read_text())
+        if "-----n" in text:
+            raise self._error("its \\n escapes have lost their backslashes; put the value in single quotes")
+        if text.lstrip(" \r\n\"'").startswith("LS0tLS1CRUdJT"):  # "-----BEGIN" in Base64.
+            raise self._error("it is Base64-encoded; decode it with `base64 -d`")
         if not text.strip():
             raise self._error("it is empty")
         blocks = _BLOCK.findall(text)

@@ -20,8 +20,10 @@ from grpc_lite.tls import Tls
 from grpc_lite.tls_secret import NAME, Secret
 from pyraft_lite import ListenError
 from pyraft_lite.admin.secret import write_secret
+from pyraft_lite.objects.server.command_line import read_arguments
 from pyraft_lite.pb import raft_admin_pb2, raft_backup_pb2, raft_status_pb2, raft_transport_pb2
 from pyraft_lite.program.security import flags_for
+from pyraft_lite.store import Store
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from raftexample.pb import example_pb2
 from tests.docs.walk_through import ROOT, blocks
@@ -207,3 +209,22 @@ def test_a_secret_excludes_roles_and_the_grpcio_server(secret, address, tmp_path
         pass
     with pytest.raises(ListenError, match="not support TLS"), Counter.node(address, grpc_engine="grpcio", **node):
         pass
+
+
+def test_an_embedded_node_with_a_secret_reads_its_mode_from_the_environment(tmp_path, monkeypatch):
+    write_secret(tmp_path / "secret")
+    monkeypatch.setenv("RAFT_TLS_MODE", "allow")
+    assert read_arguments(Store, "localhost:1", data=tmp_path).security.mode == "off"
+    monkeypatch.setenv("RAFT_TLS_SECRET_FILE", str(tmp_path / "secret"))
+    assert read_arguments(Store, "localhost:1", data=tmp_path).security.mode == "allow"
+
+
+def test_an_empty_path_or_a_misplaced_secret_is_rejected(tmp_path, monkeypatch):
+    write_secret(tmp_path / "secret")
+    text = (tmp_path / "secret").read_text()
+    with pytest.raises(ValueError, match="PEM") as raised:
+        Tls(text, text, text)
+    assert text.splitlines()[1] not in str(raised.value)
+    monkeypatch.setenv("RAFT_TLS_SECRET_FILE", "")
+    with pytest.raises(ValueError, match="RAFT_TLS_SECRET_FILE is empty"):
+        read_arguments(Store, "localhost:1", data=tmp_path)

@@ -22,7 +22,7 @@ def run_program(name: str, *arguments: str | bytes) -> "subprocess.CompletedProc
     """Runs one of the programs to its end."""
     with TemporaryDirectory() as directory:
         output, errors = Path(directory, "output"), Path(directory, "errors")
-        process = _context.Process(target=_main, args=(name, arguments, output, errors))
+        process = _context.Process(target=_main, args=(name, arguments, dict(os.environ), output, errors))
         process.start()
         process.join(TIMEOUT)
         if process.exitcode is None:
@@ -37,7 +37,9 @@ def run_here(name: str, *arguments: str) -> tuple[int, str, str]:
     return result.exit_code, result.stdout, result.stderr
 
 
-def _main(name: str, arguments: tuple[str | bytes, ...], output: Path, errors: Path) -> None:
+def _main(name: str, arguments: tuple[str | bytes, ...], variables: dict[str, str], output: Path, errors: Path) -> None:
+    os.environ.clear()  # The fork server has the variables of the test that started it.
+    os.environ.update(variables)
     for descriptor, path in ((1, output), (2, errors)):
         os.dup2(os.open(path, os.O_WRONLY | os.O_CREAT), descriptor)
     sys.argv = [name, *map(os.fsdecode, arguments)]

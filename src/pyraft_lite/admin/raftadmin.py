@@ -186,7 +186,7 @@ def _secret_command(command: Callable[..., None]) -> Callable[..., None]:
     def main(*, arguments: tuple[str, ...], **flags: Any) -> None:
         try:
             match arguments:
-                case (file, "secret") if file != "-":
+                case (file, "secret") if not re.fullmatch(r"-|.*:\d+", file):  # Other commands take an address.
                     write_secret(Path(file))
                 case (_, "secret", *_) | ("secret", *_) if "check" not in arguments:
                     raise RaftError("Usage: raftadmin <file> secret")

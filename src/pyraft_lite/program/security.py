@@ -49,7 +49,9 @@ class Security:
 
     def __post_init__(self) -> None:
         if (self.tls is None) != (self.mode == "off"):
-            raise ValueError(f"TLS mode {self.mode} {'needs' if self.tls is None else 'excludes'} certificates")
+            raise ValueError(
+                f"TLS mode {self.mode} {'needs' if self.tls is None else 'excludes'} certificates or a secret"
+            )
         if self.is_required and not self.peer_names:
             raise ValueError("TLS mode require needs the names in the certificates of the nodes: --tls_peer_names")
 
@@ -113,8 +115,9 @@ def read_tls(
         return Tls(certificate, key, authority, server_name)
     if certificate or key or authority:
         raise ValueError("TLS needs three files: --tls_cert, --tls_key and --tls_ca")
-    if VARIABLE in os.environ:  # A failed "$(cat FILE)" must not turn TLS off.
-        raise ValueError(f"{VARIABLE} is empty: set it to the secret, or unset it for plaintext")
+    for name in (VARIABLE, _SECRET_FILE):
+        if name in os.environ and not _variable(name):  # A failed substitution must not turn TLS off.
+            raise ValueError(f"{name} is empty: give it a value, or unset it for plaintext")
     return None
 
 

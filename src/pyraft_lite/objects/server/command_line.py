@@ -1,5 +1,6 @@
 """The command line of a node of a replicated class."""
 
+import os
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
 from datetime import timedelta
@@ -11,7 +12,7 @@ from pyraft_lite.node.command_line import node_flags, options_flags
 from pyraft_lite.node.options import STATE_CHECKS, NodeOptions
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.server.main_thread import MainThread
-from pyraft_lite.program.flags import Address, Duration, NodeId, Program, UserPath, add_flags
+from pyraft_lite.program.flags import Address, Duration, NodeId, Program, UserPath, add_flags, bare_value
 
 
 def run_program(kind: type[Base], run: Callable[..., Awaitable[None]], version: str) -> None:
@@ -33,6 +34,9 @@ def read_arguments(kind: type[Base], address: str, /, version: str | None = None
     command = _command(kind, options_flags(lambda options: options, apply_on_loop=False))
     flags = {each.opts[0][2:]: each for each in command.params if isinstance(each, click.Option) and each.expose_value}
     arguments = [str(address)]
+    has_secret = keywords.get("tls_secret_file") or {"RAFT_TLS_SECRET", "RAFT_TLS_SECRET_FILE"} & os.environ.keys()
+    if has_secret and not keywords.get("tls_mode"):  # With certificates, released programs ignore this variable.
+        keywords["tls_mode"] = bare_value(os.environ.get("RAFT_TLS_MODE", ""))
     if keywords.get("history") is False:  # For other keywords, it means the default.
         keywords["history"] = 0
     for name, value in keywords.items():
