@@ -86,15 +86,15 @@ class ClusterResponse(_message.Message):
         members: _abc.Iterable[Global___Member] | None = ...,
         source: _builtins.str = ...,
         milestones: _abc.Iterable[Global___Milestone] | None = ...,
-        only_application_trouble: _builtins.bool | None = ...,
+        only_application_trouble: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_only_application_trouble", b"_only_application_trouble", "only_application_trouble", b"only_application_trouble"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "only_application_trouble", b"only_application_trouble"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_only_application_trouble", b"_only_application_trouble", "health", b"health", "members", b"members", "milestones", b"milestones", "only_application_trouble", b"only_application_trouble", "source", b"source", "verdict", b"verdict"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "health", b"health", "members", b"members", "milestones", b"milestones", "only_application_trouble", b"only_application_trouble", "source", b"source", "verdict", b"verdict"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType__only_application_trouble: _TypeAlias = _typing.Literal["only_application_trouble"]  # noqa: Y015
-    _WhichOneofArgType__only_application_trouble: _TypeAlias = _typing.Literal["_only_application_trouble", b"_only_application_trouble"]  # noqa: Y015
-    def WhichOneof(self, oneof_group: _WhichOneofArgType__only_application_trouble) -> _WhichOneofReturnType__only_application_trouble | None: ...
+    _WhichOneofReturnType_cause: _TypeAlias = _typing.Literal["only_application_trouble"]  # noqa: Y015
+    _WhichOneofArgType_cause: _TypeAlias = _typing.Literal["cause", b"cause"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType_cause) -> _WhichOneofReturnType_cause | None: ...
 
 Global___ClusterResponse: _TypeAlias = ClusterResponse  # noqa: Y015
 
