@@ -81,7 +81,7 @@ class Callers(CounterCluster):
 
     def can_embed(self) -> bool:
         """Returns whether the workers of this system can share an embedded node."""
-        return isinstance(self.cluster, TableCluster) and any(self.cluster.sources.glob("*/objects/workers*"))
+        return isinstance(self.cluster, TableCluster) and any(self.cluster.sources.glob("*/objects/**/workers*"))
 
     def embed_leader(self) -> None:
         """Moves the leader into workers that share it. All CPU time of its host counts as the leader's."""

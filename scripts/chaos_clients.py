@@ -19,8 +19,8 @@ import msgspec
 from grpc_lite.client.channel import Channel
 from grpc_lite.status import CallError
 from pyraft_lite import LeaderChannel, OutcomeUnknownError
+from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.messages import Command, decode_response
-from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.sim import Violation
 from pyraft_lite.storage.backups import open_backup
 from raftexample.pb.example_pb2 import AddWordRequest, GetWordsRequest

@@ -42,6 +42,7 @@ from .objects.errors import CommandError as CommandError
 from .objects.errors import IdempotencyKeyError as IdempotencyKeyError
 from .objects.errors import OutcomeUnknownError as OutcomeUnknownError
 from .objects.errors import UpgradeNeededError as UpgradeNeededError
+from .objects.execution.watchdog import CallInterrupted as CallInterrupted
 from .objects.keywords import NodeKeywords as NodeKeywords
 from .objects.replay.report import ChangedCall as ChangedCall
 from .objects.replay.report import RecordedCall as RecordedCall
@@ -52,7 +53,6 @@ from .objects.replicated import call_timeout as call_timeout
 from .objects.replicated import command as command
 from .objects.replicated import idempotency_key as idempotency_key
 from .objects.replicated import query as query
-from .objects.server.watchdog import CallInterrupted as CallInterrupted
 from .objects.start import serve as serve
 from .program.addresses import ListenError as ListenError
 from .program.process import run_process as run_process

@@ -31,8 +31,8 @@ from pyraft_lite import Node, Replicated, command, query
 from pyraft_lite.admin import backup, raftadmin
 from pyraft_lite.core.errors import RaftError, StorageError
 from pyraft_lite.locks import Locks
-from pyraft_lite.objects.server.command_line import read_arguments
-from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.hosting.command_line import read_arguments
+from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.pb.raft_backup_pb2 import BackupPart
 from pyraft_lite.runtime.fsm_runner import BATCH_ENTRIES
 from pyraft_lite.storage import FileSnapshotStore

@@ -19,7 +19,8 @@ from pyraft_lite.admin import inspection, raftadmin
 from pyraft_lite.admin.backup import from_best_member
 from pyraft_lite.admin.entrance import FORWARD_TO, Target
 from pyraft_lite.node.services.interceptor import FORWARDED
-from pyraft_lite.objects.server import inspect_service, serving
+from pyraft_lite.objects.hosting import serving
+from pyraft_lite.objects.services import inspect_service
 from pyraft_lite.pb.raft_inspect_pb2 import DumpRequest, LogRequest
 from pyraft_lite.pb.raft_inspect_pb2_grpc import RaftInspectStub
 from pyraft_lite.testing import LocalCluster

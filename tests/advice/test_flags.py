@@ -10,7 +10,7 @@ import pytest
 from examples.counter import Counter
 from pyraft_lite.admin.entrance import Target
 from pyraft_lite.admin.status_table import ask_all
-from pyraft_lite.objects.server.command_line import read_arguments
+from pyraft_lite.objects.hosting.command_line import read_arguments
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
 from pyraft_lite.testing.simulation import play
 from tests.stories.test_backups import NODE, add, back_up, wipe

@@ -11,12 +11,12 @@ import pytest
 
 from pyraft_lite import UpgradeNeededError, call_timeout
 from pyraft_lite.locks import Locks
-from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.testing import LocalCluster
 from tests.compat.till import Payment, Price, Till
 from tests.docs.walk_through import ROOT
-from tests.objects.server.checks import diverging_shop
-from tests.objects.server.checks.test_checks import verified_states
+from tests.objects.replica.checks import diverging_shop
+from tests.objects.replica.checks.test_checks import verified_states
 from tests.support.archives import unpack
 
 PATIENT = tuple(f"--{name}_timeout=2s" for name in ("heartbeat", "election", "leader_lease"))

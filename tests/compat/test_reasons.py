@@ -22,9 +22,9 @@ from pyraft_lite.clients.compat import reason_of
 from pyraft_lite.clients.reasons import NO_EFFECT
 from pyraft_lite.core import errors
 from pyraft_lite.objects.client.sending import Sender
+from pyraft_lite.objects.hosting import serving
 from pyraft_lite.objects.messages import Command
-from pyraft_lite.objects.server import serving
-from pyraft_lite.objects.server.versions import Versions
+from pyraft_lite.objects.replica.versions import Versions
 from pyraft_lite.pb.raft_calls_pb2 import CallRequest
 from pyraft_lite.pb.raft_calls_pb2_grpc import CallsStub
 from pyraft_lite.runtime import Raft

@@ -6,7 +6,7 @@ import subprocess
 import sys
 
 from pyraft_lite.objects.codec.state.digests import compare
-from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.machine.machine import ObjectMachine
 from tests.compat.test_mixed_cluster import sources_of
 from tests.docs.walk_through import ROOT
 from tests.objects.codec.state.test_codec import machine_with

@@ -20,7 +20,7 @@ from grpc_lite.tls import Tls
 from grpc_lite.tls_secret import NAME, Secret
 from pyraft_lite import ListenError
 from pyraft_lite.admin.secret import write_secret
-from pyraft_lite.objects.server.command_line import read_arguments
+from pyraft_lite.objects.hosting.command_line import read_arguments
 from pyraft_lite.pb import raft_admin_pb2, raft_backup_pb2, raft_status_pb2, raft_transport_pb2
 from pyraft_lite.program.security import flags_for
 from pyraft_lite.store import Store

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
 from pyraft_lite import Replicated, command, query
-from pyraft_lite.objects.server import freshness
+from pyraft_lite.objects.replica import freshness
 
 
 @dataclass

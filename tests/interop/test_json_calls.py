@@ -13,7 +13,7 @@ import pytest
 
 from pyraft_lite.testing import LocalCluster
 from tests.docs.walk_through import ROOT, blocks, save_files
-from tests.objects.server.json_theatre import Theatre
+from tests.objects.services.json_theatre import Theatre
 
 BUILD = ROOT / "build" / "interop"
 

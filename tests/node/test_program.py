@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 from examples.counter import Counter
-from pyraft_lite.objects.server.command_line import read_arguments
+from pyraft_lite.objects.hosting.command_line import read_arguments
 from tests.compat.surface import PROGRAMS
 from tests.objects.harness import run_forked
 

@@ -16,7 +16,7 @@ from grpc_lite.addresses import ListenError
 from grpc_lite.server.engines import ENGINES
 from pyraft_lite import RaftError
 from pyraft_lite.core.settings import Default
-from pyraft_lite.objects.server.command_line import read_arguments
+from pyraft_lite.objects.hosting.command_line import read_arguments
 from pyraft_lite.storage import JournaledStore
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from tests.compat.surface import PROGRAMS

@@ -8,7 +8,7 @@ from threading import Event
 import pytest
 
 from pyraft_lite.objects.client.calls import ObjectClient
-from pyraft_lite.objects.workers.roster import Roster
+from pyraft_lite.objects.hosting.workers.roster import Roster
 from pyraft_lite.store import Store
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 

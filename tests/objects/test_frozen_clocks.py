@@ -11,7 +11,7 @@ from tests.objects.harness import run_forked
 
 IMPORTS = """
 from pyraft_lite.locks import Locks
-import pyraft_lite.objects.embedded, pyraft_lite.objects.memory
+import pyraft_lite.objects.hosting.embedded, pyraft_lite.objects.memory
 """
 
 PRELUDE = """

@@ -22,11 +22,11 @@ from pyraft_lite.locks import Locks
 from pyraft_lite.objects.codec.exceptions import unpack_exception
 from pyraft_lite.objects.codec.state.codec import StateCodec
 from pyraft_lite.objects.codec.state.digests import Round, compare
+from pyraft_lite.objects.hosting import serving
+from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.messages import ClusterVersion, ExactResponse, Member, Raised
 from pyraft_lite.objects.methods import methods_of
-from pyraft_lite.objects.server import serving
-from pyraft_lite.objects.server.json_methods import JsonMethod
-from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.services.json_methods import JsonMethod
 from pyraft_lite.testing.processes import free_ports
 from pyraft_lite.testing.simulation import play
 from tests.objects.combined import flags, jobs
@@ -34,7 +34,7 @@ from tests.objects.combined.app import App
 from tests.objects.combined.flags import Flags
 from tests.objects.combined.jobs import Jobs
 from tests.objects.harness import simulate_briefly
-from tests.objects.server.test_machine import snapshot_of
+from tests.objects.machine.test_machine import snapshot_of
 from tests.objects.test_rolling_upgrade import upgrade
 from tests.support.certificates import Authority
 from tests.support.sim.harness import operate

@@ -8,7 +8,7 @@ import pytest
 from examples.jobs import JobQueue
 from pyraft_lite import OutcomeUnknownError
 from pyraft_lite.objects.client.session import ClientSession
-from pyraft_lite.objects.server import serving
+from pyraft_lite.objects.hosting import serving
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
 from tests.support.sim.harness import kill_unheard

@@ -10,8 +10,8 @@ import pytest
 from examples.counter import Counter
 from pyraft_lite import serve
 from pyraft_lite.locks import Locks
+from pyraft_lite.objects.hosting.command_line import read_arguments
 from pyraft_lite.objects.keywords import NodeKeywords
-from pyraft_lite.objects.server.command_line import read_arguments
 from pyraft_lite.testing.processes import free_ports
 
 DURATIONS = ("heartbeat_timeout", "election_timeout", "leader_lease_timeout", "commit_timeout", "snapshot_interval")

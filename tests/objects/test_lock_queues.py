@@ -20,10 +20,10 @@ from pyraft_lite import query
 from pyraft_lite.clients.targets import parse_target
 from pyraft_lite.locks import Holder, Locks
 from pyraft_lite.objects.base import Log
+from pyraft_lite.objects.execution.runner import Runner
+from pyraft_lite.objects.hosting import serving
 from pyraft_lite.objects.methods import Method, methods_of
-from pyraft_lite.objects.server import serving
-from pyraft_lite.objects.server.running import Runner
-from pyraft_lite.objects.server.service import ObjectService
+from pyraft_lite.objects.services.service import ObjectService
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World

@@ -17,7 +17,7 @@ from grpc_lite import system
 from pyraft_lite import Replicated
 from pyraft_lite.locks import Holder, LockLostError, Locks
 from pyraft_lite.objects.client.threads import LoopThread
-from pyraft_lite.objects.server import serving
+from pyraft_lite.objects.hosting import serving
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World

@@ -11,13 +11,13 @@ import pytest
 
 from pyraft_lite import Replicated, UpgradeNeededError, call_timeout, command, query
 from pyraft_lite.core import State
+from pyraft_lite.objects.hosting import serving
 from pyraft_lite.objects.messages import ClusterVersion
-from pyraft_lite.objects.server import serving
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
 from tests.objects.client.test_proxy import Audited
 from tests.objects.codec.calls.test_encoder import Payment, Price, Tip, echo_class
-from tests.objects.server.test_idempotency import keyed
+from tests.objects.machine.test_idempotency import keyed
 from tests.support.sim.harness import elected, operate, remove
 from tests.support.sizes import size
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from pyraft_lite.clients.leader_channel import LeaderChannel
-from pyraft_lite.objects.server import serving
+from pyraft_lite.objects.hosting import serving
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
 from tests.sim.mutants import MUTANTS

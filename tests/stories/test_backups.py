@@ -17,8 +17,8 @@ from pyraft_lite import CallError
 from pyraft_lite.admin.backup import save
 from pyraft_lite.admin.entrance import Target
 from pyraft_lite.core.errors import NotLeaderError, RaftError
-from pyraft_lite.objects.server import serving
-from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.hosting import serving
+from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.pb.raft_backup_pb2 import BackupRequest
 from pyraft_lite.pb.raft_backup_pb2_grpc import RaftBackupStub
 from pyraft_lite.runtime import Raft

@@ -9,7 +9,7 @@ from pyraft_lite import CallError, OutcomeUnknownError, call_timeout
 from pyraft_lite.admin.backup import save_stale
 from pyraft_lite.admin.entrance import Target
 from pyraft_lite.core import State
-from pyraft_lite.objects.server import serving
+from pyraft_lite.objects.hosting import serving
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
 from pyraft_lite.runtime.state_thread import STUCK
 from pyraft_lite.testing.simulation import play

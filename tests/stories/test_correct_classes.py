@@ -12,8 +12,8 @@ from grpc_lite import system
 from grpc_lite.client.channel import Channel
 from grpc_lite.status import CallError
 from pyraft_lite import CommandError, call_timeout
-from pyraft_lite.objects.server.checks import comparison
-from pyraft_lite.objects.server.checks.peers import Fetch, Question
+from pyraft_lite.objects.replica.checks import comparison
+from pyraft_lite.objects.replica.checks.peers import Fetch, Question
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
 from pyraft_lite.testing.simulation import play
 from tests.support.sim.depot_harness import (
@@ -265,7 +265,7 @@ def test_a_leader_that_knows_of_its_default_does_not_wait_for_lagging_voters():
         canary = world.followers[0]
         await operator.install("new", canary)
         await stop(world, canary)
-        with patch("pyraft_lite.objects.server.checks.repair.Repair._repair"):
+        with patch("pyraft_lite.objects.replica.checks.repair.Repair._repair"):
             operator.start("old", canary)
             await world.wait_for(lambda: canary.differences)
             first, second = (each for each in world.machines if each is not canary)
@@ -443,7 +443,7 @@ async def test_a_proposer_does_not_overrule_a_later_leader_that_has_answered_a_r
 @story()
 async def test_the_interruptions_that_a_leader_has_logged_outlast_it(world, depot):
     leader, hosts = world.leader, [each.host for each in world.machines]
-    with patch("pyraft_lite.objects.server.checks.repair.Repair._repair"):
+    with patch("pyraft_lite.objects.replica.checks.repair.Repair._repair"):
         await asyncio.gather(depot.migrate(1, hosts), depot.migrate(2, hosts), return_exceptions=True)
         await asyncio.sleep(2)
         leader.kill()

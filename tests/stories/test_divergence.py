@@ -13,10 +13,10 @@ from grpc_lite.status import CallError
 from pyraft_lite import CommandError
 from pyraft_lite.core.entry import Entry, EntryType
 from pyraft_lite.objects.codec.calls.arguments import NO_ARGUMENTS
+from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.messages import Check, Digests, Watch
-from pyraft_lite.objects.server.checks import comparison
-from pyraft_lite.objects.server.checks.comparison import Comparison
-from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.replica.checks import comparison
+from pyraft_lite.objects.replica.checks.comparison import Comparison
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
 from pyraft_lite.runtime.guard import Outcome
 from pyraft_lite.storage import JournaledStore

@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 
 from pyraft_lite import Replicated, command
-from pyraft_lite.objects.server import serving
+from pyraft_lite.objects.hosting import serving
 from pyraft_lite.testing.simulation import play
 from tests.support.sim.harness import add_word, elected, get_words, members, operate, play_tracker, tracker
 

@@ -8,7 +8,7 @@ import pytest
 
 from examples.counter import Counter
 from grpc_lite.addresses import connect
-from pyraft_lite.objects.server import serving
+from pyraft_lite.objects.hosting import serving
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import RECOVERY_TIMEOUT, World
 from pyraft_lite.testing.world.machines import Machine

@@ -6,7 +6,7 @@ from unittest.mock import patch
 import pytest
 
 from pyraft_lite import CommandError
-from pyraft_lite.objects.server.checks.rewrites import Rewrites
+from pyraft_lite.objects.replica.checks.rewrites import Rewrites
 from tests.support.sim.depot import Corrected, Depot, Extended
 from tests.support.sim.depot_harness import elect, snapshot_error, states, status, stop, story
 from tests.support.sim.divergence import converge

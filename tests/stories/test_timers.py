@@ -12,8 +12,8 @@ from grpc_lite import system
 from grpc_lite.client.channel import Channel
 from pyraft_lite import Replicated, command, query
 from pyraft_lite.locks import Locks
-from pyraft_lite.objects.server import serving
-from pyraft_lite.objects.server.versions import Versions
+from pyraft_lite.objects.hosting import serving
+from pyraft_lite.objects.replica.versions import Versions
 from pyraft_lite.pb.raft_status_pb2 import ClusterRequest, ClusterResponse
 from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.testing.simulation import play

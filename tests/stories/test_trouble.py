@@ -15,10 +15,11 @@ from pyraft_lite import IdempotencyKeyError, Replicated, command, idempotency_ke
 from pyraft_lite.admin.entrance import Target
 from pyraft_lite.admin.status_table import show
 from pyraft_lite.node.metrics import NodeMetrics
-from pyraft_lite.objects.server import idempotency, serving
+from pyraft_lite.objects.hosting import serving
+from pyraft_lite.objects.machine import idempotency
 from pyraft_lite.testing.simulation import play
 from tests.advice.test_flags import status, wait_until_healthy
-from tests.objects.test_leader_work import play_work
+from tests.objects.hosting.test_leader_work import play_work
 from tests.stories.test_blocked_links import black_hole
 from tests.support.engines import chosen_engine
 from tests.support.sim.harness import add_word, changed, operate, play_tracker

@@ -10,7 +10,7 @@ import pytest
 
 from examples.counter import Counter
 from pyraft_lite.locks import Locks
-from pyraft_lite.objects.server import serving
+from pyraft_lite.objects.hosting import serving
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
 from tests.support.sim.harness import changed, remove

@@ -20,7 +20,7 @@ from functools import cache
 from pathlib import Path
 from typing import IO
 
-IMPORTS = "pyraft_lite.objects.server.command_line", "raftexample.application"
+IMPORTS = "pyraft_lite.objects.hosting.command_line", "raftexample.application"
 
 SERVERS = 3
 """So that the nodes of a cluster have different hash seeds."""

@@ -15,7 +15,7 @@ PATHS = (
     "tests/docs",
     "tests/grpc_lite/http2",
     "tests/objects/codec",
-    "tests/objects/server/test_machine.py",
+    "tests/objects/machine/test_machine.py",
     "tests/test_layout.py",
     "tests/transport",
 )

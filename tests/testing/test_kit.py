@@ -13,9 +13,9 @@ from examples.counter import Counter
 from examples.jobs import JobQueue
 from pyraft_lite import CommandError
 from pyraft_lite.objects.client.calls import ObjectClient
+from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.messages import ExactResponse
-from pyraft_lite.objects.server.checks.leadership import Leadership
-from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.replica.checks.leadership import Leadership
 from pyraft_lite.sim import Violation
 from pyraft_lite.sim.faults import Fault, Kind
 from pyraft_lite.testing import check_determinism, check_linearizability, checks, simulate, simulation

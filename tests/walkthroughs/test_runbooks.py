@@ -13,7 +13,7 @@ from msgspec import Raw
 
 from examples.counter import Counter
 from pyraft_lite.objects.errors import UpgradeNeededError
-from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.machine.machine import ObjectMachine
 from tests.docs.walk_through import ROOT
 from tests.support.certificates import Authority
 from tests.walkthroughs.machines import NAMES, Machines, can_run

@@ -3,8 +3,12 @@
 Each line imports only those below it:
 
 - ``replicated``, ``start``: the public class, its decorators, and ``serve``
-- ``connection``, ``embedded``, ``memory``: what ``connect``, ``node`` and ``in_memory`` open
-- ``client``, ``server``: the two sides of a call
+- ``connection``, ``hosting``, ``memory``: what ``connect``, ``node`` and ``in_memory`` open
+- ``services``, ``replay``: the RPCs of a node, and the offline replay of its history
+- ``client``, ``replica``: the two sides of a call
+- ``machine``: what a log entry does to the state
+- ``execution``: runs and inspects the application's methods
+- ``compat``: the formats of each cluster version, and of previous releases
 - ``inheritance``: several classes as the bases of one
 - ``methods``: commands and queries, which both sides know
 - ``codec``: how values are encoded

@@ -120,7 +120,7 @@ class Connection(Generic[S]):
         return cast(type[S], make_proxy(self._kind, calls))
 
     def _open_node(self) -> type[S]:
-        from pyraft_lite.objects.server.early_start import check_definitions  # A client imports no server.
+        from pyraft_lite.objects.execution.early_start import check_definitions  # A client imports no server.
         from pyraft_lite.program.exit_handlers import calling_at_exit
 
         check_definitions(self._kind)

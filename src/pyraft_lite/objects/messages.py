@@ -127,7 +127,7 @@ class Digests(msgspec.Struct, array_like=True, frozen=True, tag=6):
 
     Attributes:
         release: Identifies the source code of the leader's class.
-        filled: The leader's copies of fields; see ``server/filled.py``. Release 0.12.0 ignores them, and logs None.
+        filled: The leader's copies of fields; see ``machine/field_copies.py``. Release 0.12.0 logs None instead.
     """
 
     check: int

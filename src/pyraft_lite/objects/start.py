@@ -35,8 +35,8 @@ def serve(kind: type[S], *others: Never, on_leader: Work[S] | None = None, versi
         raise TypeError(f"serve takes one class; combine yours by inheritance:\n\n{combined}\n\nserve(App)")
     check_keywords(on_leader, version)
     exit_on_signals()
-    from pyraft_lite.objects.embedded import run_with_work  # Imports gRPC, which takes time.
-    from pyraft_lite.objects.server.command_line import run_program
-    from pyraft_lite.objects.server.serving import run
+    from pyraft_lite.objects.hosting.command_line import run_program
+    from pyraft_lite.objects.hosting.embedded import run_with_work  # Imports gRPC, which takes time.
+    from pyraft_lite.objects.hosting.serving import run
 
     run_program(kind, partial(run_with_work, on_leader) if on_leader else run, version or "")

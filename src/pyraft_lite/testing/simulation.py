@@ -17,12 +17,12 @@ from unittest.mock import patch
 from pyraft_lite.core import Settings
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.codec.state.differences import find_difference
+from pyraft_lite.objects.execution.linter import Linter
+from pyraft_lite.objects.hosting import serving
 from pyraft_lite.objects.inheritance import service_names
+from pyraft_lite.objects.machine.interruptions import Interruptions
+from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.replicated import Replicated
-from pyraft_lite.objects.server import serving
-from pyraft_lite.objects.server.interruptions import Interruptions
-from pyraft_lite.objects.server.linter import Linter
-from pyraft_lite.objects.server.machine import ObjectMachine
 from pyraft_lite.sim import Profile, Violation
 from pyraft_lite.sim.explain import find_causes
 from pyraft_lite.sim.faults import Fault

@@ -6,9 +6,9 @@ import msgspec
 import pytest
 
 from pyraft_lite.objects.client.calls import MAX_IN_FLIGHT
-from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.testing import LocalCluster
-from tests.objects.test_sessions import Tally, connected
+from tests.objects.machine.test_sessions import Tally, connected
 from tests.support.sizes import size
 
 COUNT = size(1500, 3000)

@@ -7,7 +7,7 @@ from unittest import mock
 import pytest
 
 from pyraft_lite import Replicated, command, query
-from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.machine.machine import ObjectMachine
 
 
 @dataclass

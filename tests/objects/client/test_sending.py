@@ -13,8 +13,8 @@ from grpc_lite.status import CallError
 from pyraft_lite import Replicated, call_timeout, command, query
 from pyraft_lite.clients.leader_channel import NotSentError
 from pyraft_lite.objects.client.sending import Sender
-from pyraft_lite.objects.server import serving
-from pyraft_lite.objects.server.service import ObjectService
+from pyraft_lite.objects.hosting import serving
+from pyraft_lite.objects.services.service import ObjectService
 from pyraft_lite.testing.simulation import play
 
 

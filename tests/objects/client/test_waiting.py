@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 
 from pyraft_lite import Replicated, call_timeout, command, query
-from pyraft_lite.objects.server import serving
+from pyraft_lite.objects.hosting import serving
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import free_ports
 from pyraft_lite.testing.simulation import play

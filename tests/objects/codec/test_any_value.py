@@ -24,11 +24,11 @@ import pytest
 from typing_extensions import TypedDict  # pydantic rejects that of Python 3.11.
 
 from pyraft_lite.objects.codec.calls.forms import Shape
+from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.methods import methods_of
-from pyraft_lite.objects.server.machine import ObjectMachine
 from tests.objects.codec.calls.test_encoder import echo_class
 from tests.objects.codec.state.test_codec import restored
-from tests.objects.server.test_machine import Log
+from tests.objects.machine.test_machine import Log
 from tests.support.sizes import size
 
 

@@ -21,13 +21,13 @@ from pyraft_lite import Replicated, command
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.codec.state.digests import BUDGET, Round, compare
 from pyraft_lite.objects.codec.state.display import JsonWriter
+from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.messages import Command
 from pyraft_lite.objects.methods import methods_of
-from pyraft_lite.objects.server.machine import ObjectMachine
 from tests.objects.codec.calls.test_encoder import arrives, echo_class, rejection
 from tests.objects.codec.state.test_codec import Box, machine_with, restart, restored
 from tests.objects.codec.test_any_value import Generator, picture
-from tests.objects.server.test_machine import Log
+from tests.objects.machine.test_machine import Log
 from tests.support.sizes import size
 
 

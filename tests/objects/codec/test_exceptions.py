@@ -16,12 +16,12 @@ from fastapi import HTTPException
 
 from pyraft_lite import CommandError, Replicated, command
 from pyraft_lite.objects.codec.exceptions import unpack_exception
+from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.messages import decode_response
 from pyraft_lite.objects.responses import EXACT
-from pyraft_lite.objects.server.machine import ObjectMachine
 from tests.objects.codec import http_errors
 from tests.objects.codec.calls.test_encoder import Payment
-from tests.objects.server.test_machine import Log
+from tests.objects.machine.test_machine import Log
 
 
 class SoldOutError(LookupError):

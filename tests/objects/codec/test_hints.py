@@ -10,8 +10,8 @@ import pydantic
 import pytest
 
 from pyraft_lite import Replicated, command
-from pyraft_lite.objects.server.machine import ObjectMachine
-from tests.objects.server.test_machine import Log, snapshot_of
+from pyraft_lite.objects.machine.machine import ObjectMachine
+from tests.objects.machine.test_machine import Log, snapshot_of
 
 K = TypeVar("K")
 V = TypeVar("V")

@@ -15,11 +15,11 @@ from pydantic import AwareDatetime, BaseModel, Field, HttpUrl, JsonValue, Privat
 
 from pyraft_lite import UpgradeNeededError
 from pyraft_lite.core.errors import StorageError
-from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.machine.machine import ObjectMachine
 from tests.objects.codec.calls.test_encoder import echo_class, rejection
 from tests.objects.codec.state.test_codec import restored
 from tests.objects.codec.state.test_decoder import TASK, upgrade  # noqa: F401
-from tests.objects.server.test_machine import Log
+from tests.objects.machine.test_machine import Log
 
 T = TypeVar("T")
 

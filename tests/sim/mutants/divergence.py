@@ -9,11 +9,11 @@ import msgspec
 import pytest
 
 from pyraft_lite.node.node import Node
+from pyraft_lite.objects.machine.interruptions import Interruptions
+from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.messages import Overrule
-from pyraft_lite.objects.server.checks import comparison, guard, leadership, repair, rounds
-from pyraft_lite.objects.server.checks.rewrites import Rewrites
-from pyraft_lite.objects.server.interruptions import Interruptions
-from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.replica.checks import comparison, guard, leadership, repair, rounds
+from pyraft_lite.objects.replica.checks.rewrites import Rewrites
 from pyraft_lite.runtime import Raft
 from pyraft_lite.runtime.fsm_runner import FsmRunner
 from pyraft_lite.runtime.snapshots import Snapshots

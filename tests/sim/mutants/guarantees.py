@@ -15,14 +15,14 @@ from pyraft_lite.core.formation import Formation
 from pyraft_lite.history import recorder, store
 from pyraft_lite.objects.client import sending
 from pyraft_lite.objects.client.calls import ObjectClient
-from pyraft_lite.objects.leader_work import LeaderWork
+from pyraft_lite.objects.hosting.leader_work import LeaderWork
+from pyraft_lite.objects.machine.idempotency import IdempotencyKeys, StoredKeys
+from pyraft_lite.objects.machine.machine import ObjectMachine
+from pyraft_lite.objects.replica.clock import Clock
+from pyraft_lite.objects.replica.query_rounds import QueryRounds
+from pyraft_lite.objects.replica.versions import Versions
+from pyraft_lite.objects.replica.watching import WatchedQueries
 from pyraft_lite.objects.replicated import Log
-from pyraft_lite.objects.server.clock import Clock
-from pyraft_lite.objects.server.idempotency import IdempotencyKeys, StoredKeys
-from pyraft_lite.objects.server.machine import ObjectMachine
-from pyraft_lite.objects.server.query_rounds import QueryRounds
-from pyraft_lite.objects.server.versions import Versions
-from pyraft_lite.objects.server.watching import WatchedQueries
 from pyraft_lite.pb.raft_admin_pb2 import AppliedIndexRequest, VerifyLeaderRequest
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
 from pyraft_lite.runtime import Raft, bootstrap, fsm_runner, state_thread

@@ -16,10 +16,10 @@ from pyraft_lite.core.entry import Position
 from pyraft_lite.core.events import Receive
 from pyraft_lite.core.formation import Formation
 from pyraft_lite.core.own_membership import OwnMembership
-from pyraft_lite.objects.server.checks.leadership import Leadership
-from pyraft_lite.objects.server.machine import ObjectMachine
-from pyraft_lite.objects.server.sessions import Session, Sessions
-from pyraft_lite.objects.server.versions import Versions
+from pyraft_lite.objects.machine.machine import ObjectMachine
+from pyraft_lite.objects.machine.sessions import Session, Sessions
+from pyraft_lite.objects.replica.checks.leadership import Leadership
+from pyraft_lite.objects.replica.versions import Versions
 from pyraft_lite.runtime.writer import Writer
 from pyraft_lite.sim.faults import Kind
 from pyraft_lite.storage.commit_file import CommitFile

@@ -12,7 +12,7 @@ from random import Random
 from grpc_lite.client.channel import Channel
 from grpc_lite.status import CallError
 from pyraft_lite import Replicated, command, query
-from pyraft_lite.objects.server import serving
+from pyraft_lite.objects.hosting import serving
 from pyraft_lite.pb.raft_status_pb2 import NodeRequest
 from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.runtime.state_thread import STUCK

@@ -6,8 +6,8 @@ from functools import partial
 from unittest.mock import patch
 
 from grpc_lite.client.channel import Channel
-from pyraft_lite.objects.server import serving
-from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.hosting import serving
+from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.pb import raft_admin_pb2
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
 from pyraft_lite.pb.raft_status_pb2 import ClusterRequest

@@ -10,7 +10,7 @@ from unittest.mock import patch
 
 from pyraft_lite import CommandError, OutcomeUnknownError
 from pyraft_lite.core import State
-from pyraft_lite.objects.server import serving
+from pyraft_lite.objects.hosting import serving
 from pyraft_lite.runtime.guard import Outcome
 from pyraft_lite.sim import Violation
 from pyraft_lite.testing.simulation import FORMATION, draw_faults, draw_profile, play

@@ -18,8 +18,8 @@ from grpc_lite.status import CallError
 from pyraft_lite import OutcomeUnknownError
 from pyraft_lite.core.entry import NANOSECONDS
 from pyraft_lite.objects.client import session
+from pyraft_lite.objects.machine import sessions
 from pyraft_lite.objects.messages import Command
-from pyraft_lite.objects.server import sessions
 from pyraft_lite.sim import Violation
 from pyraft_lite.sim.faults import Fault
 from pyraft_lite.testing import check_linearizability

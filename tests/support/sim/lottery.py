@@ -17,8 +17,8 @@ from pyraft_lite import OutcomeUnknownError, Replicated, command, idempotency_ke
 from pyraft_lite.core import State
 from pyraft_lite.history import recorder
 from pyraft_lite.history.store import HistoryStore
+from pyraft_lite.objects.hosting import serving
 from pyraft_lite.objects.replay.run import Replay
-from pyraft_lite.objects.server import serving
 from pyraft_lite.sim import Violation
 from pyraft_lite.testing.simulation import FORMATION, draw_faults, draw_profile, play
 from pyraft_lite.testing.world.cluster import RECOVERY_TIMEOUT, World

@@ -13,7 +13,7 @@ from types import ModuleType
 from typing import NamedTuple
 
 from pyraft_lite.core.errors import RaftError, TransferError
-from pyraft_lite.objects.server import serving
+from pyraft_lite.objects.hosting import serving
 from pyraft_lite.runtime import Raft
 from pyraft_lite.sim import Violation
 from pyraft_lite.testing.simulation import play

@@ -27,10 +27,10 @@ from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.client.proxy import make_proxy
 from pyraft_lite.objects.client.sending import LARGE_CALL
 from pyraft_lite.objects.client.threads import LoopThread
-from pyraft_lite.objects.embedded import EmbeddedNode
-from pyraft_lite.objects.leader_work import GRACE_PERIOD, LeaderWork
-from pyraft_lite.objects.server.clock import MAX_LAG
-from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.hosting.embedded import EmbeddedNode
+from pyraft_lite.objects.hosting.leader_work import GRACE_PERIOD, LeaderWork
+from pyraft_lite.objects.machine.machine import ObjectMachine
+from pyraft_lite.objects.replica.clock import MAX_LAG
 from pyraft_lite.sim import Violation
 from pyraft_lite.storage.backups import open_backup
 from pyraft_lite.testing.world.cluster import RECOVERY_TIMEOUT

@@ -6,12 +6,12 @@ from grpc_lite import system
 from pyraft_lite.core.entry import Entry
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.codec.state.digests import BUDGET, Round, compare
+from pyraft_lite.objects.execution.host import Host
+from pyraft_lite.objects.machine.field_copies import find_owners
+from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.messages import Check, CheckEntry
 from pyraft_lite.objects.replay.report import ReplayReport
-from pyraft_lite.objects.server.checks.comparison import Comparison
-from pyraft_lite.objects.server.filled import find_owners
-from pyraft_lite.objects.server.host import Host
-from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.replica.checks.comparison import Comparison
 from pyraft_lite.runtime.guard import Difference
 from pyraft_lite.storage.backups import open_backup
 

@@ -13,11 +13,11 @@ from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.codec.exceptions import unpack_exception
 from pyraft_lite.objects.codec.state.display import JsonWriter
 from pyraft_lite.objects.errors import CommandError, UpgradeNeededError
+from pyraft_lite.objects.execution.host import Host
+from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.messages import SWITCHES, ClusterVersion, Command, ExactResponse, Response, decode_response
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.replay.report import MAX_CHANGES, ChangedCall, RecordedCall, ReplayReport
-from pyraft_lite.objects.server.host import Host
-from pyraft_lite.objects.server.machine import ObjectMachine
 
 _SKIPPED = msgspec.msgpack.encode(Response(error="CommandError", details=("a replay has skipped this call",)))
 _MAX_TEXT = 1000

@@ -14,9 +14,9 @@ from pyraft_lite.core import Settings
 from pyraft_lite.core.entry import Entry
 from pyraft_lite.node.node import Node
 from pyraft_lite.node.options import NodeOptions
-from pyraft_lite.objects.server.checks.guard import StateGuard
-from pyraft_lite.objects.server.machine import ObjectMachine
-from pyraft_lite.objects.server.watchdog import Watchdog
+from pyraft_lite.objects.execution.watchdog import Watchdog
+from pyraft_lite.objects.machine.machine import ObjectMachine
+from pyraft_lite.objects.replica.checks.guard import StateGuard
 from pyraft_lite.runtime import FSM, Config, Raft
 from pyraft_lite.runtime.guard import Difference
 from pyraft_lite.sim.machine import frozen
@@ -82,7 +82,7 @@ def simulated(seed: int) -> Iterator[NetworkedLoop]:
         },
         "pyraft_lite.runtime.writer": {"Worker": Writing},
         "pyraft_lite.node.node": {"JournaledStore": _Store, "Raft": _Raft},
-        "pyraft_lite.objects.server.serving": {"StateThread": SimulatedStateThread},
+        "pyraft_lite.objects.hosting.serving": {"StateThread": SimulatedStateThread},
         Node: {"__init__": _new_node},
         Watchdog: {"watching": lambda *_: nullcontext()},
         "pyraft_lite.storage.journaled_store": {

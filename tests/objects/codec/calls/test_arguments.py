@@ -13,8 +13,8 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from pyraft_lite import Replicated, command
-from pyraft_lite.objects.server.machine import ObjectMachine
-from tests.objects.server.test_machine import Log
+from pyraft_lite.objects.machine.machine import ObjectMachine
+from tests.objects.machine.test_machine import Log
 
 
 class Kind(Enum):

@@ -25,7 +25,7 @@ from freezegun import freeze_time
 from msgspec.msgpack import Ext
 
 from pyraft_lite import CommandError, Replicated, UpgradeNeededError, command
-from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.machine.machine import ObjectMachine
 
 T = TypeVar("T")
 

@@ -18,7 +18,7 @@ from pyraft_lite import Replicated
 from pyraft_lite.objects.codec.calls.json_scalars import EXAMPLES, write
 from pyraft_lite.objects.codec.calls.json_values import JsonType, canonical, parse
 from pyraft_lite.objects.methods import Method
-from pyraft_lite.objects.server.json_methods import JsonMethod
+from pyraft_lite.objects.services.json_methods import JsonMethod
 from tests.objects.codec.calls.test_json_values import (
     VALUES,
     Colour,

@@ -27,7 +27,7 @@ from pyraft_lite import Replicated
 from pyraft_lite.admin.calls import to_member
 from pyraft_lite.objects.messages import decode_response
 from pyraft_lite.objects.methods import Method
-from pyraft_lite.objects.server.json_methods import JsonMethod
+from pyraft_lite.objects.services.json_methods import JsonMethod
 
 
 class Colour(Enum):

@@ -35,7 +35,7 @@ from pyraft_lite.pb.raft_calls_pb2 import CallRequest
 from pyraft_lite.pb.raft_calls_pb2_grpc import CallsStub
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from tests.objects.codec.calls.test_json_values import echo_of
-from tests.objects.server.test_json_service import admin
+from tests.objects.services.test_json_service import admin
 from tests.support.sizes import size
 
 MODULE = "canary_module"

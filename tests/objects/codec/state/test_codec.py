@@ -26,7 +26,7 @@ from hypothesis import strategies as st
 
 from pyraft_lite import Replicated, command, query
 from pyraft_lite.core.errors import RaftError
-from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.machine.machine import ObjectMachine
 from tests.support.isolation import in_quiet_process
 from tests.support.sizes import size
 

@@ -12,7 +12,7 @@ import pytest
 
 from pyraft_lite import Replicated
 from pyraft_lite.core.errors import StorageError
-from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.machine.machine import ObjectMachine
 from tests.objects.codec.state.test_codec import machine_with, restored
 
 

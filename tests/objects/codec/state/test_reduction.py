@@ -17,8 +17,8 @@ from pyraft_lite import Replicated
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.codec.state.digests import compare
 from pyraft_lite.objects.codec.state.display import JsonWriter
+from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.methods import Method
-from pyraft_lite.objects.server.machine import ObjectMachine
 from tests.objects.codec.state.corpus import BEYOND_PICKLE, LIKE_PICKLE, ZONES, Value
 from tests.objects.codec.state.test_codec import Dog, Place, machine_with, restored
 from tests.objects.codec.state.test_digests import DIFFERENT, EQUAL, SKIPPED, Box, outcome, slices
@@ -119,7 +119,7 @@ def test_other_objects_of_libraries_are_equal_only_if_all_of_them_was_compared()
 def test_a_new_process_imports_the_classes_and_reports_no_divergence():
     program = """
 import pickle, sys
-from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.machine.machine import ObjectMachine
 from tests.objects.codec.state.test_digests import Box, slices
 assert "pendulum" not in sys.modules
 values = ObjectMachine(Box).load(sys.stdin.buffer.read())[0].state.value

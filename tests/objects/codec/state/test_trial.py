@@ -13,11 +13,11 @@ from starlette.datastructures import URL
 
 from pyraft_lite import Replicated, command, query
 from pyraft_lite.objects.codec.state.codec import ALWAYS_TRIED_BYTES
-from pyraft_lite.objects.server.linter import FIRST_CALLS, TRIAL_UNITS
-from pyraft_lite.objects.server.machine import ObjectMachine
+from pyraft_lite.objects.execution.linter import FIRST_CALLS, TRIAL_UNITS
+from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.testing import check_determinism, simulate
 from tests.objects.codec.state.test_rollback import save
-from tests.objects.server.test_machine import Log
+from tests.objects.machine.test_machine import Log
 
 EFFECTS = []
 

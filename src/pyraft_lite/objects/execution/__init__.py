@@ -1,0 +1,1 @@
+"""Runs one method of the application, and inspects its code for mistakes."""

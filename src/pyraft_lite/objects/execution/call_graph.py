@@ -1,0 +1,75 @@
+"""Finds the application's functions that a method calls by name. It misses calls through fields and containers."""
+
+import asyncio
+import inspect
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from types import CodeType, FunctionType, MethodType, ModuleType
+from typing import NamedTuple
+
+from pyraft_lite.objects.execution.impurity import is_application_file
+
+_ASYNC = inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR
+
+
+class Reached(NamedTuple):
+    """A function, the globals and attributes that it names, and the objects that those names may refer to."""
+
+    function: FunctionType
+    names: set[str]
+    objects: list[object]
+
+
+def reachable(kind: type, method: Callable[..., object]) -> Iterator[Reached]:
+    """Yields a method of ``kind``, and the functions of the application that it may call."""
+    home = getattr(method, "__module__", "") or ""
+    waiting: list[tuple[object, object]] = [(kind, method)]  # Each after the object on which it was found.
+    seen: set[tuple[int, FunctionType]] = set()
+    while waiting:
+        owner, value = waiting.pop()
+        for function in _functions_in(value):
+            is_new = (id(owner), function) not in seen
+            if is_new and is_application_file(function.__code__.co_filename, function.__globals__, home):
+                seen.add((id(owner), function))
+                names = {name for code in code_of(function.__code__) for name in code.co_names}
+                waiting += (references := [*_references(function, owner, names)])
+                yield Reached(function, names, [each for _, each in references])
+
+
+def _functions_in(value: object) -> Iterator[FunctionType]:
+    """Yields a function and those that it wraps. Runs no code of the value, which may be a lazy proxy."""
+    for _ in range(sys.getrecursionlimit()):
+        if type(value) in (MethodType, staticmethod, classmethod, property):
+            value = getattr(value, "fget" if type(value) is property else "__func__")
+        if type(value) is FunctionType:
+            yield value
+        if (value := inspect.getattr_static(value, "__wrapped__", None)) is None:
+            return
+
+
+def code_of(code: CodeType) -> Iterator[CodeType]:
+    """Yields code with its inner functions, except coroutines, which a method can only schedule or run on a loop."""
+    if not code.co_flags & _ASYNC:
+        yield code
+        for inner in code.co_consts:
+            if isinstance(inner, CodeType):
+                yield from code_of(inner)
+
+
+def _references(function: FunctionType, owner: object, names: set[str]) -> Iterator[tuple[object, object]]:
+    """Yields the variables that a function uses, and their attributes of these names, each after its owner."""
+    scope = {"asyncio": asyncio} | function.__globals__  # The function itself may import it.
+    variables = [owner, *(scope[name] for name in sorted(names) if name in scope)]
+    for cell in function.__closure__ or ():
+        with suppress(ValueError):  # It is empty.
+            variables.append(cell.cell_contents)
+    if "super" in names and issubclass(type(owner), type):
+        variables += inspect.getmro(owner)  # type: ignore[arg-type]
+    for variable in variables:
+        yield owner, variable
+        for name in sorted(names):
+            if (attribute := inspect.getattr_static(variable, name, None)) is not None:
+                yield variable, attribute
+                if type(variable) is ModuleType and not any(attribute is each for each in variables):
+                    variables.append(attribute)  # For ``module.instance.method()``.

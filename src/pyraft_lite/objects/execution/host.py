@@ -1,0 +1,38 @@
+"""The interface between the state machine of a replicated class and the node that runs it."""
+
+from math import inf
+
+from pyraft_lite.core.entry import Entry
+from pyraft_lite.objects.execution.linter import Linter
+from pyraft_lite.objects.messages import CheckEntry
+from pyraft_lite.runtime.state_thread import StateThread
+
+
+class Host:
+    """The collaborators and hooks of an ``ObjectMachine``. This base class suits a machine without a node.
+
+    The machine calls no hook from its constructor, so a host can create its own machine.
+
+    Attributes:
+        state_thread: Runs the jobs that use the state, once a node has started it.
+        linter: Reports mistakes in the methods of the class.
+        replays_to: The end of the log when the node started. Until that is known, all entries count as replayed.
+    """
+
+    def __init__(self, state_thread: StateThread | None = None, linter: Linter | None = None) -> None:
+        self.state_thread = state_thread or StateThread()
+        self.linter = linter or Linter()
+        self.replays_to: float = inf
+
+    def is_proposer(self, term: int) -> bool:
+        """Returns whether this node proposed the commands of a term, and so answers their callers."""
+        return False
+
+    def on_check(self, entry: Entry, check: CheckEntry) -> None:
+        """Receives an entry that compares the replicas. Such entries do not change the state."""
+
+    def on_interrupt(self, index: int, command: str) -> None:
+        """Receives the index and the name of a command that was interrupted."""
+
+    def on_restore(self) -> None:
+        """Runs when a snapshot has replaced the state, while the machine still holds its lock."""

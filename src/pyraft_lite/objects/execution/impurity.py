@@ -1,0 +1,117 @@
+"""Finds the places where a command reads a clock, makes random numbers, or does I/O."""
+
+import gc
+import random
+import re
+import sys
+from contextlib import suppress
+from functools import lru_cache
+from itertools import takewhile
+from traceback import walk_stack
+from types import FrameType
+from typing import Any
+
+from pyraft_lite.objects.codec.adapters.model import MODEL_MODULE, factories_used
+from pyraft_lite.objects.execution.watchdog import Watchdog
+
+MAX_EVENTS = 20_000
+"""Profiling slows a command down several times, so it stops after this many calls and returns."""
+
+_ADVICE = {
+    r"time\.(time|monotonic|perf_counter|process_time|clock_gettime)(_ns)?": "use self.log.time",
+    r"datetime\.(now|utcnow|today)|date\.today": "use self.log.now",
+    r"_?uuid\.(uuid[14678]|generate_time_safe)": "use self.log.uuid()",
+    r"secrets\.\w+": "generate the secret in the client, and pass it",
+    r"posix\.(urandom|getrandom)|random\.(random|getrandbits|seed)": "use self.log.random()",
+    r"_?io\.open|(TextIOWrapper|Buffered\w+)\.(read|write)\w*|time\.sleep|_sqlite3\.connect|_posixsubprocess\.\w+"
+    r"|posix\.(open|read|write|l?stat|listdir|scandir|mkdir|remove|unlink|rename|replace|system|posix_spawn)"
+    r"|_socket\.get(addr|host)\w+|socket\.(connect|send|recv)\w*": "do I/O in the client, and pass the result",
+}
+
+_HARMLESS = re.compile(
+    r"(logging|loguru|structlog|prometheus_client|opentelemetry|statsd|datadog|sentry_sdk"
+    r"|(_py_)?warnings|traceback|importlib|zoneinfo|pytz|dateutil\.tz|weakref|[bp]db)(\..+)?"
+)
+"""Packages whose clocks and files do not reach the state."""
+
+
+class ImpurityProfiler:
+    """Profiles one call of a command of ``module``. Each of its ``findings`` has a file, a line and a text."""
+
+    def __init__(self, module: str) -> None:
+        self.findings: list[tuple[str, int, str]] = []
+        self._module = module
+        self._events = 0
+
+    def start(self) -> None:
+        monitoring = getattr(sys, "monitoring", None)  # cProfile uses it from Python 3.12.
+        if sys.getprofile() is None and not (monitoring and monitoring.get_tool(monitoring.PROFILER_ID)):
+            sys.setprofile(self)
+
+    def stop(self) -> None:
+        if sys.getprofile() is self:
+            sys.setprofile(None)
+
+    def __call__(self, frame: FrameType, event: str, argument: Any) -> None:
+        self._events += 1
+        if self._events > MAX_EVENTS:
+            self.stop()
+        elif event == "c_call" or (event == "return" and frame.f_globals.get("__name__") == MODEL_MODULE):
+            with suppress(Exception):  # It would be raised inside the command.
+                for function in [argument] if event == "c_call" else factories_used(frame, argument):
+                    if _advice_for(name := _name_of(function, frame)):
+                        self._record(name, frame)
+
+    def _record(self, name: str, frame: FrameType) -> None:
+        if name.startswith("time.") and _package_of(frame) in ("asyncio", "grpc_lite"):  # The clock of an event loop.
+            return
+        stack = [*takewhile(lambda each: each.f_code is not Watchdog.run.__code__, (x for x, _ in walk_stack(frame)))]
+        callbacks = [getattr(each, "__code__", None) for each in gc.callbacks]
+        if any(
+            _HARMLESS.fullmatch(str(x.f_globals.get("__name__")))
+            or x.f_code.co_name == "__del__"
+            or x.f_code in callbacks
+            for x in stack
+        ):
+            return
+        advice = _advice_for(name)
+        for each in stack:
+            if is_application(each, self._module):
+                self.findings.append((each.f_code.co_filename, each.f_lineno, f"calls {name}(): {advice}"))
+                return
+            if _package_of(each) in sys.stdlib_module_names and each.f_code.co_name != "__init__":
+                name = f"{each.f_globals['__name__']}.{each.f_code.co_name}"  # Such as uuid4, instead of urandom.
+                advice = _advice_for(name) or advice
+
+
+def is_application(frame: FrameType, module: str) -> bool:
+    """Returns whether a frame runs code of the application that has ``module``, not of a library or generated code."""
+    file = frame.f_code.co_filename
+    is_generated = file.startswith("<") and frame.f_code.co_name == "__init__"
+    return not is_generated and is_application_file(file, frame.f_globals, module)
+
+
+def is_application_file(file: str, variables: dict[str, Any], module: str) -> bool:
+    """Returns whether a file with these global variables belongs to the application that has ``module``."""
+    package = str(variables.get("__name__")).partition(".")[0]
+    is_library = package in sys.stdlib_module_names or package == "pyraft_lite" or "-packages/" in file
+    return package == module.partition(".")[0] or not is_library
+
+
+def _package_of(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__")).partition(".")[0]
+
+
+@lru_cache(1024)
+def _advice_for(name: str) -> str:
+    return next((advice for pattern, advice in _ADVICE.items() if re.fullmatch(pattern, name)), "")
+
+
+def _name_of(function: Any, caller: FrameType) -> str:
+    """Returns the name of a built-in function; "" for Python functions and for the standard streams."""
+    owner, name = getattr(function, "__self__", sys.stdout), getattr(function, "__qualname__", "")
+    if owner is sys.stdout or owner is sys.stderr:
+        return ""
+    if owner is random._inst or (name == "Random.seed" and caller.f_locals.get("a", 0) is None):
+        return f"random.{function.__name__}"
+    return f"{function.__module__}.{name}" if function.__module__ else name

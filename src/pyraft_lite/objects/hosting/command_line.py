@@ -1,0 +1,113 @@
+"""The command line of a node of a replicated class."""
+
+import os
+from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import replace
+from datetime import timedelta
+from typing import Any
+
+import click
+
+from pyraft_lite.node.command_line import node_flags, options_flags
+from pyraft_lite.node.options import STATE_CHECKS, NodeOptions
+from pyraft_lite.objects.base import Base
+from pyraft_lite.objects.hosting.main_thread import MainThread
+from pyraft_lite.program.flags import Address, Duration, NodeId, Program, UserPath, add_flags, bare_value
+
+
+def run_program(kind: type[Base], run: Callable[..., Awaitable[None]], version: str) -> None:
+    """See :func:`~pyraft_lite.objects.start.serve`."""
+    main_thread = MainThread()
+
+    async def main(options: NodeOptions) -> None:
+        await run(kind, replace(options, version=version), state_loop=main_thread.loop)
+
+    _command(kind, node_flags(main, apply_on_loop=False, runner=main_thread.run))()
+
+
+def read_arguments(kind: type[Base], address: str, /, version: str | None = None, **keywords: object) -> NodeOptions:
+    """Returns the options of a node for the arguments of :meth:`Replicated.node`, which are checked as its flags are.
+
+    Raises:
+        ValueError: A keyword is unknown or invalid.
+    """
+    command = _command(kind, options_flags(lambda options: options, apply_on_loop=False))
+    flags = {each.opts[0][2:]: each for each in command.params if isinstance(each, click.Option) and each.expose_value}
+    arguments = [str(address)]
+    has_secret = keywords.get("tls_secret_file") or {"RAFT_TLS_SECRET", "RAFT_TLS_SECRET_FILE"} & os.environ.keys()
+    if has_secret and not keywords.get("tls_mode"):  # With certificates, released programs ignore this variable.
+        keywords["tls_mode"] = bare_value(os.environ.get("RAFT_TLS_MODE", ""))
+    if keywords.get("history") is False:  # For other keywords, it means the default.
+        keywords["history"] = 0
+    for name, value in keywords.items():
+        if value is False or value in (None, "", ()):
+            continue
+        if name not in flags:
+            known = sorted([*flags, "on_leader", "timeout", "version"])
+            raise ValueError(f"unknown keyword {name!r}: want one of {', '.join(known)}")
+        arguments.append(f"--{name}={_as_text(value, flags[name])}")
+    try:
+        options: NodeOptions = command.main(arguments, kind.__name__, standalone_mode=False, auto_envvar_prefix=None)
+    except click.ClickException as error:
+        raise ValueError(error.format_message()) from None
+    return replace(
+        options,
+        owns_process=False,
+        version=version or "",
+        directory=options.directory.absolute(),  # The program may change its own.
+        restore=options.restore and options.restore.absolute(),
+        peers=options.peers and tuple(dict.fromkeys((*options.peers, options.raft.local_address))),
+    )
+
+
+def _as_text(value: object, flag: click.Option) -> str:
+    """Returns a value as it would be typed after the flag."""
+    if isinstance(flag.type, Duration) and isinstance(value, int | float | timedelta) and value is not True:
+        return f"{value.total_seconds() if isinstance(value, timedelta) else value:f}s"
+    return ",".join(map(str, value)) if isinstance(value, Iterable) and not isinstance(value, str) else str(value)
+
+
+def _check_positive(context: click.Context, flag: click.Parameter, seconds: float) -> float:
+    if seconds <= 0:
+        raise click.BadParameter(f"{seconds:g}s is not positive: want a duration such as 60s")
+    return seconds
+
+
+def _check_not_negative(context: click.Context, flag: click.Parameter, seconds: float) -> float:
+    if seconds < 0:
+        raise click.BadParameter(f"{seconds:g}s is negative: want a duration such as 24h, or 0s")
+    return seconds
+
+
+def _command(kind: type[Base], main: Callable[..., Any]) -> click.Command:
+    parameters = (
+        click.argument("address", type=Address(), envvar="RAFT_ADDRESS"),
+        click.option("--data", "directory", type=UserPath(), required=True, help="The directory for the node's data."),
+        click.option("--bootstrap", is_flag=True, help="Bootstrap a new cluster with this node."),
+        click.option(
+            "--id", "node_id", type=NodeId(), help="The node's id in the cluster; never change it.  [ADDRESS]"
+        ),
+        click.option(
+            "--state_checks",
+            type=click.Choice(STATE_CHECKS),
+            default=STATE_CHECKS[0],
+            help="What to do about a node whose state differs.",
+        ),
+        click.option(
+            "--max_command_time",
+            type=Duration(),
+            default="60s",
+            callback=_check_positive,
+            help="CPU time after which a call is interrupted.",
+        ),
+        click.option(
+            "--history",
+            type=Duration(),
+            default="24h",
+            callback=_check_not_negative,
+            help="How long the node keeps calls for a replay; 0s deletes its history.",
+        ),
+    )
+    text = f"Runs a node of {kind.__name__} that peers and clients reach at ADDRESS."
+    decorate = click.command(kind.__name__, cls=Program, help=text, context_settings={"show_default": True})
+    return decorate(add_flags(main, *parameters))

@@ -1,0 +1,208 @@
+"""Runs a node of a replicated class."""
+
+import asyncio
+import errno
+import logging
+from collections.abc import AsyncIterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, closing
+from functools import partial
+
+import msgspec
+
+from grpc_lite.addresses import ListenError
+from grpc_lite.status import CallError
+from pyraft_lite.clients.leader_channel import LeaderChannel
+from pyraft_lite.core.entry import Entry
+from pyraft_lite.core.errors import OtherNodeError, RaftError, StorageError
+from pyraft_lite.history.recorder import recording
+from pyraft_lite.node.node import Node
+from pyraft_lite.node.options import NodeOptions
+from pyraft_lite.objects.base import Base
+from pyraft_lite.objects.compat.entries import to_announcement
+from pyraft_lite.objects.execution.host import Host
+from pyraft_lite.objects.execution.linter import Linter
+from pyraft_lite.objects.inheritance import service_names
+from pyraft_lite.objects.machine.machine import ObjectMachine
+from pyraft_lite.objects.messages import CheckEntry, ClusterVersion, Member
+from pyraft_lite.objects.replica.checks.comparison import Comparison
+from pyraft_lite.objects.replica.checks.guard import StateGuard
+from pyraft_lite.objects.replica.idle_snapshots import snapshot_when_idle
+from pyraft_lite.objects.replica.stuck import relieve_when_stuck
+from pyraft_lite.objects.replica.timers import run_timers
+from pyraft_lite.objects.replica.watching import MAX_WATCHES
+from pyraft_lite.objects.routes import Routes, unary
+from pyraft_lite.objects.services.inspect_service import add_inspect_service
+from pyraft_lite.objects.services.json_service import add_json_service
+from pyraft_lite.objects.services.rejections import reason_for
+from pyraft_lite.objects.services.service import ObjectService, add_to_server
+from pyraft_lite.runtime import Raft, State
+from pyraft_lite.runtime.api import Application
+from pyraft_lite.runtime.state_loop import StateLoop
+from pyraft_lite.runtime.state_thread import StateThread
+
+logger = logging.getLogger("node")
+
+HOW_TO_SHARE = "to share a node, all processes must call node() with the same class, address and data; or use connect()"
+
+_TIMEOUT = 5.0
+"""Seconds until an attempt to reach the leader fails, and the log says why."""
+
+_PAUSE = 0.5
+"""Seconds between two attempts to join a cluster."""
+
+
+async def run(
+    kind: type[Base], options: NodeOptions, linter: Linter | None = None, state_loop: StateLoop | None = None
+) -> None:
+    """Runs a node of the object until it stops."""
+    async with serving(kind, options, linter, state_loop) as (node, _):
+        await node.run()
+
+
+@asynccontextmanager
+async def serving(
+    kind: type[Base], options: NodeOptions, linter: Linter | None = None, state_loop: StateLoop | None = None
+) -> AsyncIterator[tuple[Node, ObjectService]]:
+    """Starts a node of the object, whose :meth:`Node.run` then serves it. For ``state_loop``, see StateThread."""
+    async with _with_way_out(options), AsyncExitStack() as started:
+        thread = started.enter_context(closing(StateThread(state_loop)))
+        thread.start()
+        host = await thread.run(NodeHost, kind, options, thread, linter)
+        yield await started.enter_async_context(host.running())
+
+
+class NodeHost(Host):
+    """Connects the state machine of a class to its state checks, its services and its node.
+
+    Create it on the state thread: it runs the constructor of the class, which may bind objects to its thread.
+    """
+
+    _node: Node  # Exists before the machine applies its first entry.
+
+    def __init__(self, kind: type[Base], options: NodeOptions, thread: StateThread, linter: Linter | None) -> None:
+        super().__init__(thread, linter)
+        self._kind = kind
+        self._options = options
+        self._machine = ObjectMachine(kind, ClusterVersion.FIRST, self)
+        self._comparison = Comparison(self._machine, options.state_checks, self._last_index)
+
+    def is_proposer(self, term: int) -> bool:
+        return self._node.raft.state is State.LEADER and self._node.raft.term == term
+
+    def on_check(self, entry: Entry, check: CheckEntry) -> None:
+        self._comparison.apply(entry, check)
+
+    def on_interrupt(self, index: int, command: str) -> None:
+        self._comparison.note_interruption(index, command)
+
+    def on_restore(self) -> None:
+        self._comparison.reset("replaced by a snapshot from the leader")
+
+    def _last_index(self) -> int:
+        return max(self._node.raft.last_index, self._node.raft.leader_commit)
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[tuple[Node, ObjectService]]:
+        """Starts the node with its services and background tasks. Enter this context on Raft's event loop."""
+        options, machine = self._options, self._machine
+        node = self._node = Node(options, machine)
+        async with machine.runner.watching(options.max_command_time), node, AsyncExitStack() as started:
+            raft = node.raft
+            self.replays_to = raft.last_index
+            addresses = _cluster_addresses(raft, options)
+            history = recording(raft, options.directory, options.history, self._comparison.release)
+            node.history = await started.enter_async_context(history)
+            guard = StateGuard(node, self._comparison, options)
+            service = self._add_services(guard)
+            versions = service.versions
+            announce = _announce(Routes(service_names(self._kind)), options, self._member(), addresses)
+            announcing = raft.supervise("announcing this node's version", announce)
+            raft.attach(
+                self._application(),
+                guard=guard,
+                notice=lambda: "; ".join(filter(None, (versions.timer_notice(), versions.call_notice()))),
+                # The leader must know the commands of a new member, so that it can reject the others.
+                before_join=partial(asyncio.shield, announcing),
+            )
+            raft.supervise("running timed commands", run_timers(raft, machine, versions, guard.leadership))
+            raft.supervise("watching the state thread", relieve_when_stuck(node, machine))
+            raft.supervise("taking idle snapshots", snapshot_when_idle(raft, self._comparison))
+            yield node, service
+
+    def _add_services(self, guard: StateGuard) -> ObjectService:
+        node, kind = self._node, self._kind
+        service = ObjectService(node.raft, self._machine, guard)
+        name, *aliases = service_names(kind)
+        add, internal = partial(add_to_server, kind), ["Announce", "Compare", "State"]
+        node.add_service(
+            name, service, add, streams=MAX_WATCHES, peers_only=internal, aliases=aliases, reason_for=reason_for
+        )
+        add_json_service(node, kind, service)
+        add_inspect_service(node, kind, self._machine)
+        return service
+
+    def _application(self) -> Application:
+        machine, history = self._machine, self._node.history
+        return Application(
+            self._kind.__name__,
+            self._options.version,
+            machine.runner.calls,
+            lambda: machine.keys.usage(machine.time),
+            machine.busy,
+            machine.runner.failures,
+            lambda: history.reach if history else None,
+        )
+
+    def _member(self) -> Member:
+        commands = [each for each in self._machine.methods.values() if each.is_command]
+        parameters, shapes = {x.name: x.parameters for x in commands}, {x.name: x.shape for x in commands}
+        return Member(self._node.raft.id, max(ClusterVersion), parameters, shapes)
+
+
+def _cluster_addresses(raft: Raft, options: NodeOptions) -> Sequence[str]:
+    """Returns the addresses at which this node looks for the leader."""
+    own = options.raft.local_address  # The configuration has a different one if this node has moved.
+    if raft.configuration:
+        return [*(server.address for server in raft.configuration if server.id != raft.id), own]
+    if listed := options.peers or options.join:
+        return listed
+    if options.bootstrap or options.restore:
+        return [own]
+    raise RaftError(f"{options.directory} has no data: use --peers with all nodes, --bootstrap or --join")
+
+
+@asynccontextmanager
+async def _with_way_out(options: NodeOptions) -> AsyncIterator[None]:
+    try:
+        yield
+    except OtherNodeError as error:
+        step = "to continue as that node, correct --id; for a new node, use an empty directory"
+        raise RaftError(f"{error}; {step}") from error
+    except (ListenError, StorageError) as error:
+        if options.owns_process or not _is_in_use(error):
+            raise
+        raise type(error)(f"{error}; {HOW_TO_SHARE}") from error
+
+
+def _is_in_use(error: Exception) -> bool:
+    """Returns whether a different node holds the port, or the lock on the directory."""
+    return isinstance(error.__cause__, OSError) and error.__cause__.errno in (errno.EADDRINUSE, errno.EWOULDBLOCK)
+
+
+async def _announce(routes: Routes, options: NodeOptions, member: Member, nodes: Sequence[str]) -> None:
+    """Tells the leader the version of this node, as soon as there is a leader."""
+    request, reported = msgspec.msgpack.encode(to_announcement(member)), ""
+    tls, address = options.security.outgoing, options.raft.local_address
+    while True:
+        try:
+            async with LeaderChannel(nodes, tls=tls, own_node=address, own_listen=options.listen) as channel:
+                await routes.call(unary(channel), "Announce", request, _TIMEOUT)
+                return
+        except CallError as error:
+            reason = channel.failure or str(error)
+        except ValueError as error:  # No name can be resolved yet.
+            reason = str(error)
+        if reason != reported:
+            logger.warning("could not reach the leader: %s; retrying", reason)
+            reported = reason
+        await asyncio.sleep(_PAUSE)

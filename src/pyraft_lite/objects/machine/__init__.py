@@ -1,0 +1,1 @@
+"""The deterministic state machine: applies log entries to the instance, and writes and loads its snapshots."""

@@ -1,0 +1,155 @@
+"""Ties the checks of a node together, and answers the node and its peers."""
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator
+from contextlib import AbstractAsyncContextManager, suppress
+
+import msgspec
+
+from grpc_lite import system
+from pyraft_lite.core.errors import NotLeaderError, RaftError
+from pyraft_lite.core.messages import Peer
+from pyraft_lite.node.node import Node
+from pyraft_lite.node.options import NodeOptions
+from pyraft_lite.objects.inheritance import service_names
+from pyraft_lite.objects.messages import ClusterVersion
+from pyraft_lite.objects.replica.checks.comparison import Comparison
+from pyraft_lite.objects.replica.checks.leadership import Leadership
+from pyraft_lite.objects.replica.checks.peers import Fetch, Peers, Question, Report
+from pyraft_lite.objects.replica.checks.repair import Repair, send_state
+from pyraft_lite.objects.replica.checks.rewrites import Rewrites
+from pyraft_lite.objects.replica.checks.rounds import Rounds
+from pyraft_lite.objects.routes import Routes
+from pyraft_lite.runtime import State
+from pyraft_lite.runtime.guard import DivergedError, Findings, Guard, Outcome
+
+HISTORY = 86_400
+"""Seconds for which the status lists a difference."""
+
+REPAIR_GRACE = 0.25
+"""Seconds for which a node that differs delays its report. It applies no entries while it fetches a state."""
+
+logger = logging.getLogger("node")
+
+
+class StateGuard(Guard):
+    """Runs the checks and repairs of a node until it stops."""
+
+    def __init__(self, node: Node, comparison: Comparison, options: NodeOptions) -> None:
+        raft = self._raft = node.raft
+        self.comparison = comparison
+        self._thread = comparison.machine.state_thread
+        peers = Peers(Routes(service_names(type(comparison.machine.state))), raft, node.channel)
+        self._rounds = Rounds(raft, comparison, peers)
+        self._repair = Repair(raft, comparison, peers, options)
+        self._rewrites = Rewrites(raft, options.directory)
+        self.leadership = Leadership(raft, comparison, peers, self._rounds, self._rewrites)
+        raft.supervise("comparing states", self._check())
+        raft.supervise("repairing the state", self._repair.run())
+
+    async def _check(self) -> None:
+        while True:
+            await asyncio.sleep(self._rounds.interval)
+            try:
+                await self._thread.wait_turn()
+                if self._raft.state is State.LEADER and not self.leadership.is_confirmed:
+                    self.leadership.confirm()
+                elif self._obstacle or self._rounds.is_resting:
+                    continue
+                elif self._raft.state is not State.LEADER:
+                    await self._rounds.follow()
+                elif self.leadership.is_open:
+                    await self._rounds.lead()
+            except RaftError as error:  # The next leader continues, or this one in a moment.
+                logger.debug("could not check the state: %s", error)
+
+    @property
+    def _obstacle(self) -> str:
+        """Why this node runs no checks; "" if it does."""
+        if self.comparison.machine.version is not ClusterVersion.EXACT_CALLS:
+            return "checks and repairs need pyraft-lite 0.12 on all members"
+        return "--state_checks is off" if self.comparison.mode == "off" else ""
+
+    # -- the hooks of the node ----------------------------------------------------------------------------------------
+
+    def findings(self) -> Findings:
+        comparison, walk = self.comparison, self.comparison.finished
+        if (difference := comparison.difference) is not None:
+            outcome, reason = Outcome.DIFFERENT, difference.text
+            if not (comparison.needs_repair or difference.resolution):
+                difference.obstacle = self._obstacle or "restart it without --state_checks=report"
+        elif walk is None:
+            outcome, reason = Outcome.NOT_COMPARED, self._obstacle or "it has not finished a round of checks yet"
+        else:
+            reason = "; ".join(f"{name}: {why}" for name, why in walk.skipped.items())
+            outcome = Outcome.NOT_COMPARED if reason else Outcome.EQUAL
+        recent = [x for x in [*comparison.history] if x.time > system.unix_time() - HISTORY or not x.resolution]
+        if rewrite := self._rewrites.pending:
+            recent.insert(0, rewrite)
+        is_ready = self._repair.is_tried or not comparison.needs_repair
+        index, refusal = walk.index if walk else 0, comparison.machine.interruptions.refusal
+        return Findings(outcome, reason, index, self._rounds.progress, recent, comparison.count, is_ready, refusal)
+
+    def verify(self) -> None:
+        if self._raft.state is not State.LEADER:
+            raise NotLeaderError
+        if self._obstacle:
+            raise RaftError(f"cannot compare the states: {self._obstacle}")
+        self._rounds.is_urgent = True
+
+    def allow_snapshot(self) -> None:
+        if self.comparison.needs_repair:
+            text = f"the state of {self._raft.id} differs from the leader's, and is not repaired yet"
+            raise DivergedError(self.comparison.machine.interruptions.refusal or text)
+
+    @property
+    def snapshots_at_stop(self) -> bool:
+        """Snapshots of older cluster versions mark no defaults, so they would prevent a rollback of the class."""
+        return self.comparison.machine.version is ClusterVersion.EXACT_CALLS
+
+    @property
+    def passive_entries(self) -> int:
+        return self.comparison.entries + self.comparison.machine.ticks
+
+    def stepping_down(self, successor: str) -> AbstractAsyncContextManager[str]:
+        return self.leadership.stepping_down(successor)
+
+    # -- the methods that peers call ----------------------------------------------------------------------------------
+
+    async def compare(self, question: Question) -> bytes:
+        self._check_cluster(question.cluster)
+        comparison, finished = self.comparison, self.comparison.finished
+        if question.wants_round and not (finished and question.index < finished.index):
+            self._rounds.is_wanted = True
+        if question.is_urgent:
+            self._repair.hurry()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(REPAIR_GRACE):
+                await self._raft.wait_applied(question.index)
+        if comparison.difference is None:
+            await self._raft.wait_applied(question.index)
+        await self._thread.wait_turn()
+        compared, own = None if comparison.mode == "off" else comparison.compared, comparison.slice_at(question.index)
+        wrong, filled = frozenset(comparison.wrong), comparison.machine.filled
+        is_outrun = bool(comparison.machine.interruptions.refusal)
+        report = Report(wrong, compared, comparison.matched, comparison.release, own, is_outrun, filled)
+        return msgspec.msgpack.encode(report)
+
+    async def state(self, request: Fetch) -> AsyncIterator[bytes]:
+        """Sends a fresh snapshot, since a stored one may lack a change that no command has made."""
+        self._check_cluster(request.cluster)
+        self.allow_snapshot()
+        await self._raft.wait_applied(request.index)
+        await self.leadership.admit_query()
+        frozen = await self._raft.freeze()
+        self.allow_snapshot()
+        if self._raft.term != request.term or (self._raft.state is State.LEADER and not self.leadership.is_confirmed):
+            raise RaftError("the leader has changed, or has not checked its own state yet")
+        async for part in send_state(*frozen):
+            yield part
+
+    def _check_cluster(self, cluster: str) -> None:
+        """A node of a different cluster may have the address of a member, as after the reuse of a pod's IP (R21)."""
+        if self._raft.me.is_foreign_to(Peer(cluster_id=cluster)):
+            raise RaftError(f"{self._raft.id} belongs to a different cluster")

@@ -1,0 +1,206 @@
+"""Replaces the state of a follower that differs with the leader's, unless that would erase data (G13, G19)."""
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from io import BytesIO
+from math import inf
+from pathlib import Path
+
+import grpc
+import msgspec
+
+from grpc_lite import system
+from grpc_lite.client.channel import Channel
+from grpc_lite.status import CallError
+from pyraft_lite.core.errors import RaftError
+from pyraft_lite.core.messages import SnapshotMeta
+from pyraft_lite.node.options import NodeOptions
+from pyraft_lite.objects.machine.field_copies import Filled, find_guarded
+from pyraft_lite.objects.replica.checks.comparison import Comparison
+from pyraft_lite.objects.replica.checks.peers import Fetch, Peers
+from pyraft_lite.runtime import Raft, State
+from pyraft_lite.runtime.fsm import FSMSnapshot, Sink, failure, redact
+from pyraft_lite.runtime.guard import Difference, Replacement
+from pyraft_lite.storage.backups import write_backup
+from pyraft_lite.storage.files import CHUNK_BYTES, make_directory
+
+STALL_TIMEOUT = 10.0
+"""Seconds, besides the time for a snapshot, after which a node gives up on a silent source."""
+
+MIN_BACKOFF, MAX_BACKOFF = 1.0, 16.0
+"""Seconds between two repairs of a small state. The backoff doubles while the node keeps diverging."""
+
+BACKOFF_FACTOR = 30
+"""For each follower, the backoff is at least so many times the duration of a snapshot, which delays the source."""
+
+_RELEASE_LACKS = "the leader's release lacks {0}, so {1} keeps its state: finish the upgrade, or roll it back"
+_OTHER_COPY = (
+    "{1} has values in {0} that the leader lacks: to recover them, transfer leadership to {1}; "
+    "replacing a node discards its values"
+)
+
+logger = logging.getLogger("node")
+
+
+@dataclass
+class _Fetched:
+    data: bytes
+
+    def persist(self, sink: Sink) -> None:
+        sink.write(self.data)
+
+
+class Repair:
+    """Repairs this node whenever it differs and follows a leader.
+
+    Attributes:
+        is_tried: A repair has succeeded since the start, or has failed only because of a rollout or a rollback.
+    """
+
+    def __init__(self, raft: Raft, comparison: Comparison, peers: Peers, options: NodeOptions):
+        self._raft = raft
+        self._comparison = comparison
+        self._peers = peers
+        self._options = options
+        self.is_tried = False
+        self._failed_at = -inf
+        self._saved: Difference | None = None
+        self._kept: Difference | None = None  # No passing error may hide that a repair would erase data.
+        self._is_due = asyncio.Event()
+        self._skips_backoff = asyncio.Event()
+        comparison.observe(partial(asyncio.get_running_loop().call_soon_threadsafe, self._is_due.set))
+        raft.observe(lambda _: self._is_due.set())
+
+    def hurry(self) -> None:
+        """Ends the backoff, unless the last attempt has just failed."""
+        if system.monotonic() > self._failed_at + MIN_BACKOFF / 2:
+            self._skips_backoff.set()
+
+    async def run(self) -> None:
+        raft, backoff, resumed_at = self._raft, 0.0, 0.0
+        while True:
+            difference = self._comparison.difference
+            if not (difference and self._comparison.needs_repair and self._follows):
+                await _wait(self._is_due, MIN_BACKOFF)  # No event tells that the cluster version now permits repairs.
+                continue
+            is_repeated = system.monotonic() < resumed_at + MAX_BACKOFF
+            backoff = min(max(2 * backoff * is_repeated, MIN_BACKOFF), MAX_BACKOFF)
+            await self._repair(difference)
+            self._skips_backoff.clear()
+            share = BACKOFF_FACTOR * raft.freeze_time * (len(raft.configuration.servers) - 1)
+            await _wait(self._skips_backoff, max(backoff, share))
+            resumed_at = system.monotonic()
+
+    @property
+    def _follows(self) -> bool:
+        return self._raft.state is State.FOLLOWER and bool(self._raft.leader.address)
+
+    async def _repair(self, difference: Difference) -> None:
+        term = self._raft.term
+        try:
+            if self._saved is not difference and await self._save_own_state():
+                self._saved = difference
+            # An election interrupts the backup.
+            if self._follows and self._raft.term == term and self._comparison.difference is difference:
+                await self._raft.replace_state(self._fetch)
+        except (RaftError, CallError) as error:
+            self.is_tried |= difference.is_rollout
+            self._failed_at = system.monotonic()
+            logger.warning("could not repair the state of this node: %s", error)
+            if not difference.resolution and difference is not self._kept:
+                difference.obstacle = f"its repair failed, and will be retried: {_describe(error)}"
+
+    async def _save_own_state(self) -> bool:
+        """Returns whether it succeeded. The repair continues anyway: the state may be corrupt, or the disk full."""
+        try:
+            path = await asyncio.to_thread(_save, self._options.directory / "diverged", *await self._raft.freeze())
+        except (RaftError, OSError) as error:
+            logger.warning("could not save the state of this node before its repair: %s", error)
+            return False
+        logger.warning("saved the state of this node as %s", path)
+        return True
+
+    async def _fetch(self, index: int) -> Replacement:
+        raft, machine = self._raft, self._comparison.machine
+        name, address, timeout = raft.leader.id, raft.leader.address, STALL_TIMEOUT + 3 * raft.freeze_time
+        request = msgspec.msgpack.encode(Fetch(raft.term, index, raft.me.cluster_id))
+        parts: list[bytes] = []
+        try:
+            # A connection of its own, since a large state would delay Raft's requests.
+            async with asyncio.timeout(timeout) as limit, Channel(address, self._options.security.outgoing) as source:
+                async for part in self._peers.routes.stream(source, "State", request):
+                    parts.append(part)
+                    limit.reschedule(asyncio.get_running_loop().time() + timeout)
+        except TimeoutError:
+            raise RaftError(f"{name} has sent nothing for {timeout:.0f} s") from None
+        index, data = msgspec.msgpack.decode(parts[0]), b"".join(parts[1:])
+        parts.clear()
+        try:
+            contents, codec = await asyncio.to_thread(machine.load, data)
+        except Exception as error:  # The application's code runs, such as ``__post_init__``.
+            raise RaftError(f"cannot restore the state of {name}: {redact(failure('restore it', error))}") from error
+        await self._check_loss(contents.filled, codec.filled)
+
+        def install() -> None:
+            self._comparison.resolve(f"repaired with the state of {name}")
+            machine.install(contents, codec)
+            self._comparison.reset("", index)
+            self.is_tried = True
+
+        return Replacement(index, install, _Fetched(data))
+
+    async def _check_loss(self, filled: Filled, lacking: set[str]) -> None:
+        """Raises a RaftError if a state with these copies, whose release lacks these fields, would erase data."""
+        comparison, machine = self._comparison, self._comparison.machine
+        # Half a command is worth less than any copy that the leader has.
+        lost = [x for x in find_guarded(machine.filled, filled) if x in lacking or not machine.interruptions.found]
+        # A copy without values can go, unless it may have caused a difference in other fields.
+        if lost and not (comparison.other_copies and comparison.wrong != comparison.other_copies):
+            await self._raft.freeze()
+            lost = [name for name in lost if name in machine.codec.valued]
+        if lost and (difference := comparison.difference):
+            self.is_tried, difference.is_rollout = True, lacking.issuperset(lost)
+            advice = (_RELEASE_LACKS if difference.is_rollout else _OTHER_COPY).format(", ".join(lost), self._raft.id)
+            self._kept, difference.obstacle = difference, advice
+            raise RaftError(advice)
+
+
+async def _wait(event: asyncio.Event, seconds: float) -> None:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            await event.wait()
+    event.clear()
+
+
+async def send_state(meta: SnapshotMeta, frozen: FSMSnapshot) -> AsyncIterator[bytes]:
+    """Yields the responses of ``State``."""
+    yield msgspec.msgpack.encode(meta.index)
+    state = BytesIO()
+    await asyncio.to_thread(frozen.persist, state)
+    state.seek(0)
+    while part := state.read(CHUNK_BYTES):
+        yield part
+
+
+def _describe(error: RaftError | CallError) -> str:
+    """Returns why a repair failed, for the status. The error of the leader's state machine may quote the state."""
+    if isinstance(error, CallError) and error.code() is grpc.StatusCode.UNKNOWN:
+        return "the leader could not send its state; see the node's log"
+    return redact(error)
+
+
+def _save(directory: Path, meta: SnapshotMeta, frozen: FSMSnapshot) -> Path:
+    """Writes a backup, and keeps the first and the last two."""
+    state = BytesIO()
+    frozen.persist(state)
+    make_directory(directory)
+    name = f"{meta.term}-{meta.index}-{int(system.unix_time() * 1000)}"
+    path = directory / f"{meta.index:020}.backup"
+    write_backup(path, replace(meta, id=name), state.getvalue())
+    for old in sorted(directory.glob("[0-9]*.backup"))[1:-2]:
+        old.unlink()
+    return path

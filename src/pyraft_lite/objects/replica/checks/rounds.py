@@ -1,0 +1,151 @@
+"""Writes the checks of a leader, and looks for changes that no command has made."""
+
+import asyncio
+import logging
+from collections.abc import Iterator
+from math import inf
+
+import msgspec
+
+from grpc_lite import system
+from pyraft_lite.core.errors import RaftError
+from pyraft_lite.objects.codec.state.digests import Round, choose_share
+from pyraft_lite.objects.machine.field_copies import without_others
+from pyraft_lite.objects.messages import Check, Digests
+from pyraft_lite.objects.replica.checks.comparison import Comparison
+from pyraft_lite.objects.replica.checks.peers import Peers, Question
+from pyraft_lite.runtime import Raft
+
+SLICE_INTERVAL = 0.25
+"""Seconds between two slices, which take 2 % of that."""
+
+URGENT_INTERVAL = 0.005
+"""The same while an operator waits."""
+
+ROUND_INTERVAL = 1.0
+"""Least seconds between the starts of two rounds."""
+
+WITHOUT_COMMAND = "the state has changed without a command"
+
+logger = logging.getLogger("node")
+
+
+class Rounds:
+    """Runs one slice of a node's checks at a time.
+
+    Attributes:
+        is_wanted: A round is due, even if no command has run.
+        is_urgent: The next round runs at full speed, and replaces the current one.
+        lock: Held from a check until its digests are in the log.
+    """
+
+    def __init__(self, raft: Raft, comparison: Comparison, peers: Peers) -> None:
+        self._raft = raft
+        self._comparison = comparison
+        self._peers = peers
+        self._thread = comparison.machine.state_thread
+        self.is_wanted = self.is_urgent = False
+        self.lock = asyncio.Lock()
+        self._urgent_round = 0
+        self._started_at = self._looked_at = -inf
+        self._looks: Iterator[list[str]] = iter(())
+
+    @property
+    def interval(self) -> float:
+        """Seconds until the next slice, or until the next look at a long rest."""
+        rest = min(self._comparison.rests_until - system.monotonic(), ROUND_INTERVAL)
+        return URGENT_INTERVAL if self._is_hurried else max(SLICE_INTERVAL, rest)
+
+    @property
+    def is_resting(self) -> bool:
+        """The last slice took so long that the next one must wait, unless an operator does."""
+        return system.monotonic() < self._comparison.rests_until and not (self.is_urgent or self._is_hurried)
+
+    @property
+    def _is_hurried(self) -> bool:
+        walk = self._comparison.walk
+        return walk is not None and walk.index == self._urgent_round
+
+    @property
+    def _costs(self) -> dict[str, int]:
+        finished = self._comparison.finished
+        return finished.round.costs if finished else {}
+
+    @property
+    def progress(self) -> float:
+        """The finished part of the current round, estimated by the previous one."""
+        walk = self._comparison.walk
+        done = sum(walk.round.costs.values()) if walk else 0
+        return done / max(sum(self._costs.values()), done * 1.01, 1) if self._costs else 0.0
+
+    async def lead(self) -> None:
+        """Checks the next slice, if one is due. A new leader continues the round of the previous one.
+
+        Call this method and :meth:`follow` on a turn of the state thread.
+        """
+        comparison, walk, term = self._comparison, self._comparison.walk, self._raft.term
+        if walk is not None and not walk.is_waiting and not self.is_urgent:
+            check = Check(await self._thread.begin(choose_share, walk.round, self._costs), walk.index, self._is_hurried)
+        elif comparison.is_unchanged and not (walk or self.is_wanted or self.is_urgent):
+            if fields := await self._thread.begin(self._look):
+                logger.warning("%s, in %s; the other nodes will copy this state", WITHOUT_COMMAND, ", ".join(fields))
+                comparison.finished = None
+            return
+        elif self.is_urgent or system.monotonic() >= self._started_at + ROUND_INTERVAL:
+            check = Check(await self._thread.begin(self._first_share), 0, self.is_urgent)
+            self.is_wanted, self.is_urgent, self._started_at = False, False, system.monotonic()
+        else:
+            return
+        async with self.lock:
+            if self._raft.term != term:  # As a new leader, this node must first check its state.
+                return
+            index = await self._append(check)
+            if check.is_urgent and not check.round:
+                self._urgent_round = index
+            await self.publish(index)
+
+    async def follow(self) -> None:
+        """Looks for changes without a command, or asks an idle leader for a round that this node has missed."""
+        comparison, leader = self._comparison, self._raft.leader.address
+        is_idle = system.monotonic() > comparison.checked_at + 2 * SLICE_INTERVAL
+        if fields := await self._thread.begin(self._look):
+            comparison.diverge(fields, self._raft.applied_index, WITHOUT_COMMAND)
+        elif leader and is_idle and not (comparison.finished or comparison.needs_repair) and self._may_start():
+            await self._peers.ask(leader, Question(self._raft.applied_index, wants_round=True), ROUND_INTERVAL)
+
+    def _look(self) -> list[str]:
+        """Repeats the next slice of the last round, and returns the fields that have changed since."""
+        fields = next(self._looks, None)
+        if fields is None and self._comparison.is_unchanged and self._may_start():
+            self._looks = self._comparison.look_again()
+            fields = next(self._looks, None)
+        return fields or []
+
+    def _may_start(self) -> bool:
+        """Returns True at most once in ROUND_INTERVAL."""
+        if may_start := system.monotonic() >= self._looked_at + ROUND_INTERVAL:
+            self._looked_at = system.monotonic()
+        return may_start
+
+    async def spot_check(self) -> int:
+        """Logs a check of the first slice, and returns its index. The caller holds the lock."""
+        return await self._append(Check(await self._thread.run(self._first_share), None))
+
+    async def publish(self, index: int) -> int:
+        """Logs this node's digests at a check, and returns the index of that entry.
+
+        Raises:
+            RaftError: This node no longer leads, or must not vouch for its state.
+        """
+        comparison, own = self._comparison, self._comparison.slice_at(index)
+        if own is None or comparison.needs_repair:
+            raise RaftError("this node has no digests that others may rely on")
+        filled = without_others(comparison.machine.filled)
+        return await self._append(Digests(index, msgspec.msgpack.encode(own), comparison.release, filled))
+
+    def _first_share(self) -> int:
+        walk = self._comparison.walk  # Even an unfinished round shows which fields are large.
+        return choose_share(Round(self._comparison.machine.state), self._costs or (walk.round.costs if walk else {}))
+
+    async def _append(self, entry: Check | Digests) -> int:
+        return (await self._raft.apply(msgspec.msgpack.encode(entry))).index

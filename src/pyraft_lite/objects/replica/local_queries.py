@@ -1,0 +1,82 @@
+"""Runs the local queries of a node inside a program on their callers' threads, which saves two thread switches."""
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from grpc_lite.signal_handlers import raise_if_from_signal_handler
+from pyraft_lite.objects.base import Base
+from pyraft_lite.objects.machine.machine import ObjectMachine
+from pyraft_lite.objects.messages import decode_response
+from pyraft_lite.objects.methods import Method
+from pyraft_lite.runtime import Raft
+
+QUERIES_PER_TURN = 1000
+"""After so many queries, one goes through the node's event loop. So a loop that polls lets other tasks, threads and
+greenlets run."""
+
+
+class LocalQueries:
+    """Never waits for the lock of the state, since its caller may be an event loop.
+
+    Args:
+        acknowledged: Returns the index of the latest command that queries must see.
+    """
+
+    def __init__(self, kind: type[Base], machine: ObjectMachine, raft: Raft, acknowledged: Callable[[], int]) -> None:
+        self._kind = kind
+        self._machine = machine
+        self._raft = raft
+        self._acknowledged = acknowledged
+        self._lock: Any = machine.lock
+        self._count = self._suspensions = 0
+        self._is_open = True
+
+    def close(self) -> None:
+        """Notes that the node has stopped."""
+        self._is_open = False
+
+    def run(self, method: Method, arguments: bytes) -> tuple[Any] | None:
+        """Returns the result of a query; None if the node's state thread must run it."""
+        self._count += 1
+        if not self._count % QUERIES_PER_TURN or not self._is_open or self._machine.is_busy:
+            return None
+        if self._raft.removed.is_set() and self._raft.is_removed:  # The event is cheaper, but stays set.
+            return None
+        if self._lock._is_owned() or self._machine.interruptions.found:
+            return None
+        if (applied := self._raft.applied_index) < self._acknowledged():
+            return None
+        suspensions = self._suspensions
+        try:  # Not ``with``, in which Ctrl-C can leak a lock on Python 3.14.
+            if not self._lock.acquire(False):
+                return None
+            found = self._machine.query_here(method, arguments, applied)
+        finally:
+            try:
+                self._lock.release()
+            except RuntimeError as error:  # This thread does not have it.
+                raise_if_from_signal_handler(error)
+        if suspensions != self._suspensions:  # The state may have changed halfway.
+            return None
+        return (method.result_of(self._kind, decode_response(found)),) if isinstance(found, bytes) else found
+
+    @property
+    def is_inside(self) -> bool:
+        """A signal handler has interrupted a query on this thread."""
+        return bool(self._lock._is_owned())
+
+    @property
+    def is_state_thread(self) -> bool:
+        """The caller is a command or query of this node, or a task that one of them has started."""
+        return self._machine.state_thread.is_current
+
+    @contextmanager
+    def suspended(self) -> Iterator[None]:
+        """Frees the state while the handler waits for the node. The interrupted query then runs again."""
+        self._suspensions += 1
+        self._lock.release()
+        try:
+            yield
+        finally:
+            self._lock.acquire()

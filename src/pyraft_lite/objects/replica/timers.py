@@ -1,0 +1,46 @@
+"""Commands that the leader runs once per period."""
+
+import asyncio
+import logging
+from typing import cast
+
+import msgspec
+
+from grpc_lite import system
+from pyraft_lite.core.errors import RaftError
+from pyraft_lite.objects.machine.machine import ObjectMachine, log_error
+from pyraft_lite.objects.replica.checks.leadership import Leadership
+from pyraft_lite.objects.replica.versions import Versions
+from pyraft_lite.runtime import Raft, State
+
+LONGEST_PAUSE = 1.0
+"""Seconds between two looks at the clock. A new leader runs late commands after that time."""
+
+logger = logging.getLogger("node")
+
+
+async def run_timers(raft: Raft, machine: ObjectMachine, versions: Versions, leadership: Leadership) -> None:
+    """Proposes the timed commands that are due, while this node leads (G7).
+
+    Two leaders may propose the same command. It takes effect only if it is due by the clock of the log.
+    """
+    logged = ""
+    while machine.timed:
+        now = system.unix_time()
+        await asyncio.sleep(min(LONGEST_PAUSE, *(each.every - now % each.every for each in machine.timed)))
+        if raft.state is not State.LEADER:
+            continue
+        try:
+            await versions.prepare()
+            if (notice := versions.timer_notice()) and notice != logged:
+                logger.warning("%s", notice)
+            logged = notice
+            for command in await machine.state_thread.run(lambda: machine.due(machine.time)):
+                if not versions.lacking_timer(command.method):
+                    # A member that starts later with version 0.1.0 stops at this entry. It would skip the timed one.
+                    await versions.adopt(for_timers=True)
+                    await leadership.admit_command()
+                    applied = await raft.apply(msgspec.msgpack.encode(command))
+                    log_error(command, cast(bytes, applied.response))
+        except RaftError as error:  # The next leader runs them, or this one in a moment.
+            logger.info("could not run the timed commands: %s", error)

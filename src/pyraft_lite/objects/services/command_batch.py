@@ -1,0 +1,66 @@
+"""Collects the outcomes of the commands that a client has sent together."""
+
+import asyncio
+from collections.abc import Callable
+
+import grpc
+
+from grpc_lite.messages import MAX_MESSAGE_BYTES
+from pyraft_lite.clients.reasons import Reason
+from pyraft_lite.core.errors import LeadershipLostError, RaftError
+from pyraft_lite.objects.machine.machine import limit_response
+from pyraft_lite.objects.messages import Failure, Outcome
+from pyraft_lite.objects.services.rejections import to_failure
+from pyraft_lite.runtime import Applied
+
+BEHIND_INTERRUPTION = "the outcome is unknown, since the command ran behind one that was interrupted"
+
+_TOO_LARGE = Failure(grpc.StatusCode.UNAVAILABLE.value[0], "the results are too large together", reason=Reason.OTHER)
+"""Replaces a response that does not fit into the message. The client asks for it again."""
+
+
+class CommandBatch:
+    """The commands of one request.
+
+    Args:
+        may_change: Returns whether the cluster may keep a different result than this one.
+
+    Attributes:
+        outcomes: In the order of the commands.
+        index: The highest index of a command that has a result.
+        ended: Resolves when the last command has finished.
+    """
+
+    def __init__(self, count: int, may_change: Callable[[Applied], bool]) -> None:
+        self.outcomes: list[Outcome] = [b""] * count
+        self.index = 0
+        self.has_failures = False
+        self.ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._unfinished, self._size = count, 0
+        self._may_change = may_change
+
+    def finish(self, number: int, outcome: Applied | RaftError) -> None:
+        """Notes the outcome of a proposal."""
+        if not isinstance(outcome, Applied):
+            self.fail(number, to_failure(outcome, had_no_effect=outcome.had_no_effect))
+        elif self._may_change(outcome):
+            self.finish(number, LeadershipLostError(BEHIND_INTERRUPTION))
+        else:
+            assert isinstance(outcome.response, bytes)
+            response = limit_response(outcome.response, "command")
+            self.index = outcome.index  # Entries are applied in order.
+            self._size += len(response)
+            if number and self._size > MAX_MESSAGE_BYTES // 2:
+                self.fail(number, _TOO_LARGE)
+            else:
+                self._set(number, response)
+
+    def fail(self, number: int, failure: Failure) -> None:
+        self.has_failures = True
+        self._set(number, failure)
+
+    def _set(self, number: int, outcome: Outcome) -> None:
+        self.outcomes[number] = outcome
+        self._unfinished -= 1
+        if not self._unfinished and not self.ended.cancelled():
+            self.ended.set_result(None)
