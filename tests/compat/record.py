@@ -1,7 +1,8 @@
 """``python -m tests.compat.record VERSION`` records what all later versions must keep. Run it for each release.
 
-It adds what is new to ``surface.txt``, and removes nothing. ``VERSION``, a name for a Python package, gets the
-directories of killed nodes, backups, a history, and copies of the programs that use them.
+It adds what is new to ``surface.txt``, and removes nothing. The folder ``VERSION``, such as ``v0_13_0``, gets the
+directories of killed nodes, backups, a history, and copies of the programs that use them. A commit that has no version
+of its own is recorded as ``main_COMMIT``.
 """
 
 import asyncio

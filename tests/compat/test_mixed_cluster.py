@@ -31,7 +31,8 @@ def sources_of(release, tmp_path):
     archive = tmp_path / "old.tar"
     command = ["git", "archive", "--output", archive, release, "src"]
     if not shutil.which("git") or subprocess.run(command, cwd=ROOT, capture_output=True, check=False).returncode:
-        pytest.skip("needs the repository's history")
+        give_up = pytest.fail if os.environ.get("REQUIRE_GIT_HISTORY") else pytest.skip
+        give_up(f"needs the commit {release}: run git fetch --unshallow")
     unpack(archive, tmp_path / "old")
     return tmp_path / "old/src"
 

@@ -9,9 +9,9 @@ import pytest
 from examples.counter import Counter
 from pyraft_lite import RaftError, Replicated, command, query
 from pyraft_lite.storage.backups import open_backup, write_backup
-from tests.compat.releases.main_1a09c4d.reminders import Reminder, Reminders
+from tests.compat.releases.v0_11_0.reminders import Reminder, Reminders
 
-BACKUP = Path(__file__).parents[1] / "compat/releases/main_1a09c4d/backup.tar"
+BACKUP = Path(__file__).parents[1] / "compat/releases/v0_11_0/backup.tar"
 """Of 0.11. Its timer has sent "snapshot", and "never" is pending."""
 
 
