@@ -102,7 +102,7 @@ class Machine:
 
 def class_node(address: str, data: Path) -> list[str]:
     """Returns the command of a node of a replicated class."""
-    program = "from pyraft_lite import serve; from scripts.chaos_bank import Bank; serve(Bank)"
+    program = "from pyraft_lite import serve; from scripts.chaos_tests.bank import Bank; serve(Bank)"
     return [sys.executable, "-c", program, address, "--data", str(data)]
 
 

@@ -20,9 +20,9 @@ from pyraft_lite.sim import Profile, Violation
 from pyraft_lite.sim.faults import Fault, Kind
 from pyraft_lite.sim.plan import draw_plan
 from pyraft_lite.testing import check_linearizability
-from scripts.chaos_bank import Bank
-from scripts.chaos_clients import Load, Payments, Words
-from scripts.chaos_machines import NODES, Cluster
+from scripts.chaos_tests.bank import Bank
+from scripts.chaos_tests.clients import Load, Payments, Words
+from scripts.chaos_tests.machines import NODES, Cluster
 from tests.support.replays import replay_unbroken_parts
 
 KINDS = {

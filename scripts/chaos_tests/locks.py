@@ -8,8 +8,8 @@ from pyraft_lite.locks import LockLostError
 from pyraft_lite.objects.client.calls import ObjectClient
 from pyraft_lite.objects.connection import Connection
 from pyraft_lite.sim import Violation
-from scripts.chaos_bank import Bank
-from scripts.chaos_machines import RECOVERY
+from scripts.chaos_tests.bank import Bank
+from scripts.chaos_tests.machines import RECOVERY
 
 LOCK = "vault"
 

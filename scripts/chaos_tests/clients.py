@@ -25,9 +25,9 @@ from pyraft_lite.sim import Violation
 from pyraft_lite.storage.backups import open_backup
 from raftexample.pb.example_pb2 import AddWordRequest, GetWordsRequest
 from raftexample.pb.example_pb2_grpc import ExampleStub
-from scripts.chaos_bank import Bank
-from scripts.chaos_locks import Contenders
-from scripts.chaos_machines import RECOVERY, Cluster
+from scripts.chaos_tests.bank import Bank
+from scripts.chaos_tests.locks import Contenders
+from scripts.chaos_tests.machines import RECOVERY, Cluster
 
 AccountCall = Callable[[str], Awaitable[object]]
 
