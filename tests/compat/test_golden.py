@@ -10,8 +10,8 @@ import pytest
 
 from pyraft_lite.core.entry import Entry
 from pyraft_lite.objects.codec.state.digests import Round
+from pyraft_lite.objects.compat.formats import ClusterVersion
 from pyraft_lite.objects.machine.machine import ObjectMachine
-from pyraft_lite.objects.messages import ClusterVersion
 from tests.compat.golden import RELEASES, Player, path_of, read_logs
 from tests.compat.ledger import Ledger
 

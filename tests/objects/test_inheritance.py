@@ -22,9 +22,10 @@ from pyraft_lite.locks import Locks
 from pyraft_lite.objects.codec.exceptions import unpack_exception
 from pyraft_lite.objects.codec.state.codec import StateCodec
 from pyraft_lite.objects.codec.state.digests import Round, compare
+from pyraft_lite.objects.compat.formats import ClusterVersion
 from pyraft_lite.objects.hosting import serving
 from pyraft_lite.objects.machine.machine import ObjectMachine
-from pyraft_lite.objects.messages import ClusterVersion, ExactResponse, Member, Raised
+from pyraft_lite.objects.messages import ExactResponse, Member, Raised
 from pyraft_lite.objects.methods import methods_of
 from pyraft_lite.objects.services.json_methods import JsonMethod
 from pyraft_lite.testing.processes import free_ports

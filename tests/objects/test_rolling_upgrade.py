@@ -11,8 +11,8 @@ import pytest
 
 from pyraft_lite import Replicated, UpgradeNeededError, call_timeout, command, query
 from pyraft_lite.core import State
+from pyraft_lite.objects.compat.formats import ClusterVersion
 from pyraft_lite.objects.hosting import serving
-from pyraft_lite.objects.messages import ClusterVersion
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
 from tests.objects.client.test_proxy import Audited

@@ -15,8 +15,9 @@ from pyraft_lite import OutcomeUnknownError, Replicated, UpgradeNeededError, cal
 from pyraft_lite.core.errors import DiskFullError, NotLeaderError
 from pyraft_lite.core.leader import Leader
 from pyraft_lite.objects.compat.entries import to_announcement
+from pyraft_lite.objects.compat.formats import ClusterVersion
 from pyraft_lite.objects.hosting import serving
-from pyraft_lite.objects.messages import ClusterVersion, Command, Member
+from pyraft_lite.objects.messages import Command, Member
 from pyraft_lite.objects.replica.versions import Versions
 from pyraft_lite.objects.services.service import ObjectService
 from pyraft_lite.testing.simulation import play

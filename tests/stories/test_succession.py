@@ -9,8 +9,9 @@ import pytest
 from pyraft_lite import CommandError, OutcomeUnknownError, call_timeout
 from pyraft_lite.core.effects import Cause
 from pyraft_lite.node.node import STOP_TIMEOUT
+from pyraft_lite.objects.compat.formats import ClusterVersion
 from pyraft_lite.objects.hosting import serving
-from pyraft_lite.objects.messages import ClusterVersion, Member
+from pyraft_lite.objects.messages import Member
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
 from pyraft_lite.runtime.snapshots import Snapshots
 from pyraft_lite.testing.simulation import play

@@ -1,8 +1,7 @@
-"""What clients and nodes send each other, and what stands in the log."""
+"""What clients and nodes send each other, and what they store in the log and in snapshots."""
 
-from enum import IntEnum
 from hashlib import sha256
-from typing import TypeAlias
+from typing import NamedTuple, TypeAlias
 
 import msgspec
 
@@ -20,23 +19,6 @@ RESPONSE_DROPPED = "response dropped"
 
 KEY_REUSED, KEYS_FULL = "idempotency key reused", "idempotency keys full"
 """The ``error`` of a command that has not run because of its idempotency key. The only detail is the reason."""
-
-
-class ClusterVersion(IntEnum):
-    """What nodes do with entries and snapshots. A version takes effect through the log, once all members know it."""
-
-    FIRST = 1
-    """Snapshots have the fields as their annotations say."""
-    EXACT_STATE = 2
-    """Snapshots have the fields as they are. Clients can close sessions, and session ids are never reused."""
-    TIMERS = 3
-    """A member knows timed commands. The cluster needs no switch for them."""
-    EXACT_CALLS = 4
-    """Arguments have their classes, and a command can call others."""
-
-
-SWITCHES = {"(rules 2)": ClusterVersion.EXACT_STATE, "(cluster version 4)": ClusterVersion.EXACT_CALLS}
-"""The commands with which versions take effect. A node stops at an unknown command; it would skip an unknown entry."""
 
 
 class Command(msgspec.Struct, array_like=True, frozen=True, forbid_unknown_fields=True, tag=0):
@@ -83,6 +65,21 @@ def digest_of_key(key: str) -> bytes:
 def fingerprint_of(method: str, arguments: bytes) -> int:
     """Returns a number that identifies a call, given a canonical encoding of its arguments."""
     return int.from_bytes(sha256(msgspec.msgpack.encode((method, arguments))).digest()[:8])
+
+
+class KeyUse(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """The first use of an idempotency key: its time, and the fingerprints of its command."""
+
+    time: float
+    fingerprint: int
+    json_fingerprint: int
+
+
+class StoredKeys(NamedTuple):
+    """The idempotency keys in a snapshot. Both dictionaries are by key, the oldest first."""
+
+    uses: dict[bytes, KeyUse]
+    responses: dict[bytes, bytes]
 
 
 class End(msgspec.Struct, array_like=True, frozen=True, forbid_unknown_fields=True, tag=3):

@@ -24,9 +24,10 @@ from pyraft_lite.objects.codec.records import attributes_of
 from pyraft_lite.objects.codec.state.codec import StateCodec
 from pyraft_lite.objects.codec.state.differences import find_difference
 from pyraft_lite.objects.codec.state.display import JsonWriter
+from pyraft_lite.objects.compat.formats import SWITCHES
 from pyraft_lite.objects.errors import OutcomeUnknownError
 from pyraft_lite.objects.machine.machine import ObjectMachine
-from pyraft_lite.objects.messages import SWITCHES, Command, ExactResponse, decode_response
+from pyraft_lite.objects.messages import Command, ExactResponse, decode_response
 from pyraft_lite.objects.methods import READ_INDEX, Method
 from pyraft_lite.objects.replicated import Replicated
 from pyraft_lite.sim import Violation

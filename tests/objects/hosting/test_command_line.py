@@ -14,11 +14,12 @@ from examples import jobs
 from examples.counter import Counter
 from examples.jobs import JobQueue
 from pyraft_lite.node.options import NodeOptions
+from pyraft_lite.objects.compat.formats import ClusterVersion, format_of
 from pyraft_lite.objects.hosting import serving
 from pyraft_lite.objects.hosting.command_line import run_program
 from pyraft_lite.objects.hosting.serving import _announce
 from pyraft_lite.objects.machine.machine import ObjectMachine
-from pyraft_lite.objects.messages import ClusterVersion, Member
+from pyraft_lite.objects.messages import Member
 from pyraft_lite.objects.replica.versions import Versions
 from pyraft_lite.runtime import Config
 from pyraft_lite.testing.processes import begin_cluster
@@ -92,7 +93,7 @@ async def test_a_new_leader_first_applies_the_rules_of_earlier_ones():
     machine, raft = ObjectMachine(Counter, ClusterVersion.FIRST), ScriptedRaft()
 
     def read_index() -> int:
-        machine.version = ClusterVersion.EXACT_CALLS  # What the log says.
+        machine.format = format_of(ClusterVersion.EXACT_CALLS)  # What the log says.
         return 0
 
     raft.outcomes = {"read_index": read_index}

@@ -13,16 +13,10 @@ from pyraft_lite import CommandError, Replicated, UpgradeNeededError, command, q
 from pyraft_lite.core.entry import NANOSECONDS, Entry, EntryType
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.codec.exceptions import to_exception
+from pyraft_lite.objects.compat.formats import ClusterVersion
 from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.machine.sessions import MAX_SESSIONS, MAX_UNCONFIRMED, SESSION_TIMEOUT
-from pyraft_lite.objects.messages import (
-    RESPONSE_DROPPED,
-    SESSION_ENDED,
-    ClusterVersion,
-    Command,
-    Response,
-    decode_response,
-)
+from pyraft_lite.objects.messages import RESPONSE_DROPPED, SESSION_ENDED, Command, Response, decode_response
 from pyraft_lite.objects.methods import Method
 
 

@@ -14,9 +14,10 @@ from pyraft_lite import CommandError, OutcomeUnknownError, Replicated, UpgradeNe
 from pyraft_lite.core.errors import NotLeaderError
 from pyraft_lite.objects.client.calls import ObjectClient
 from pyraft_lite.objects.client.proxy import make_proxy
+from pyraft_lite.objects.compat.formats import ClusterVersion
 from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.machine.sessions import MAX_RESPONSE_BYTES
-from pyraft_lite.objects.messages import RESPONSE_DROPPED, SESSION_ENDED, ClusterVersion, Command, End, SessionCommand
+from pyraft_lite.objects.messages import RESPONSE_DROPPED, SESSION_ENDED, Command, End, SessionCommand
 from pyraft_lite.testing import LocalCluster
 from tests.objects.machine.test_machine import Account, Log
 

@@ -16,8 +16,9 @@ from pyraft_lite.history import recorder, store
 from pyraft_lite.objects.client import sending
 from pyraft_lite.objects.client.calls import ObjectClient
 from pyraft_lite.objects.hosting.leader_work import LeaderWork
-from pyraft_lite.objects.machine.idempotency import IdempotencyKeys, StoredKeys
+from pyraft_lite.objects.machine.idempotency import IdempotencyKeys
 from pyraft_lite.objects.machine.machine import ObjectMachine
+from pyraft_lite.objects.messages import StoredKeys
 from pyraft_lite.objects.replica.clock import Clock
 from pyraft_lite.objects.replica.query_rounds import QueryRounds
 from pyraft_lite.objects.replica.versions import Versions

@@ -14,7 +14,8 @@ import msgspec
 from grpc_lite.status import CallError
 from pyraft_lite import LeaderChannel
 from pyraft_lite.objects.compat.entries import to_announcement
-from pyraft_lite.objects.messages import ClusterVersion, Member
+from pyraft_lite.objects.compat.formats import ClusterVersion
+from pyraft_lite.objects.messages import Member
 from pyraft_lite.objects.methods import methods_of
 from pyraft_lite.sim import Violation
 from pyraft_lite.sim.faults import Fault

@@ -1,80 +1,234 @@
-"""The snapshots of cluster versions 1 and 2, which nodes still read, and write while a member needs them."""
+"""The layouts of snapshots: how each cluster version encodes the state, and what the cluster knows besides.
+
+``machine/snapshot.py`` describes the elements of a snapshot, and ``formats.py`` assigns a layout to each version.
+"""
 
 import re
-from collections.abc import Callable, Iterable
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple, get_args, get_origin
 
 import msgspec
 
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.codec.calls.forms import OWN, decode_shape
-from pyraft_lite.objects.codec.classes import lineage_of
+from pyraft_lite.objects.codec.classes import Names, lineage_of
 from pyraft_lite.objects.codec.hints import hints_of
 from pyraft_lite.objects.codec.records import fields_of
 from pyraft_lite.objects.codec.state.codec import Encoded, StateCodec
+from pyraft_lite.objects.codec.state.decoder import Decoder
+from pyraft_lite.objects.codec.state.field_changes import Writer
+from pyraft_lite.objects.compat import pseudo_names
 from pyraft_lite.objects.compat.entries import Announcement, to_announcement, to_member
-from pyraft_lite.objects.messages import ClusterVersion, Member
+from pyraft_lite.objects.inheritance import service_names
+from pyraft_lite.objects.messages import Member, StoredKeys
 from pyraft_lite.objects.methods import methods_of
-
-_SECOND_HEAD = "(rules 2)"
-"""Version 1 has the names of the fields there. So previous releases report a newer head as a field that they lack."""
-
-_TIMERS = "(timers)"
-"""The timers are stored as the announcement of a node with this id, which nodes up to 0.11 pass on."""
 
 _encode = msgspec.msgpack.encode
 _decode = msgspec.msgpack.decode
 
 
-class Decoded(NamedTuple):
-    """The contents of a legacy snapshot, except for the clock and the sessions, whose format has never changed."""
+class ClusterData(NamedTuple):
+    """The fourth element of a snapshot.
 
-    version: ClusterVersion
+    Attributes:
+        timers: The number of the last run of each timed command.
+        copy_ids: The ids of the copies of fields; see ``machine/field_copies.py``.
+        keys: The idempotency keys, from cluster version 4.
+        writer: The module and the name of the replicated class, from cluster version 4.
+    """
+
     members: dict[str, Member]
     timers: dict[str, int]
+    copy_ids: dict[str, int]
+    keys: StoredKeys | None = None
+    writer: tuple[str, str] | None = None
+
+
+class DecodedState(NamedTuple):
+    """A state, and those of its fields that the snapshot lacked, which have their defaults."""
+
     state: Any
-    filled: Iterable[str] = ()
+    filled: Iterable[str]
 
 
-def encode_state(
-    version: ClusterVersion, state: Any, codec: StateCodec, check: Callable[[], object]
-) -> tuple[bytes, Encoded]:
-    """Returns the head of a snapshot, and the state."""
-    if version is ClusterVersion.FIRST:
-        fields = {name: getattr(state, name) for name in fields_of(type(state))}
-        return _encode([*fields]), Encoded((_encode(fields),), {})
-    return _encode(_SECOND_HEAD), codec.encode_snapshot(state, check, marks=False)
+class SnapshotLayout(ABC):
+    """Encodes and decodes the elements of a snapshot that differ between cluster versions.
 
-
-def encode_announcements(members: dict[str, Member], timers: dict[str, int]) -> bytes:
-    """Returns the part of a snapshot that has the members and the timers."""
-    announcements = {node: to_announcement(member) for node, member in members.items()}
-    return _encode(announcements | ({_TIMERS: Announcement(_TIMERS, timers)} if timers else {}))
-
-
-def decode(kind: type, codec: StateCodec, head: msgspec.Raw, cluster: msgspec.Raw, parts: list[msgspec.Raw]) -> Decoded:
-    """Decodes the elements of a snapshot.
-
-    Raises:
-        StorageError: It needs a newer version of the program.
+    Attributes:
+        head: The first element of each snapshot, which identifies the layout; None if it depends on the class.
+        marks_defaults: The snapshot marks the fields that have their defaults, so a class can be rolled back.
     """
-    announcements = _decode(cluster, type=dict[str, Announcement])
-    timers = announcements.pop(_TIMERS, Announcement(_TIMERS, {})).commands
-    members = {node: to_member(each) for node, each in announcements.items()}
-    if _decode(head) != _SECOND_HEAD:
-        return Decoded(ClusterVersion.FIRST, members, timers, decode_state(kind, _decode(head), parts[0]))
-    state = codec.decode(parts, marks=False, writers=possible_writers(kind, members.values()))
-    return Decoded(ClusterVersion.EXACT_STATE, members, timers, state, codec.filled)
+
+    marks_defaults = False
+
+    def __init__(self, head: str | list[str] | None) -> None:
+        self.head = head
+
+    def encode_head(self, kind: type) -> bytes:
+        """Returns the first element of a snapshot of a class."""
+        return _encode(self.head)
+
+    def encode_cluster(self, cluster: ClusterData) -> bytes:
+        """Encodes the members and the timers as announcements, which nodes up to 0.11 pass on."""
+        announcements = {node: to_announcement(member) for node, member in cluster.members.items()}
+        timers = _join_timers(cluster)
+        if timers:
+            announcements[pseudo_names.TIMERS] = Announcement(pseudo_names.TIMERS, timers)
+        return _encode(announcements)
+
+    def decode_cluster(self, data: msgspec.Raw) -> ClusterData:
+        """Reverses :meth:`encode_cluster`."""
+        announcements = _decode(data, type=dict[str, Announcement])
+        stored_timers = {}
+        if pseudo_names.TIMERS in announcements:
+            stored_timers = announcements.pop(pseudo_names.TIMERS).commands
+        members = {node: to_member(each) for node, each in announcements.items()}
+        timers, copy_ids = _split_timers(stored_timers)
+        return ClusterData(members, timers, copy_ids)
+
+    def encode_state(self, state: Any, codec: StateCodec, check: Callable[[], object]) -> Encoded:
+        """Encodes a state, and calls ``check`` again and again meanwhile."""
+        return codec.encode_snapshot(state, check, marks=self.marks_defaults)
+
+    def check_state(self, kind: type, encoded: Encoded, codec: StateCodec) -> None:
+        """Raises an exception if an encoded state could not be restored."""
+        codec.check_loads(encoded)
+
+    @abstractmethod
+    def decode_state(
+        self, kind: type, codec: StateCodec, head: msgspec.Raw, cluster: ClusterData, parts: list[msgspec.Raw]
+    ) -> DecodedState:
+        """Decodes a state that any version of the program has written.
+
+        Raises:
+            StorageError: The state needs a newer version of the program.
+        """
+
+    def copy_state(self, kind: type, head: bytes, parts: Sequence[bytes]) -> Any:
+        """Decodes a state that this process has encoded, into an object to read only. No constructor runs."""
+        target: object = object.__new__(kind)
+        return Decoder(_WithoutFactories(kind), parts, target, Writer(is_current=True)).decode()
 
 
-def possible_writers(kind: type, members: Iterable[Member]) -> list[type]:
-    """Returns which of a class and its bases may have written a snapshot: those with all announced commands."""
+class AnnotatedLayout(SnapshotLayout):
+    """Cluster version 1: the state is one part, which msgspec encodes by the annotations. The head lists its fields."""
+
+    def __init__(self) -> None:
+        super().__init__(head=None)
+
+    def encode_head(self, kind: type) -> bytes:
+        return _encode(list(fields_of(kind)))
+
+    def encode_state(self, state: Any, codec: StateCodec, check: Callable[[], object]) -> Encoded:
+        fields = {name: getattr(state, name) for name in fields_of(type(state))}
+        return Encoded((_encode(fields),), {})
+
+    def check_state(self, kind: type, encoded: Encoded, codec: StateCodec) -> None:
+        hints = hints_of(kind)
+        for name, value in _decode(encoded.parts[0], type=dict[str, msgspec.Raw]).items():
+            try:
+                _check_type(value, hints[name])
+            except msgspec.ValidationError as error:
+                raise TypeError(f"{kind.__name__}.{name} does not match its annotation: {error}") from None
+        super().check_state(kind, encoded, codec)
+
+    def decode_state(
+        self, kind: type, codec: StateCodec, head: msgspec.Raw, cluster: ClusterData, parts: list[msgspec.Raw]
+    ) -> DecodedState:
+        return DecodedState(_decode_by_annotations(kind, head, parts[0]), filled=())
+
+    def copy_state(self, kind: type, head: bytes, parts: Sequence[bytes]) -> Any:
+        """Unlike the later layouts, this one runs the constructor."""
+        return _decode_by_annotations(kind, head, parts[0])
+
+
+class ExactLayout(SnapshotLayout):
+    """Cluster version 2: the state is stored as it is, regardless of the annotations."""
+
+    def decode_state(
+        self, kind: type, codec: StateCodec, head: msgspec.Raw, cluster: ClusterData, parts: list[msgspec.Raw]
+    ) -> DecodedState:
+        state = codec.decode(parts, marks=False, writers=_possible_writers(kind, cluster))
+        return DecodedState(state, codec.filled)
+
+
+class _Cluster(NamedTuple):
+    """``ClusterData`` as cluster version 4 stores it."""
+
+    members: dict[str, Member]
+    timers: dict[str, int]
+    keys: StoredKeys | None = None
+    writer: tuple[str, str] | None = None
+
+
+class MarkedLayout(SnapshotLayout):
+    """Cluster version 4: adds the idempotency keys, the name of the class, and the marks, which end the state."""
+
+    marks_defaults = True
+
+    def encode_cluster(self, cluster: ClusterData) -> bytes:
+        return _encode(_Cluster(cluster.members, _join_timers(cluster), cluster.keys, cluster.writer))
+
+    def decode_cluster(self, data: msgspec.Raw) -> ClusterData:
+        stored = _decode(data, type=_Cluster)
+        timers, copy_ids = _split_timers(stored.timers)
+        return ClusterData(stored.members, timers, copy_ids, stored.keys, stored.writer)
+
+    def decode_state(
+        self, kind: type, codec: StateCodec, head: msgspec.Raw, cluster: ClusterData, parts: list[msgspec.Raw]
+    ) -> DecodedState:
+        announced = _announced_fields(cluster.members.values())
+        state = codec.decode(parts, marks=True, writers=_possible_writers(kind, cluster), announced=announced)
+        return DecodedState(state, codec.filled)
+
+
+def add_announcements(elements: list[msgspec.Raw]) -> list[msgspec.Raw]:
+    """Returns the elements of a snapshot with announcements, which the first release did not write."""
+    if len(elements) != 4:
+        return elements
+    head, time, sessions, state = elements
+    return [head, time, sessions, msgspec.Raw(_encode({})), state]
+
+
+def _join_timers(cluster: ClusterData) -> dict[str, int]:
+    """Returns the timers of a snapshot. They carry the ids of the copies, since 0.12.0 passes on unknown timers."""
+    stored = dict(cluster.timers)
+    for field, copy_id in cluster.copy_ids.items():
+        stored[pseudo_names.FILLED + field] = copy_id
+    return stored
+
+
+def _split_timers(stored: dict[str, int]) -> tuple[dict[str, int], dict[str, int]]:
+    """Reverses :func:`_join_timers`: returns the real timers, and the ids of the copies."""
+    timers = {}
+    copy_ids = {}
+    for name, number in stored.items():
+        if name.startswith(pseudo_names.FILLED):
+            copy_ids[name.removeprefix(pseudo_names.FILLED)] = number
+        else:
+            timers[name] = number
+    return timers, copy_ids
+
+
+def _possible_writers(kind: type, cluster: ClusterData) -> list[type]:
+    """Returns which of a class and its bases may have written a snapshot. Its records are named relative to that."""
+    if cluster.writer is not None:
+        module, name = cluster.writer
+        same_name = service_names(kind).get(name, [])
+        same_module = [each for each in same_name if each.__module__ == module]
+        return same_module[:1] or same_name[:1]
+    # The snapshot does not say, so any class that has all announced commands may be the writer.
     methods = methods_of(kind)
-    announced = {name for member in members for name in member.commands} & methods.keys()
-    return [each for each in lineage_of(kind) if all(methods_of(each).get(x) is methods[x] for x in announced)]
+    announced = {name for member in cluster.members.values() for name in member.commands} & methods.keys()
+
+    def has_announced_commands(candidate: type) -> bool:
+        return all(methods_of(candidate).get(name) is methods[name] for name in announced)
+
+    return [each for each in lineage_of(kind) if has_announced_commands(each)]
 
 
-def announced_fields(members: Iterable[Member]) -> dict[str, set[str]]:
+def _announced_fields(members: Iterable[Member]) -> dict[str, set[str]]:
     """Returns the fields of the classes in commands' arguments. Snapshots up to 0.13 list a model's nowhere else."""
     found: dict[str, set[str]] = {}
     for shape in {shape for member in members for shape in member.shapes.values()}:
@@ -88,38 +242,24 @@ def announced_fields(members: Iterable[Member]) -> dict[str, set[str]]:
     return found
 
 
-# -- cluster version 1 -------------------------------------------------------------------------------------------------
+class _WithoutFactories(Names):
+    """Finding the factory of a ``defaultdict`` would construct the class, whose ``__post_init__`` may have effects."""
+
+    def factory_at(self, kind: type | None, name: str, depth: int) -> None:
+        return None
 
 
-def add_announcements(parts: list[msgspec.Raw]) -> list[msgspec.Raw]:
-    """Returns the parts of a snapshot with announcements, which the first release did not write."""
-    return [*parts[:3], msgspec.Raw(b"\x80"), parts[3]] if len(parts) == 4 else parts
-
-
-def decode_state(kind: type, names: Iterable[str], data: msgspec.Raw) -> Any:
-    """Returns the state, with the classes that its annotations name.
+def _decode_by_annotations(kind: type, head: bytes | msgspec.Raw, data: bytes | msgspec.Raw) -> Any:
+    """Returns a state of cluster version 1, with the classes that its annotations name.
 
     Raises:
         StorageError: This version of the program lacks a field.
     """
-    if unknown := sorted(set(names) - set(fields_of(kind))):
+    unknown = sorted(set(_decode(head)) - set(fields_of(kind)))
+    if unknown:
         text = f"the snapshot has the field {unknown[0]!r}, which this version of the program lacks"
         raise StorageError(f"{text}; install a newer version")
     return _decode(data, type=kind)
-
-
-def check_state(kind: type, data: bytes) -> None:
-    """Checks that an encoded state can be decoded.
-
-    Raises:
-        TypeError: A field does not match its annotation.
-    """
-    hints = hints_of(kind)
-    for name, value in _decode(data, type=dict[str, msgspec.Raw]).items():
-        try:
-            _check_type(value, hints[name])
-        except msgspec.ValidationError as error:
-            raise TypeError(f"{kind.__name__}.{name} does not match its annotation: {error}") from None
 
 
 def _check_type(data: msgspec.Raw, hint: Any) -> None:

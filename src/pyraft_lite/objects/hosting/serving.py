@@ -19,11 +19,12 @@ from pyraft_lite.node.node import Node
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.compat.entries import to_announcement
+from pyraft_lite.objects.compat.formats import NEWEST, ClusterVersion
 from pyraft_lite.objects.execution.host import Host
 from pyraft_lite.objects.execution.linter import Linter
 from pyraft_lite.objects.inheritance import service_names
 from pyraft_lite.objects.machine.machine import ObjectMachine
-from pyraft_lite.objects.messages import CheckEntry, ClusterVersion, Member
+from pyraft_lite.objects.messages import CheckEntry, Member
 from pyraft_lite.objects.replica.checks.comparison import Comparison
 from pyraft_lite.objects.replica.checks.guard import StateGuard
 from pyraft_lite.objects.replica.idle_snapshots import snapshot_when_idle
@@ -156,7 +157,7 @@ class NodeHost(Host):
     def _member(self) -> Member:
         commands = [each for each in self._machine.methods.values() if each.is_command]
         parameters, shapes = {x.name: x.parameters for x in commands}, {x.name: x.shape for x in commands}
-        return Member(self._node.raft.id, max(ClusterVersion), parameters, shapes)
+        return Member(self._node.raft.id, NEWEST.version, parameters, shapes)
 
 
 def _cluster_addresses(raft: Raft, options: NodeOptions) -> Sequence[str]:

@@ -7,7 +7,7 @@ an unseen copy may be overwritten with a different one.
 A field of the replicated class is named ``tags``, and one of a record ``Row.points``.
 """
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable
 from typing import TypeAlias
 
 from pyraft_lite.objects.codec.state.digests import Slice
@@ -20,8 +20,6 @@ UNSEEN = -1
 OTHERS = "*"
 """Stands for the fields that the node's snapshot did not cover, since it had none, or no instance of their class. The
 node only reconstructs them from the log, until it meets a leader with its own release."""
-
-_PREFIX = "(filled) "
 
 
 def find_guarded(own: Filled, other: Filled, within: Collection[str] | None = None) -> list[str]:
@@ -75,17 +73,6 @@ def with_others(stored: Filled, present: Iterable[str]) -> Filled:
 def without_others(filled: Filled) -> Filled:
     """Returns a copy for a snapshot or the log, where the unlisted fields count as seen."""
     return {name: filled[name] for name in _names(filled, {}) if filled[name]}
-
-
-def join_timers(timers: Mapping[str, int], filled: Filled) -> dict[str, int]:
-    """Returns the timers of a snapshot. They carry the ids, since release 0.12.0 passes on timers that it lacks."""
-    return {**timers, **{_PREFIX + name: each for name, each in without_others(filled).items()}}
-
-
-def split_timers(stored: Mapping[str, int]) -> tuple[dict[str, int], Filled]:
-    """Reverses :func:`join_timers`."""
-    timers = {name: each for name, each in stored.items() if not name.startswith(_PREFIX)}
-    return timers, {name.removeprefix(_PREFIX): each for name, each in stored.items() if name not in timers}
 
 
 def _names(first: Filled, second: Filled) -> list[str]:

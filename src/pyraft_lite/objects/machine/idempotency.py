@@ -3,12 +3,19 @@
 import logging
 from collections import OrderedDict
 from math import inf
-from typing import NamedTuple
 
 import msgspec
 
 from grpc_lite.logs import LimitedLog
-from pyraft_lite.objects.messages import KEY_REUSED, KEYS_FULL, RESPONSE_DROPPED, KeyedCommand, Response
+from pyraft_lite.objects.messages import (
+    KEY_REUSED,
+    KEYS_FULL,
+    RESPONSE_DROPPED,
+    KeyedCommand,
+    KeyUse,
+    Response,
+    StoredKeys,
+)
 from pyraft_lite.runtime.api import KeyUsage
 
 # All nodes must decide alike, so a change of these numbers needs a new cluster version.
@@ -29,21 +36,6 @@ _ADVICE = 'see the runbook "Too many idempotency keys"'
 logger = logging.getLogger("node")
 
 _encode = msgspec.msgpack.encode
-
-
-class Use(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """The first use of a key: its time, and the fingerprints of its command."""
-
-    time: float
-    fingerprint: int
-    json_fingerprint: int
-
-
-class StoredKeys(NamedTuple):
-    """The keys in a snapshot. Both dictionaries are by key, the oldest first."""
-
-    uses: dict[bytes, Use]
-    responses: dict[bytes, bytes]
 
 
 class IdempotencyKeys:
@@ -103,7 +95,7 @@ class IdempotencyKeys:
     def keep(self, command: KeyedCommand, time: float, response: bytes) -> None:
         """Records that a command has run."""
         self._delete(command.key)
-        self._uses[command.key] = Use(time, command.fingerprint, command.json_fingerprint)
+        self._uses[command.key] = KeyUse(time, command.fingerprint, command.json_fingerprint)
         self._responses[command.key] = response
         self._response_bytes += len(response) + RESPONSE_OVERHEAD
         while self._responses and self.size > MAX_BYTES:

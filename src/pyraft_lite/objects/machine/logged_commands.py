@@ -9,9 +9,10 @@ import msgspec
 from pyraft_lite.core.entry import NANOSECONDS, Entry, EntryType
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.compat.entries import add_tag
+from pyraft_lite.objects.compat.formats import SWITCHES
 from pyraft_lite.objects.machine.idempotency import IdempotencyKeys
 from pyraft_lite.objects.machine.machine import ObjectMachine
-from pyraft_lite.objects.messages import SESSION_TIMEOUT, SWITCHES, Command, End, KeyedCommand, Response
+from pyraft_lite.objects.messages import SESSION_TIMEOUT, Command, End, KeyedCommand, Response
 
 _DONE = msgspec.msgpack.encode(Response())
 

@@ -35,7 +35,7 @@ from pyraft_lite.objects.codec.calls.arguments import NO_ARGUMENTS
 from pyraft_lite.objects.codec.classes import check_declaration
 from pyraft_lite.objects.codec.hints import hints_of
 from pyraft_lite.objects.codec.state.codec import StateCodec
-from pyraft_lite.objects.compat.entries import decode_entry
+from pyraft_lite.objects.compat.formats import NEWEST, SWITCHES, ClusterVersion, format_of
 from pyraft_lite.objects.compat.nesting import find_nesting
 from pyraft_lite.objects.compat.responses import format_for
 from pyraft_lite.objects.errors import UpgradeNeededError
@@ -50,9 +50,7 @@ from pyraft_lite.objects.machine.snapshot import Contents, ObjectSnapshot, read_
 from pyraft_lite.objects.messages import (
     RESPONSE_DROPPED,
     SESSION_ENDED,
-    SWITCHES,
     CheckEntry,
-    ClusterVersion,
     Command,
     End,
     KeyedCommand,
@@ -100,7 +98,7 @@ class ObjectMachine:
         state: The object.
         filled: The ids of its copies of fields; see ``filled.py``.
         interruptions: Its interrupted commands.
-        version: The cluster version in effect.
+        format: The format of the cluster version in effect.
         codec: Encodes and decodes the object.
         runner: Runs the methods of the object.
         state_thread: The host's state thread.
@@ -120,7 +118,7 @@ class ObjectMachine:
     def __init__(
         self,
         kind: type[Base],
-        version: ClusterVersion = ClusterVersion.EXACT_CALLS,
+        version: ClusterVersion = NEWEST.version,
         host: Host | None = None,
     ) -> None:
         check_declaration(kind)
@@ -145,12 +143,16 @@ class ObjectMachine:
         self.ticks = self.revision = 0
         self.query_log = QueryLog()
         state = kind()
-        self._install(Contents(version, 0.0, {}, {}, {}, None, state, {}), StateCodec(state))
+        self._install(Contents(format_of(version), 0.0, {}, {}, {}, None, state, {}), StateCodec(state))
         state.log = _log(0, 0.0)
 
+    @property
+    def version(self) -> ClusterVersion:
+        """The cluster version in effect. To learn what it permits, ask ``format``."""
+        return self.format.version
+
     def _note_interruption(self, command: str) -> None:
-        is_repairable = self.version is ClusterVersion.EXACT_CALLS
-        self.interruptions.add(Overrule(self._index, command), self._term, is_repairable=is_repairable)
+        self.interruptions.add(Overrule(self._index, command), self._term, is_repairable=self.format.can_repair)
         self.host.on_interrupt(self._index, command)
 
     def _may_interrupt(self) -> bool:
@@ -159,15 +161,17 @@ class ObjectMachine:
         Before cluster version 4, the log cannot say that a command was interrupted. So a command may finish if it is
         replayed, or if a member has a release without the limit: it may have been acknowledged.
         """
-        has_legacy_member = any(each.version < ClusterVersion.EXACT_CALLS for each in [*self.members.values()])
-        return self.version is ClusterVersion.EXACT_CALLS or not (
-            has_legacy_member or self._index <= self.host.replays_to
-        )
+        if self.format.can_repair:
+            return True
+        is_replayed = self._index <= self.host.replays_to
+        members = list(self.members.values())  # The watchdog's thread runs this method.
+        has_legacy_member = any(not format_of(each.version).can_repair for each in members)
+        return not is_replayed and not has_legacy_member
 
     @property
     def is_provisional(self) -> bool:
         """A command was interrupted, and a different node's state may win. No caller must see this one (G19)."""
-        return bool(self.interruptions.found) and self.version is ClusterVersion.EXACT_CALLS
+        return bool(self.interruptions.found) and self.format.can_repair
 
     def busy(self) -> Busy | None:
         """Returns the call that occupies the state thread, if it is slow."""
@@ -239,7 +243,7 @@ class ObjectMachine:
 
     def decode_entry(self, data: bytes) -> Any:
         """Returns an entry of the log, if the cluster version in effect has its kind."""
-        return decode_entry(self.version, data)
+        return self.format.decode_entry(data)
 
     def apply(self, entry: Entry) -> bytes:
         return self._locked(self._apply, entry)
@@ -270,9 +274,8 @@ class ObjectMachine:
         run = self.run_keyed if is_keyed else self.run_command
         if not command.session:
             return run(command, entry.index, self._time) if is_keyed else self._run_timed(command, entry.index)
-        is_first = self.version is ClusterVersion.FIRST
         if not command.number:
-            opened = self._sessions.open(command.session, 0 if is_first else entry.index, self._time)
+            opened = self._sessions.open(command.session, entry.index if self.format.closes_sessions else 0, self._time)
             return _encode(Response(msgspec.Raw(_encode(opened or None))))
         opened = command.opened if isinstance(command, SessionCommand) else 0
         session = self._sessions.find(command.session, opened, self._time)
@@ -280,11 +283,11 @@ class ObjectMachine:
             return _encode(Response(error=SESSION_ENDED))
         self._sessions.confirm(session, command.confirmed)
         if command.number < session.confirmed:  # A repeated command that arrived late.
-            return _encode(Response(error=SESSION_ENDED if is_first else RESPONSE_DROPPED))
+            return _encode(Response(error=RESPONSE_DROPPED if self.format.drops_responses else SESSION_ENDED))
         response = session.responses.get(command.number)
         if response is None:
             response = run(command, entry.index, self._time)
-            self._sessions.keep(session, command.number, _without_trace(response), may_drop=not is_first)
+            self._sessions.keep(session, command.number, _without_trace(response), may_drop=self.format.drops_responses)
         return response or _encode(Response(error=RESPONSE_DROPPED))
 
     def _apply_other(self, entry: Response | Member | End) -> bytes:
@@ -353,7 +356,7 @@ class ObjectMachine:
         """All that this machine replicates, without a copy."""
         sessions, keys = self._sessions.by_token, self.keys.stored
         members, timers = self.members, self._timers
-        return Contents(self.version, self._time, sessions, members, timers, keys, self.state, self.filled)
+        return Contents(self.format, self._time, sessions, members, timers, keys, self.state, self.filled)
 
     def snapshot(self) -> ObjectSnapshot:
         return ObjectSnapshot(self.contents, self.codec, self._check_interrupted)
@@ -386,7 +389,7 @@ class ObjectMachine:
     def _install(self, found: Contents, codec: StateCodec) -> None:
         self.revision += 1
         self.codec = codec
-        self.version, self.members, self._timers = found.version, found.members, found.timers
+        self.format, self.members, self._timers = found.format, found.members, found.timers
         self._time, self._time_from = found.time, system.monotonic()
         self.state: Base = found.state
         self.filled = with_others(found.filled, codec.present)
@@ -406,7 +409,7 @@ class ObjectMachine:
     def run_command(self, command: Command, index: int, time: float) -> bytes:
         """Runs a command whose place in the log is ``index`` and ``time``, and returns the encoded response."""
         if command.method in SWITCHES:
-            self.version = max(self.version, SWITCHES[command.method])
+            self.format = self.format.after_switch(command.method)
             return _encode(Response())
         data = bytes(command.arguments)
         try:
@@ -420,7 +423,7 @@ class ObjectMachine:
             raise StorageError(f"{text}; install a newer version, or declare what was renamed or removed") from None
         self._index, self._time = index, time
         self.last_runs[method.name] = index
-        log = self.state.log = _log(index, time, ALL_CALLS if self.version >= ClusterVersion.EXACT_CALLS else NO_CALLS)
+        log = self.state.log = _log(index, time, ALL_CALLS if self.format.allows_nested_calls else NO_CALLS)
         response = self.runner.run(method, self.state, arguments, self._term, responses=format_for(data))
         log._may_call = QUERIES
         self.host.linter.check_stored(method, arguments, self.state, self.codec)

@@ -12,10 +12,11 @@ from pyraft_lite.history.blocks import UNKNOWN
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.codec.exceptions import unpack_exception
 from pyraft_lite.objects.codec.state.display import JsonWriter
+from pyraft_lite.objects.compat.formats import SWITCHES, ClusterVersion
 from pyraft_lite.objects.errors import CommandError, UpgradeNeededError
 from pyraft_lite.objects.execution.host import Host
 from pyraft_lite.objects.machine.machine import ObjectMachine
-from pyraft_lite.objects.messages import SWITCHES, ClusterVersion, Command, ExactResponse, Response, decode_response
+from pyraft_lite.objects.messages import Command, ExactResponse, Response, decode_response
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.replay.report import MAX_CHANGES, ChangedCall, RecordedCall, ReplayReport
 

@@ -6,9 +6,10 @@ from grpc_lite import system
 from pyraft_lite.clients.reasons import Reason
 from pyraft_lite.objects.codec.calls.arguments import is_exact, split
 from pyraft_lite.objects.codec.calls.forms import MismatchError, decode_shape
+from pyraft_lite.objects.compat.formats import NEWEST, ClusterVersion, format_of
 from pyraft_lite.objects.errors import UpgradeNeededError
 from pyraft_lite.objects.machine.machine import ObjectMachine
-from pyraft_lite.objects.messages import SWITCHES, ClusterVersion, Command, Member
+from pyraft_lite.objects.messages import Command, Member
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.runtime import Raft
 
@@ -33,27 +34,34 @@ class Versions:
     @property
     def is_prepared(self) -> bool:
         """Whether :meth:`prepare` has nothing to do."""
-        return self._ready_term == self._raft.term and self._machine.version is ClusterVersion.EXACT_CALLS
+        return self._ready_term == self._raft.term and self._machine.format is NEWEST
 
     async def prepare(self) -> None:
         """Returns when this node leads, and knows all announcements, which decide what is valid."""
-        if self._ready_term != (term := self._raft.term):
+        term = self._raft.term
+        if self._ready_term != term:
             await self._raft.read_index()
             self._ready_term = term
-            self._grace_until = self._grace_until or system.monotonic() + GRACE_PERIOD
-        if self._machine.version < ClusterVersion.EXACT_CALLS:
+            if not self._grace_until:
+                self._grace_until = system.monotonic() + GRACE_PERIOD
+        if self._machine.format is not NEWEST:
             await self.adopt()
 
     @property
     def announced(self) -> list[Member]:
         """The latest announcement of each member that has made one."""
-        return [each for server in self._raft.configuration if (each := self._machine.members.get(server.id))]
+        announced = []
+        for server in self._raft.configuration:
+            member = self._machine.members.get(server.id)
+            if member is not None:
+                announced.append(member)
+        return announced
 
     def missing(self) -> set[str]:
-        """Returns the members that keep the cluster from its newest version."""
-        if self._machine.version is ClusterVersion.EXACT_CALLS:
+        """Returns the members that keep the cluster from a version with exact calls."""
+        if self._machine.format.has_exact_calls:
             return set()
-        ready = {each.node for each in self.announced if each.version >= ClusterVersion.EXACT_CALLS}
+        ready = {each.node for each in self.announced if format_of(each.version).has_exact_calls}
         return {server.id for server in self._raft.configuration} - ready
 
     def admit(self, method: Method, arguments: bytes) -> bytes:
@@ -62,35 +70,32 @@ class Versions:
         Raises:
             UpgradeNeededError: There is none. The member would change the call, or stop.
         """
-        count, announced = len(split(arguments)), self.announced
-        for each in announced:
-            if each.node == self._raft.id:  # It has the method, though it may not have announced that yet.
+        count = len(split(arguments))
+        announced = self.announced
+        for member in announced:
+            if member.node == self._raft.id:  # It has the method, though it may not have announced that yet.
                 continue
-            if each.commands.get(method.name, -1) < count:
-                text = f"{method.name} is not available until node {each.node} has a newer version"
+            if member.commands.get(method.name, -1) < count:
+                text = f"{method.name} is not available until node {member.node} has a newer version"
                 raise UpgradeNeededError(text).because(Reason.LACKS_PARAMETER)
-            if (shape := each.shapes.get(method.name, method.shape)) != method.shape:
-                try:
-                    method.arguments.check_against(decode_shape(shape), arguments)
-                except MismatchError as error:
-                    text = f"node {each.node} has a different version of {method.name}, which cannot decode this call"
-                    raise UpgradeNeededError(
-                        f"{text}: {error.describe(method.arguments.names)}; finish the upgrade"
-                    ) from None
-        if self._machine.version is not ClusterVersion.EXACT_CALLS and method.name not in self._machine.nesting:
+            if member.shapes.get(method.name, method.shape) != method.shape:
+                _check_against_shape(member, method, arguments)
+        if self._machine.format.has_exact_calls:
+            return arguments
+        if method.name not in self._machine.nesting:
             if not is_exact(arguments):
                 return arguments
-            is_mixed = any(each.version < ClusterVersion.EXACT_CALLS for each in announced)
-            if (is_mixed or system.monotonic() > self._grace_until) and (
-                old := method.arguments.to_compatible(arguments)
-            ):
-                return old
-        self.require_newest(method.name)
+            is_mixed = any(not format_of(each.version).has_exact_calls for each in announced)
+            if is_mixed or system.monotonic() > self._grace_until:
+                compatible = method.arguments.to_compatible(arguments)
+                if compatible:
+                    return compatible
+        self.require_exact_calls(method.name)
         return arguments
 
-    def require_newest(self, command: str) -> None:
-        """Raises UpgradeNeededError for a call of a command, unless the cluster has the newest version."""
-        if self._machine.version is not ClusterVersion.EXACT_CALLS:
+    def require_exact_calls(self, command: str) -> None:
+        """Raises UpgradeNeededError for a call of a command, unless the cluster version has exact calls."""
+        if not self._machine.format.has_exact_calls:
             self._waiting.add(command)
             text = f"waiting for a new cluster version: {command} needs {self._need()}"
             raise UpgradeNeededError(text).because(Reason.AWAITS_VERSION)
@@ -106,18 +111,26 @@ class Versions:
 
     def lacking_timer(self, command: str) -> set[str]:
         """Returns the members that lack a command without parameters, timed commands, or the version it needs."""
-        missing = self.missing() if command in self._machine.nesting else set()
-        return missing | {
-            each.node
-            for each in self.announced
-            if each.commands.get(command) != 0 or each.version < ClusterVersion.TIMERS
-        }
+        lacking = set()
+        if command in self._machine.nesting:
+            lacking = self.missing()
+        for member in self.announced:
+            if member.commands.get(command) != 0 or member.version < ClusterVersion.TIMERS:
+                lacking.add(member.node)
+        return lacking
 
     def timer_notice(self) -> str:
         """Returns a sentence that names the members for which timed commands wait; "" if there are none."""
-        waiting = {each.name: older for each in self._machine.timed if (older := self.lacking_timer(each.name))}
-        members = ", ".join(sorted(set().union(*waiting.values())))
-        return members and f"timed commands ({', '.join(waiting)}) wait for a newer version on {members}"
+        commands = []
+        members: set[str] = set()
+        for method in self._machine.timed:
+            lacking = self.lacking_timer(method.name)
+            if lacking:
+                commands.append(method.name)
+                members |= lacking
+        if not members:
+            return ""
+        return f"timed commands ({', '.join(commands)}) wait for a newer version on {', '.join(sorted(members))}"
 
     async def adopt(self, *, for_timers: bool = False) -> None:
         """Moves the cluster to the newest version that all members have announced.
@@ -127,9 +140,24 @@ class Versions:
         """
         announced = self.announced
         known = min((each.version for each in announced), default=ClusterVersion.EXACT_STATE)
-        if len(announced) < len(self._raft.configuration.servers):
-            known = min(known, ClusterVersion.EXACT_STATE if for_timers else ClusterVersion.FIRST)
-        if switches := [name for name, version in SWITCHES.items() if self._machine.version < version <= known]:
+        has_silent_member = len(announced) < len(self._raft.configuration.servers)
+        if has_silent_member and for_timers:
+            known = min(known, ClusterVersion.EXACT_STATE)
+        elif has_silent_member:
+            known = min(known, ClusterVersion.FIRST)
+        target = format_of(known)
+        if target.version > self._machine.version:
             session = system.randbits(63)
-            for command in (Command(session), Command(session, 1, 1, switches[-1])):
-                await self._raft.apply(msgspec.msgpack.encode(command))
+            opening = Command(session)
+            switch = Command(session, number=1, confirmed=1, method=target.switch)
+            await self._raft.apply(msgspec.msgpack.encode(opening))
+            await self._raft.apply(msgspec.msgpack.encode(switch))
+
+
+def _check_against_shape(member: Member, method: Method, arguments: bytes) -> None:
+    """Raises UpgradeNeededError if a member, whose version of a command has a different shape, cannot decode a call."""
+    try:
+        method.arguments.check_against(decode_shape(member.shapes[method.name]), arguments)
+    except MismatchError as error:
+        text = f"node {member.node} has a different version of {method.name}, which cannot decode this call"
+        raise UpgradeNeededError(f"{text}: {error.describe(method.arguments.names)}; finish the upgrade") from None

@@ -21,12 +21,11 @@ from pyraft_lite.objects.codec.calls.arguments import NO_ARGUMENTS
 from pyraft_lite.objects.codec.calls.forms import MismatchError
 from pyraft_lite.objects.codec.calls.large import LARGE, without_collections
 from pyraft_lite.objects.compat import batches
-from pyraft_lite.objects.compat.entries import Announcement, add_tag, member_entry
+from pyraft_lite.objects.compat.entries import Announcement, add_tag
 from pyraft_lite.objects.errors import UpgradeNeededError
 from pyraft_lite.objects.inheritance import hidden_methods, service_names
 from pyraft_lite.objects.machine.machine import ObjectMachine, limit_response
 from pyraft_lite.objects.messages import (
-    ClusterVersion,
     Command,
     End,
     KeyedCommand,
@@ -179,7 +178,7 @@ class ObjectService:
 
     def _checked(self, command: Command | End) -> bytes:
         """Returns the entry for a command. Nothing unchecked enters the log."""
-        if self.machine.version is ClusterVersion.FIRST and type(command) not in (Command, KeyedCommand):
+        if not self.machine.format.closes_sessions and type(command) not in (Command, KeyedCommand):
             raise ValueError(f"malformed request: cluster version 1 has no {type(command).__name__}")
         if isinstance(command, Command):
             is_opening = command.session and not command.number
@@ -198,7 +197,7 @@ class ObjectService:
             if method.check_arguments(arguments):
                 arguments = method.arguments.complete(arguments)
             if isinstance(command, KeyedCommand):
-                self.versions.require_newest(method.name)
+                self.versions.require_exact_calls(method.name)
             arguments = self.versions.admit(method, arguments)
         except (UpgradeNeededError, MismatchError) as error:
             raise to_call_error(error) from None
@@ -206,7 +205,7 @@ class ObjectService:
 
     async def announce(self, request: bytes, context: object) -> bytes:
         announcement = _decode(request, Decoder(Announcement))
-        await self._raft.apply(member_entry(self.machine.version, announcement))
+        await self._raft.apply(self.machine.format.encode_announcement(announcement))
         await self.versions.adopt()
         return b""
 

@@ -25,8 +25,8 @@ from pydantic import Secret, SecretBytes, SecretStr
 from examples import counter
 from pyraft_lite import Replicated
 from pyraft_lite.objects.codec.state.display import JsonWriter
+from pyraft_lite.objects.compat.formats import ClusterVersion
 from pyraft_lite.objects.machine.machine import ObjectMachine
-from pyraft_lite.objects.messages import ClusterVersion
 
 MASK = "**********"
 constructed = []

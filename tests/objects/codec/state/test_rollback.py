@@ -9,8 +9,8 @@ import sys
 import pytest
 
 from pyraft_lite.core.errors import StorageError
+from pyraft_lite.objects.compat.formats import ClusterVersion
 from pyraft_lite.objects.machine.machine import ObjectMachine
-from pyraft_lite.objects.messages import ClusterVersion
 from tests.objects.codec.state.test_decoder import TASK, declare
 from tests.support.sizes import size
 

@@ -13,7 +13,7 @@ from pyraft_lite.core.entry import Entry
 from pyraft_lite.objects.codec.state.digests import SECONDS_PER_COST, Round, Slice, compare
 from pyraft_lite.objects.machine.field_copies import adopt, find_guarded, find_other_copies, find_owners, mark_seen
 from pyraft_lite.objects.machine.machine import ObjectMachine
-from pyraft_lite.objects.messages import Check, CheckEntry, ClusterVersion, Digests, Overrule
+from pyraft_lite.objects.messages import Check, CheckEntry, Digests, Overrule
 from pyraft_lite.objects.replica.checks.peers import Report
 from pyraft_lite.objects.replica.checks.release import release_of
 from pyraft_lite.runtime.guard import Difference
@@ -133,7 +133,7 @@ class Comparison:
     @property
     def needs_repair(self) -> bool:
         """An interruption is repaired in every mode, since the nodes themselves have caused the difference."""
-        is_possible = self.difference is not None and self.machine.version is ClusterVersion.EXACT_CALLS
+        is_possible = self.difference is not None and self.machine.format.can_repair
         return is_possible and (self.mode == "repair" or INTERRUPTION in self.wrong)
 
     @property

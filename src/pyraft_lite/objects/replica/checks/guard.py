@@ -13,7 +13,6 @@ from pyraft_lite.core.messages import Peer
 from pyraft_lite.node.node import Node
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.inheritance import service_names
-from pyraft_lite.objects.messages import ClusterVersion
 from pyraft_lite.objects.replica.checks.comparison import Comparison
 from pyraft_lite.objects.replica.checks.leadership import Leadership
 from pyraft_lite.objects.replica.checks.peers import Fetch, Peers, Question, Report
@@ -67,7 +66,7 @@ class StateGuard(Guard):
     @property
     def _obstacle(self) -> str:
         """Why this node runs no checks; "" if it does."""
-        if self.comparison.machine.version is not ClusterVersion.EXACT_CALLS:
+        if not self.comparison.machine.format.can_repair:
             return "checks and repairs need pyraft-lite 0.12 on all members"
         return "--state_checks is off" if self.comparison.mode == "off" else ""
 
@@ -106,7 +105,7 @@ class StateGuard(Guard):
     @property
     def snapshots_at_stop(self) -> bool:
         """Snapshots of older cluster versions mark no defaults, so they would prevent a rollback of the class."""
-        return self.comparison.machine.version is ClusterVersion.EXACT_CALLS
+        return self.comparison.machine.format.snapshots.marks_defaults
 
     @property
     def passive_entries(self) -> int:

@@ -12,7 +12,6 @@ from pyraft_lite.core.configuration import Server
 from pyraft_lite.core.effects import RoleChanged
 from pyraft_lite.core.errors import NotLeaderError, RaftError, TransferError
 from pyraft_lite.objects.machine.field_copies import UNSEEN, without_others
-from pyraft_lite.objects.messages import ClusterVersion
 from pyraft_lite.objects.replica.checks.comparison import Comparison
 from pyraft_lite.objects.replica.checks.peers import RETRY_INTERVAL, Peers, Question, Report
 from pyraft_lite.objects.replica.checks.rewrites import Rewrites
@@ -45,7 +44,7 @@ class Leadership:
         self._rounds = rounds
         self._rewrites = rewrites
         self._thread = comparison.machine.state_thread
-        self._confirmed = 0, comparison.machine.version  # A new cluster version may permit the first check.
+        self._confirmed = 0, comparison.machine.format  # A new cluster version may permit the first check.
         self._confirming: asyncio.Task[None] | None = None
         self._error: RaftError | None = None
         self._stepping_down = asyncio.Lock()
@@ -59,7 +58,7 @@ class Leadership:
     @property
     def is_confirmed(self) -> bool:
         """This node leads, and its state is the one that counts."""
-        is_current = self._confirmed == (self._raft.term, self._comparison.machine.version)
+        is_current = self._confirmed == (self._raft.term, self._comparison.machine.format)
         return is_current and self._raft.state is State.LEADER and not self._comparison.needs_repair
 
     @property
@@ -69,7 +68,7 @@ class Leadership:
 
     @property
     def _is_checked(self) -> bool:
-        return self._comparison.mode == "repair" and self._comparison.machine.version is ClusterVersion.EXACT_CALLS
+        return self._comparison.mode == "repair" and self._comparison.machine.format.can_repair
 
     def confirm(self) -> asyncio.Task[None]:
         """Returns the task that confirms this leader, or replaces it. Starts it if necessary."""
@@ -120,7 +119,7 @@ class Leadership:
         raft, comparison = self._raft, self._comparison
         if not self._is_checked or comparison.has_just_matched(term - 1) or self._interruptions.refusal:
             await raft.read_index()  # Applies the entries of previous leaders, which may change both conditions.
-        version = comparison.machine.version
+        version = comparison.machine.format
         # After a transfer, the previous leader has just checked this node.
         if (self._is_checked and not comparison.has_just_matched(term - 1)) or comparison.needs_repair:
             # A leader that refuses calls comes here again and again, and must not fill its log.
