@@ -143,7 +143,7 @@ def test_transfers_and_repairs_work_in_both_directions_with_0_12(tmp_path):
 
 def test_0_12_passes_on_which_fields_were_filled(tmp_path):
     machine, file = ObjectMachine(Till), tmp_path / "snapshot"
-    machine.filled = {"payments": 7}
+    machine.field_copies.ids["payments"] = 7
     with file.open("wb") as sink:
         machine.snapshot().persist(sink)
     program = f"""
@@ -161,7 +161,7 @@ with open({str(file)!r}, "wb") as sink:
     restored = ObjectMachine(Till)
     with file.open("rb") as source:
         restored.restore(source)
-    assert restored.filled["payments"] == 7
+    assert restored.field_copies.id_of("payments") == 7
 
 
 @pytest.mark.parametrize("release", ["1a09c4d", "053da39"])

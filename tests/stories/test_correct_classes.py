@@ -12,6 +12,7 @@ from grpc_lite import system
 from grpc_lite.client.channel import Channel
 from grpc_lite.status import CallError
 from pyraft_lite import CommandError, call_timeout
+from pyraft_lite.objects.machine.field_copies import FieldCopies
 from pyraft_lite.objects.replica.checks import comparison
 from pyraft_lite.objects.replica.checks.peers import Fetch, Question
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
@@ -221,10 +222,10 @@ def test_a_node_that_has_interrupted_a_command_takes_any_copy():
     async def tell(world, operator):
         await operator.install("new", *world.machines)
         slow = world.followers[0]
-        slow.fsm.filled["tags"] = 7  # As if no round had finished since the upgrade.
+        slow.fsm.field_copies.ids["tags"] = 7  # As if no round had finished since the upgrade.
         for machine in world.machines:
             machine.process.parts["has_raised_limit"] = machine is not slow
-        with patch.object(comparison, "adopt"):
+        with patch.object(FieldCopies, "adopt"):
             await operator.sell(2)
             operator.acknowledged.update(await operator.shop.migrate())
             await operator.check_complete()

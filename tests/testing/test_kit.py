@@ -67,13 +67,13 @@ def test_a_simulation_finds_commands_that_use_a_clock() -> None:
 def test_a_simulated_interruption_needs_no_operator(monkeypatch: pytest.MonkeyPatch) -> None:
     crash = Fault(0, 0.5, Kind.BLACKOUT, 0.5, (0, 1, 2), True)
     monkeypatch.setattr(simulation, "draw_faults", lambda _: [crash])
-    prevail = Leadership._prevail
+    overrule = Leadership._overrule
 
-    async def prevail_later(*arguments: Any) -> bool:  # So that the crash comes first.
+    async def overrule_later(*arguments: Any) -> None:  # So that the crash comes first.
         await asyncio.sleep(0.5)
-        return await prevail(*arguments)
+        await overrule(*arguments)
 
-    monkeypatch.setattr(Leadership, "_prevail", prevail_later)
+    monkeypatch.setattr(Leadership, "_overrule", overrule_later)
 
     async def exceed_limit(club: Club, random: Random) -> None:
         with pytest.raises(CommandError, match="interrupted"):

@@ -9,10 +9,11 @@ import msgspec
 import pytest
 
 from pyraft_lite.node.node import Node
+from pyraft_lite.objects.machine.field_copies import FieldCopies
 from pyraft_lite.objects.machine.interruptions import Interruptions
 from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.messages import Overrule
-from pyraft_lite.objects.replica.checks import comparison, guard, leadership, repair, rounds
+from pyraft_lite.objects.replica.checks import arbitration, comparison, guard, leadership, repair, rounds
 from pyraft_lite.objects.replica.checks.rewrites import Rewrites
 from pyraft_lite.runtime import Raft
 from pyraft_lite.runtime.fsm_runner import FsmRunner
@@ -25,7 +26,7 @@ from tests.support.sim import depot_harness
 from tests.support.sim.divergence import run_depot
 from tests.support.sim.rollouts import run_rollout
 
-Comparison, Leadership, StateGuard = comparison.Comparison, leadership.Leadership, guard.StateGuard
+Comparison, StateGuard = comparison.Comparison, guard.StateGuard
 
 
 def found_by(run: Callable[[int], object], *rules: str, budget: int) -> Callable[..., Mutant]:
@@ -140,22 +141,21 @@ def repairs_never_back_off(patch: pytest.MonkeyPatch) -> None:
 @told("G14", succession.test_a_new_leader_yields_to_a_majority)
 def a_new_leader_ignores_the_majority(patch: pytest.MonkeyPatch) -> None:
     """One corrupt follower that is elected overwrites two intact nodes."""
-    patch.setattr(Leadership, "_find_outvoted", lambda *_: [])
+    patch.setattr(arbitration, "_find_outvote", lambda *_: None)
 
 
 @simulated("G14", "damage")
 def a_leader_that_differs_wins(patch: pytest.MonkeyPatch) -> None:
     """A node that knows that it differs overwrites the others when it is elected."""
-    original = Leadership._prevail
+    original = arbitration.decide
 
-    async def prevail(leader: Leadership, reports, term) -> bool:
-        return await original(
-            leader,
-            dict.fromkeys(leader._peers.voters, leadership.Report(frozenset(leader._comparison.wrong), 0, 0, 0, None)),
-            term,
-        )
+    def decide(own, reports) -> arbitration.Decision:
+        decision = original(own, reports)
+        if isinstance(decision, arbitration.YieldTo | arbitration.Wait):
+            return arbitration.Keep(overrules=True, outvote=decision.outvote)
+        return decision
 
-    patch.setattr(Leadership, "_prevail", prevail)
+    patch.setattr(arbitration, "decide", decide)
     patch.setattr(repair.Repair, "run", nothing)  # So that it still differs when it is elected.
 
 
@@ -175,7 +175,7 @@ def nodes_that_differ_are_counted(patch: pytest.MonkeyPatch) -> None:
 @told("G14", succession.test_a_node_that_interrupted_what_the_leader_finished_never_wins)
 def an_interrupted_node_wins(patch: pytest.MonkeyPatch) -> None:
     """A half-applied command replaces one that was acknowledged."""
-    patch.setattr(Interruptions, "_decide", lambda *_: None)
+    patch.setattr(Interruptions, "_update_refusal", lambda *_: None)
 
 
 @told("G19", succession.test_results_behind_an_interrupted_command_agree_with_the_state_that_wins)
@@ -229,8 +229,7 @@ def a_rewrite_is_not_recorded(patch: pytest.MonkeyPatch) -> None:
 @found_by(run_rollout, "G19", budget=20)
 def a_repair_erases_a_field(patch: pytest.MonkeyPatch) -> None:
     """A default that a leader has filled in replaces the data of the other nodes."""
-    for module in (comparison, repair):
-        patch.setattr(module, "find_guarded", lambda *_: [])
+    patch.setattr(FieldCopies, "find_guarded", lambda *_: [])
 
 
 @found_by(run_rollout, "G19", budget=20)

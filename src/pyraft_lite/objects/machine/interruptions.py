@@ -14,6 +14,9 @@ _REFUSAL = (
     "if the command never finishes, install a release in which it raises an exception"
 )
 
+_MAY_BE_ACKNOWLEDGED = 0
+"""Replaces the term of an interrupted command for which a client may have a result. No real term is 0."""
+
 
 class Interruptions:
     """The interrupted commands in a state. None of this is replicated.
@@ -31,34 +34,56 @@ class Interruptions:
     def clear(self) -> None:
         """Forgets the interruptions of a state that was replaced, or that has become the leader's."""
         self.found: dict[int, Overrule] = {}
-        self._undecided: dict[int, int] = {}  # The term of each own interruption; 0 if it may have been acknowledged.
+        self._undecided: dict[int, int] = {}  # The term of each own interruption that no leader has logged, by index.
         self.refusal = ""
 
     def check_refusal(self) -> None:
         """Raises NotLeaderError if the state must not be served. Clients then try the other nodes."""
-        if refusal := self.refusal:
+        refusal = self.refusal
+        if refusal:
             raise NotLeaderError(refusal)
 
     def add(self, command: Overrule, term: int, *, is_repairable: bool) -> None:
-        """Notes that this node has interrupted a command of ``term``. Without repairs, a refusal would never end."""
+        """Notes that this node has interrupted a command of ``term``.
+
+        Args:
+            is_repairable: The cluster version permits repairs. Without them, a refusal would last forever.
+        """
         self.found[command.index] = command
-        if is_repairable:
-            self._decide({**self._undecided, command.index: term if self._has_led(term) else 0})
+        if not is_repairable:
+            return
+        if self._has_led(term):
+            self._undecided[command.index] = term
+        else:
+            self._undecided[command.index] = _MAY_BE_ACKNOWLEDGED
+        self._update_refusal()
 
     def overrule(self, entry: Overrule) -> None:
         """Notes that a leader has logged its interruption, so that no client has a result."""
         self.found[entry.index] = entry
-        self._decide({index: term for index, term in self._undecided.items() if index != entry.index})
+        self._undecided.pop(entry.index, None)
+        self._update_refusal()
 
     def note_digests(self, check: int) -> None:
-        self._decide({index: 0 if index < check else term for index, term in self._undecided.items()})
+        """Notes that a leader has logged its digests at the entry ``check``, so it has finished all prior commands."""
+        for index in [*self._undecided]:
+            if index < check:
+                self._undecided[index] = _MAY_BE_ACKNOWLEDGED
+        self._update_refusal()
 
     def note_command(self, later_term: int) -> None:
-        self._decide({index: 0 if term < later_term else term for index, term in self._undecided.items()})
+        """Notes that the leader of a term has accepted a command, which may be the retry of an interrupted one."""
+        for index, term in [*self._undecided.items()]:
+            if term < later_term:
+                self._undecided[index] = _MAY_BE_ACKNOWLEDGED
+        self._update_refusal()
 
     def _has_led(self, term: int) -> bool:
         return term in self.led_terms
 
-    def _decide(self, undecided: dict[int, int]) -> None:
-        self._undecided = undecided
-        self.refusal = next((_REFUSAL.format(self.found[index]) for index, term in undecided.items() if not term), "")
+    def _update_refusal(self) -> None:
+        for index, term in self._undecided.items():
+            if term == _MAY_BE_ACKNOWLEDGED:
+                self.refusal = _REFUSAL.format(self.found[index])
+                return
+        self.refusal = ""

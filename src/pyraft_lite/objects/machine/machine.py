@@ -6,7 +6,7 @@ confirmed, and returns them to repeated commands (see "Client interaction" in th
 
 Which thread owns what (G20):
 
-- The *state thread* changes the state, and all that depends on it: sessions, keys, members, timers, ``filled``,
+- The *state thread* changes the state, and all that depends on it: sessions, keys, members, timers, field copies,
   interruptions and the ``Comparison``. It also runs queries, conditions and digests, and decodes their values.
   Under ``serve``, it is the main thread.
 - The *event loop* owns Raft, the calls in flight and the results of watches. It never takes ``lock``. At any time it
@@ -42,7 +42,7 @@ from pyraft_lite.objects.errors import UpgradeNeededError
 from pyraft_lite.objects.execution.host import Host
 from pyraft_lite.objects.execution.runner import Runner
 from pyraft_lite.objects.execution.watchdog import SLOW_CALL
-from pyraft_lite.objects.machine.field_copies import with_others
+from pyraft_lite.objects.machine.field_copies import FieldCopies
 from pyraft_lite.objects.machine.idempotency import IdempotencyKeys
 from pyraft_lite.objects.machine.interruptions import Interruptions
 from pyraft_lite.objects.machine.sessions import Sessions
@@ -96,7 +96,7 @@ class ObjectMachine:
         members: The latest announcement of each node, by id.
         keys: The idempotency keys.
         state: The object.
-        filled: The ids of its copies of fields; see ``filled.py``.
+        field_copies: The ids of its copies of fields.
         interruptions: Its interrupted commands.
         format: The format of the cluster version in effect.
         codec: Encodes and decodes the object.
@@ -356,7 +356,8 @@ class ObjectMachine:
         """All that this machine replicates, without a copy."""
         sessions, keys = self._sessions.by_token, self.keys.stored
         members, timers = self.members, self._timers
-        return Contents(self.format, self._time, sessions, members, timers, keys, self.state, self.filled)
+        filled = self.field_copies.to_stored()
+        return Contents(self.format, self._time, sessions, members, timers, keys, self.state, filled)
 
     def snapshot(self) -> ObjectSnapshot:
         return ObjectSnapshot(self.contents, self.codec, self._check_interrupted)
@@ -392,7 +393,7 @@ class ObjectMachine:
         self.format, self.members, self._timers = found.format, found.members, found.timers
         self._time, self._time_from = found.time, system.monotonic()
         self.state: Base = found.state
-        self.filled = with_others(found.filled, codec.present)
+        self.field_copies = FieldCopies.after_loading(found.filled, codec.present)
         self._sessions: Sessions = Sessions(found.sessions)
         self.keys: IdempotencyKeys = IdempotencyKeys(found.keys)
 

@@ -21,7 +21,7 @@ from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.codec.state.codec import StateCodec
 from pyraft_lite.objects.compat.formats import Format, format_of_snapshot
 from pyraft_lite.objects.compat.snapshots import ClusterData, add_announcements
-from pyraft_lite.objects.machine.field_copies import UNSEEN, Filled, without_others
+from pyraft_lite.objects.machine.field_copies import UNSEEN
 from pyraft_lite.objects.machine.sessions import Session
 from pyraft_lite.objects.messages import Member, StoredKeys
 from pyraft_lite.runtime.fsm import Sink
@@ -38,7 +38,7 @@ class Contents(NamedTuple):
 
     Attributes:
         timers: The number of the last run of each timed command.
-        filled: The fields of the state that were filled with their defaults.
+        filled: The ids of the fields that were filled with their defaults; see ``FieldCopies.to_stored``.
     """
 
     format: Format
@@ -48,7 +48,7 @@ class Contents(NamedTuple):
     timers: dict[str, int]
     keys: StoredKeys | None
     state: Any
-    filled: Filled
+    filled: dict[str, int]
 
 
 class ObjectSnapshot:
@@ -61,7 +61,7 @@ class ObjectSnapshot:
     def __init__(self, contents: Contents, codec: StateCodec, check: Callable[[], object]) -> None:
         layout = contents.format.snapshots
         kind = type(contents.state)
-        copy_ids = without_others(contents.filled)
+        copy_ids = contents.filled
         writer = (kind.__module__, kind.__name__)
         cluster = ClusterData(contents.members, contents.timers, copy_ids, contents.keys, writer)
         state = layout.encode_state(contents.state, codec, check)

@@ -7,7 +7,7 @@ from pyraft_lite.core.entry import Entry
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.codec.state.digests import BUDGET, Round, compare
 from pyraft_lite.objects.execution.host import Host
-from pyraft_lite.objects.machine.field_copies import find_owners
+from pyraft_lite.objects.machine.field_copies import find_owners, owner_of
 from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.messages import Check, CheckEntry
 from pyraft_lite.objects.replay.report import ReplayReport
@@ -15,8 +15,11 @@ from pyraft_lite.objects.replica.checks.comparison import Comparison
 from pyraft_lite.runtime.guard import Difference
 from pyraft_lite.storage.backups import open_backup
 
-FREE_SECONDS, MAX_SHARE = 10.0, 0.5
-"""After so many seconds of checks, a replay skips rounds to keep them within this share of its time."""
+FREE_SECONDS = 10.0
+"""Seconds that a replay spends on checks before it skips any."""
+
+MAX_SHARE = 0.5
+"""From then on, it skips rounds to keep the checks within this share of its time."""
 
 
 class _QuietComparison(Comparison):
@@ -30,7 +33,8 @@ class ReplayChecks(Host):
     def __init__(self, report: ReplayReport) -> None:
         super().__init__()
         self._report = report
-        self._started_at, self._seconds = system.monotonic(), 0.0
+        self._started_at = system.monotonic()
+        self._seconds = 0.0
 
     def start(self, machine: ObjectMachine, index: int) -> None:
         """Starts with a machine that has the state at this entry."""
@@ -38,15 +42,17 @@ class ReplayChecks(Host):
         self._comparison.reset("", index)
 
     def on_check(self, entry: Entry, check: CheckEntry) -> None:
-        comparison, now = self._comparison, system.monotonic()
+        comparison = self._comparison
+        now = system.monotonic()
         starts_round = isinstance(check, Check) and not check.round
         is_over_budget = self._seconds > FREE_SECONDS + MAX_SHARE * (now - self._started_at)
         if self._report.difference or (starts_round and is_over_budget):
             return
         comparison.apply(entry, check)
         self._seconds += system.monotonic() - now
-        if (walk := comparison.finished) and not walk.different and walk.index > self._report.matched:
-            self._report.matched, self._report.not_compared = walk.index, walk.skipped
+        walk = comparison.finished
+        if walk is not None and not walk.different and walk.index > self._report.matched:
+            self._note_match(walk.index, walk.skipped)
         self._note_difference()
 
     def compare_with(self, snapshot: Path, index: int) -> None:
@@ -59,12 +65,14 @@ class ReplayChecks(Host):
                 contents, codec = machine.load(file.read())
         except StorageError:  # It needs a different version of the class. The report says how far the checks reach.
             return
-        ours, theirs = Round(machine.state), Round(contents.state)
-        with_defaults = {name.rpartition(".")[0] or name for name in codec.filled}
+        ours = Round(machine.state)
+        theirs = Round(contents.state)
+        with_defaults = {owner_of(name) for name in codec.filled}
         different: dict[str, None] = {}
         skipped: dict[str, str] = {}
         while not (ours.is_done and theirs.is_done):
-            own, other = ours.advance(BUDGET), theirs.advance(BUDGET)
+            own = ours.advance(BUDGET)
+            other = theirs.advance(BUDGET)
             fields, reasons = compare(own, other, type(machine.state))
             skipped |= reasons
             for name in fields:
@@ -76,8 +84,13 @@ class ReplayChecks(Host):
             self._comparison.diverge([*different], index, "")
             self._note_difference()
         else:
-            self._report.matched, self._report.not_compared = index, skipped
+            self._note_match(index, skipped)
+
+    def _note_match(self, index: int, skipped: dict[str, str]) -> None:
+        self._report.matched = index
+        self._report.not_compared = skipped
 
     def _note_difference(self) -> None:
-        if found := self._comparison.difference:
+        found = self._comparison.difference
+        if found is not None:
             self._report.difference = found.text.partition("; ")[0]  # The rest is about the releases of nodes.

@@ -15,6 +15,7 @@ from pyraft_lite.core.entry import Entry
 from pyraft_lite.node.node import Node
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.execution.watchdog import Watchdog
+from pyraft_lite.objects.machine.field_copies import FieldCopies
 from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.replica.checks.guard import StateGuard
 from pyraft_lite.runtime import FSM, Config, Raft
@@ -153,7 +154,9 @@ class Machine:
     @property
     def snapshot(self) -> bytes:
         """What a snapshot of the state machine would contain, apart from when this node has filled in defaults."""
-        with patch.object(self.fsm, "filled", {}) if isinstance(self.fsm, ObjectMachine) else nullcontext():
+        if not isinstance(self.fsm, ObjectMachine):
+            return frozen(self.fsm)
+        with patch.object(self.fsm, "field_copies", FieldCopies()):
             return frozen(self.fsm)
 
     @property
@@ -161,7 +164,7 @@ class Machine:
         """The parts of :attr:`snapshot` that :attr:`state` omits, such as the sessions."""
         if not isinstance(self.fsm, ObjectMachine):
             return ()
-        with patch.object(self.fsm, "filled", {}):
+        with patch.object(self.fsm, "field_copies", FieldCopies()):
             return self.fsm.snapshot().parts[:4]
 
     @property

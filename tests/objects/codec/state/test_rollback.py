@@ -128,7 +128,7 @@ def test_a_new_field_is_ignored_only_while_it_has_its_default(default, change):
     old = start(OLD, before)
     assert vars(old.state) == {"kept": None}
     upgraded = start(with_extra(default), save(old))
-    assert upgraded.filled.pop("extra")
+    assert upgraded.field_copies.ids.pop("extra")
     assert save(upgraded) == before
     with pytest.raises(StorageError, match=LACKS):
         start(OLD, after)

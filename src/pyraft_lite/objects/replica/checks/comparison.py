@@ -11,24 +11,29 @@ import msgspec
 from grpc_lite import system
 from pyraft_lite.core.entry import Entry
 from pyraft_lite.objects.codec.state.digests import SECONDS_PER_COST, Round, Slice, compare
-from pyraft_lite.objects.machine.field_copies import adopt, find_guarded, find_other_copies, find_owners, mark_seen
+from pyraft_lite.objects.machine.field_copies import FieldCopies, find_owners
 from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.messages import Check, CheckEntry, Digests, Overrule
-from pyraft_lite.objects.replica.checks.peers import Report
 from pyraft_lite.objects.replica.checks.release import release_of
 from pyraft_lite.runtime.guard import Difference
 
 CURRENT = 32
 """A node always computes the checks among so many last entries of its log."""
 
-LAGGING_SHARE, MAX_CREDIT = 0.1, 0.05
-"""The part of its time that a node spends on older checks, and the seconds that it may save up. It skips the others."""
+LAGGING_SHARE = 0.1
+"""The part of its time that a node spends on older checks. It skips the others, so that it can catch up."""
+
+MAX_CREDIT = 0.05
+"""Seconds of that share that a node may save up."""
 
 REPLAYED = 2000
 """A node that replays the log of a different release skips none of about so many last checks and digests (G16)."""
 
-REST, MAX_REST = 50, 60.0
-"""After a slice, a node starts no other for so many times its duration, but at most for so many seconds."""
+REST = 50
+"""After a slice, a node starts no other for so many times its duration."""
+
+MAX_REST = 60.0
+"""The longest such wait, in seconds."""
 
 INTERRUPTION = "(interruption)"
 """Stands among the wrong fields of a node for whatever an interrupted command has left."""
@@ -80,11 +85,13 @@ class Comparison:
         finished: The last round, unless this node has missed one since.
         compared, matched: The last check that this node has compared, and the last at which all fields were equal.
         wrong: The fields that have differed since the node was last known to be right.
-        other_copies: Those among them of which the leader has a different copy: see ``filled.py``.
+        other_copies: Those among them of which the leader has a different copy: see ``field_copies.py``.
         difference: How this node differs; None if it does not, as far as it knows.
         contradiction: How the replay at startup has contradicted the logged digests, while the node differs; or "".
+        logged: The latest digest in the log of each whole field.
         logged_term: The term of the last digests that this node has compared.
         history: The latest differences, including the current one.
+        count: The number of differences that this process has found.
         entries: The number of entries of checks that this process has applied.
         rests_until: When this node may start its next slice.
     """
@@ -95,11 +102,14 @@ class Comparison:
         self.mode = mode
         self.release = release_of(type(machine.state))
         self.history: deque[Difference] = deque(maxlen=20)
-        self.count = self.logged_term = self.entries = 0
+        self.count = 0
+        self.logged_term = 0
+        self.entries = 0
         self.difference: Difference | None = None
         self._observers: list[Callable[[], object]] = []
         self.checked_at = system.monotonic()
-        self._credit = self.rests_until = 0.0
+        self._credit = 0.0  # Seconds that this node may still spend on older checks.
+        self.rests_until = 0.0
         self._logged_release = self.release
         self._first_entry = 0  # The index of the first of ``entries``.
         self.reset("")
@@ -113,12 +123,13 @@ class Comparison:
         """Forgets what was known about the state, which counts as correct at ``index``."""
         self.walk: Walk | None = None
         self.finished: Walk | None = None
-        self.compared = self.matched = index
+        self.compared = index
+        self.matched = index
         self.machine.interruptions.clear()
         self._latest: _Latest | None = None
         self._equal_at: dict[str, int] = {}  # By field.
         self._origin = index
-        self._logged: dict[str, int] = {}  # The latest digest of each whole field.
+        self.logged: dict[str, int] = {}
         self.resolve(resolution)
 
     def resolve(self, resolution: str) -> None:
@@ -126,13 +137,19 @@ class Comparison:
         self.wrong: set[str] = set()
         self.other_copies: set[str] = set()
         self.contradiction = ""
-        if difference := self.difference:
-            difference.resolution, difference.obstacle, self.difference = resolution, "", None
+        difference = self.difference
+        if difference is not None:
+            difference.resolution = resolution
+            difference.obstacle = ""
+            self.difference = None
             logger.warning("the state of this node no longer differs: %s", resolution)
 
     @property
     def needs_repair(self) -> bool:
-        """An interruption is repaired in every mode, since the nodes themselves have caused the difference."""
+        """This node differs, and must not simply continue with its state.
+
+        An interruption is repaired in every mode, since the nodes themselves have caused the difference.
+        """
         is_possible = self.difference is not None and self.machine.format.can_repair
         return is_possible and (self.mode == "repair" or INTERRUPTION in self.wrong)
 
@@ -153,42 +170,39 @@ class Comparison:
     def slice_at(self, index: int) -> Slice | None:
         """Returns this node's digests at the latest check, if that has this index."""
         latest = self._latest
-        return latest.slice if latest and latest.index == index else None
+        if latest is None or latest.index != index:
+            return None
+        return latest.slice
 
-    def differing(self, first: Slice | None, second: Slice | None) -> list[str]:
-        """Returns the fields in which two slices are known to differ."""
-        return compare(first, second, type(self.machine.state))[0] if first and second else []
-
-    def guards_against(self, report: Report) -> bool:
-        """Returns whether this node has a copy of a field that the other node's must not overwrite."""
-        return bool(find_guarded(self.machine.filled, report.filled or {}, self._find_unequal(report, self.wrong)))
-
-    def is_guarded(self, report: Report) -> bool:
-        """The reverse of :meth:`guards_against`. The other node's release may lack this node's wrong fields."""
-        return bool(find_guarded(report.filled or {}, self.machine.filled, self._find_unequal(report, set())))
-
-    def _find_unequal(self, report: Report, known: set[str]) -> set[str]:
-        """Returns the fields and classes in which a node differs from this one, if their copies can be weighed."""
+    @property
+    def latest_slice(self) -> Slice | None:
+        """This node's digests at the last check that it has computed."""
         latest = self._latest
-        if latest is None or report.filled is None or INTERRUPTION in self.wrong | report.wrong:
-            return set()
-        fields = known | report.wrong | {*self.differing(latest.slice, report.slice)}
-        walks = filter(None, (latest.walk, self.walk, self.finished))
-        return find_owners(fields, (each for walk in walks for _, each in walk.slices))
+        if latest is None:
+            return None
+        return latest.slice
 
-    def is_logged(self, found: Slice | None, fields: Sequence[str]) -> bool:
-        """Returns whether these fields are still as the last digests in the log say."""
-        return found is not None and all(found.parts[name].digest == self._logged.get(name) for name in fields)
+    def known_slices(self) -> list[Slice]:
+        """Returns the slices of the latest check's round, the current round and the last finished one."""
+        latest = self._latest
+        if latest is None:
+            return []
+        walks = [walk for walk in (latest.walk, self.walk, self.finished) if walk is not None]
+        return [found for walk in walks for _, found in walk.slices]
 
     def look_again(self, *, is_spot: bool = False) -> Iterator[list[str]]:
         """Repeats the last round while no command runs, and yields the fields that have changed in each slice."""
-        if (walk := self.finished) is None:
+        walk = self.finished
+        if walk is None:
             return
         again = Round(walk.round.state, is_spot=is_spot)
-        for share, before in walk.slices[: 1 if is_spot else None]:
+        for share, before in [*walk.slices]:
             if self.finished is not walk or not self.is_unchanged or self.difference:
                 return
-            yield self.differing(self._advance(again, share), before)
+            changed, _ = compare(self._advance(again, share), before, type(self.machine.state))
+            yield changed
+            if is_spot:
+                return
 
     # -- entries ------------------------------------------------------------------------------------------------------
 
@@ -204,22 +218,24 @@ class Comparison:
             self._logged_release = check.release
             if check.release == self.release:
                 is_member = entry.index <= self.machine.host.replays_to or self._last_index() - entry.index <= CURRENT
-                mark_seen(self.machine.filled, check.filled or {}, entry.index, is_member=is_member)
+                self.machine.field_copies.mark_seen(FieldCopies(check.filled), entry.index, is_member=is_member)
             self._compare(entry, check)
         elif self.mode != "off":
             self._compute(entry, check)
 
     def _compute(self, entry: Entry, check: Check) -> None:
-        now, state = system.monotonic(), self.machine.state
-        self._credit, self.checked_at = min(self._credit + (now - self.checked_at) * LAGGING_SHARE, MAX_CREDIT), now
-        walk = self.walk if check.round else Walk(entry.index, entry.term, Round(state, is_spot=check.round is None))
-        is_old = self._last_index() - entry.index > CURRENT
-        may_skip = is_old and not check.is_urgent and not self._may_show_rewrite(entry.index)
-        if walk is None or check.round not in (None, 0, walk.index) or (may_skip and self._credit < 0):
-            if check.round is not None:
-                self.walk = self.finished = None
+        """Computes this node's digests at a check, unless it has missed the start of the round or must catch up."""
+        now = system.monotonic()
+        self._credit = min(self._credit + (now - self.checked_at) * LAGGING_SHARE, MAX_CREDIT)
+        self.checked_at = now
+        is_spot = check.round is None
+        walk = self._find_walk(entry, check)
+        if walk is None or self._must_skip(entry.index, check):
+            if not is_spot:
+                self.walk = None
+                self.finished = None
             return
-        if check.round is not None:
+        if not is_spot:
             self.walk = walk
         spent = sum(walk.round.costs.values())
         found = self._advance(walk.round, check.share)
@@ -228,6 +244,20 @@ class Comparison:
         estimate = (sum(walk.round.costs.values()) - spent) * SECONDS_PER_COST  # In the simulator, work takes no time.
         self._credit = max(self._credit, -MAX_CREDIT) - max(estimate, system.monotonic() - now)
         self._latest = _Latest(entry.index, entry.term, walk, found, {**self.machine.last_runs})
+
+    def _find_walk(self, entry: Entry, check: Check) -> Walk | None:
+        """Returns the round that a check starts or continues; None if this node does not take part in it."""
+        if not check.round:
+            return Walk(entry.index, entry.term, Round(self.machine.state, is_spot=check.round is None))
+        if self.walk is not None and self.walk.index == check.round:
+            return self.walk
+        return None
+
+    def _must_skip(self, index: int, check: Check) -> bool:
+        """Returns whether this node lags, and has used up its time for older checks."""
+        is_old = self._last_index() - index > CURRENT
+        may_skip = is_old and not check.is_urgent and not self._may_show_rewrite(index)
+        return may_skip and self._credit < 0
 
     def _may_show_rewrite(self, index: int) -> bool:
         """Returns whether a check is among the last ones in a replay of the commands of a different release."""
@@ -239,49 +269,72 @@ class Comparison:
 
     def _advance(self, round: Round, share: int) -> Slice:
         """Computes a slice. Its cost does not bound its duration: for example, an integer of any size counts as one."""
-        began, found = system.monotonic(), round.advance(share)
+        began = system.monotonic()
+        found = round.advance(share)
         self.rests_until = began + min(REST * (system.monotonic() - began), MAX_REST)
         return found
 
     def _compare(self, entry: Entry, logged: Digests) -> None:
-        if self._latest is None or (self._latest.index, self._latest.term) != (logged.check, entry.term):
+        """Compares the leader's digests with those that this node has computed at the same check."""
+        latest = self._latest
+        if latest is None or latest.index != logged.check or latest.term != entry.term:
             return
-        walk, own = self._latest.walk, self._latest.slice
+        walk = latest.walk
         try:
             theirs = msgspec.msgpack.decode(logged.slice, type=Slice)
         except msgspec.DecodeError:  # From a later release, or from ``raftadmin apply_log``.
             return
-        different, skipped = compare(own, theirs, type(walk.round.state))
-        walk.is_waiting, self.compared = False, logged.check
+        different, skipped = compare(latest.slice, theirs, type(walk.round.state))
+        walk.is_waiting = False
+        self.compared = logged.check
         walk.skipped = skipped | walk.skipped
-        if different := [name for name in different if name not in walk.skipped]:
-            walk.different.update(different)
-            self.other_copies |= (copied := find_other_copies(self.machine.filled, logged.filled, different, own))
-            cause = "a node has filled in a default after an upgrade or a rollback" if copied else ""
-            self.diverge(different, logged.check, cause, is_rollout=logged.release != self.release)
-            if entry.index <= self.machine.host.replays_to:
-                self._note_contradiction([name for name in different if name not in copied], self._latest.last_runs)
+        different = [name for name in different if name not in walk.skipped]
+        if different:
+            self._note_mismatch(entry, logged, latest, different)
         elif not (walk.different or walk.skipped):
             self.matched = logged.check
         done = {name for name, part in theirs.parts.items() if part.is_last}
-        self._logged |= {name: theirs.parts[name].digest for name in done}
+        self.logged |= {name: theirs.parts[name].digest for name in done}
         self.logged_term = entry.term
-        self._equal_at |= dict.fromkeys(done - walk.skipped.keys() - walk.different, walk.index)
+        equal = done - walk.skipped.keys() - walk.different
+        self._equal_at |= dict.fromkeys(equal, walk.index)
         if walk is self.walk and len(done) == len(theirs.parts):
-            self.walk, self.finished = None, walk
-            if walk.term == entry.term and logged.filled is not None:
-                unequal = find_owners([*walk.different, *walk.skipped], (each for _, each in walk.slices))
-                adopt(self.machine.filled, logged.filled, unequal)
-            found = self.difference
-            if found and all(self._equal_at.get(name, 0) > found.last for name in self.wrong) and not walk.different:
-                self.resolve("equal again")
+            self._finish_round(entry, logged, walk)
+
+    def _note_mismatch(self, entry: Entry, logged: Digests, latest: _Latest, fields: list[str]) -> None:
+        """Records that these fields differ from the leader's digests, with the likely cause."""
+        latest.walk.different.update(fields)
+        copied: set[str] = set()
+        if logged.filled is not None:
+            copied = self.machine.field_copies.find_other_copies(FieldCopies(logged.filled), fields, latest.slice)
+        self.other_copies |= copied
+        cause = ""
+        if copied:
+            cause = "a node has filled in a default after an upgrade or a rollback"
+        self.diverge(fields, logged.check, cause, is_rollout=logged.release != self.release)
+        if entry.index <= self.machine.host.replays_to:
+            self._note_contradiction([name for name in fields if name not in copied], latest.last_runs)
+
+    def _finish_round(self, entry: Entry, logged: Digests, walk: Walk) -> None:
+        """Takes the leader's ids for the equal fields, and closes a difference that the round no longer shows."""
+        self.walk = None
+        self.finished = walk
+        if walk.term == entry.term and logged.filled is not None:
+            unequal = find_owners([*walk.different, *walk.skipped], (found for _, found in walk.slices))
+            self.machine.field_copies.adopt(FieldCopies(logged.filled), unequal)
+        difference = self.difference
+        if difference is None or walk.different:
+            return
+        if all(self._equal_at.get(name, 0) > difference.last for name in self.wrong):
+            self.resolve("equal again")
 
     def _note_contradiction(self, fields: Sequence[str], last_runs: dict[str, int]) -> None:
         """Notes that these fields differ in the replay, unless no finished command can be the cause."""
         if not fields or self.contradiction or INTERRUPTION in self.wrong:
             return
         equal_at = min(self._equal_at.get(name, self._origin) for name in fields)
-        if commands := [name for name, index in last_runs.items() if index > equal_at]:
+        commands = [name for name, index in last_runs.items() if index > equal_at]
+        if commands:
             self.contradiction = f"{_abridge(fields)} changed (commands: {_abridge(commands)})"
 
     def note_interruption(self, index: int, command: str, node: str = "this node") -> None:
@@ -292,16 +345,17 @@ class Comparison:
 
     def diverge(self, fields: Sequence[str], last: int, cause: str, *, is_rollout: bool = False) -> None:
         """Records that these fields differ at the entry ``last``."""
-        runs = self._latest.last_runs if self._latest and self._latest.index == last else self.machine.last_runs
+        runs = self.machine.last_runs
+        if self._latest is not None and self._latest.index == last:
+            runs = self._latest.last_runs
         first = min(self._equal_at.get(name, self._origin) for name in fields) + 1
         commands = sorted((name for name in runs if runs[name] >= first), key=runs.__getitem__, reverse=True)
-        ran = f"commands: {', '.join(commands)}" if commands else "no commands: a query or a thread may have changed it"
-        if first == 1 and not commands:
-            ran = "no commands since this node's snapshot"
-        cause = "the nodes ran different releases" if is_rollout else cause
+        text = _describe_difference(fields, first, last, commands)
+        if is_rollout:
+            cause = "the nodes ran different releases"
+        if cause:
+            text += f"; {cause}"
         self.wrong.update(fields)
-        subject = f"the field {fields[0]} differs" if len(fields) == 1 else f"the fields {', '.join(fields)} differ"
-        text = f"{subject} after entries {min(first, last)} to {last} ({ran}){cause and '; '}{cause}"
         self._record(Difference(system.unix_time(), fields, min(first, last), last, commands, text, is_rollout))
 
     def _record(self, difference: Difference) -> None:
@@ -312,6 +366,21 @@ class Comparison:
             logger.error("the state of this node has diverged: %s", difference.text)
         for observer in self._observers:
             observer()
+
+
+def _describe_difference(fields: Sequence[str], first: int, last: int, commands: Sequence[str]) -> str:
+    """Says which fields differ, and which commands ran in the entries ``first`` to ``last``, where that began."""
+    if len(fields) == 1:
+        subject = f"the field {fields[0]} differs"
+    else:
+        subject = f"the fields {', '.join(fields)} differ"
+    if commands:
+        ran = f"commands: {', '.join(commands)}"
+    elif first == 1:
+        ran = "no commands since this node's snapshot"
+    else:
+        ran = "no commands: a query or a thread may have changed it"
+    return f"{subject} after entries {min(first, last)} to {last} ({ran})"
 
 
 def _abridge(names: Sequence[str]) -> str:

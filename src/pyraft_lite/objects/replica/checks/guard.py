@@ -13,7 +13,7 @@ from pyraft_lite.core.messages import Peer
 from pyraft_lite.node.node import Node
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.inheritance import service_names
-from pyraft_lite.objects.replica.checks.comparison import Comparison
+from pyraft_lite.objects.replica.checks.comparison import Comparison, Walk
 from pyraft_lite.objects.replica.checks.leadership import Leadership
 from pyraft_lite.objects.replica.checks.peers import Fetch, Peers, Question, Report
 from pyraft_lite.objects.replica.checks.repair import Repair, send_state
@@ -36,7 +36,8 @@ class StateGuard(Guard):
     """Runs the checks and repairs of a node until it stops."""
 
     def __init__(self, node: Node, comparison: Comparison, options: NodeOptions) -> None:
-        raft = self._raft = node.raft
+        raft = node.raft
+        self._raft = raft
         self.comparison = comparison
         self._thread = comparison.machine.state_thread
         peers = Peers(Routes(service_names(type(comparison.machine.state))), raft, node.channel)
@@ -68,27 +69,40 @@ class StateGuard(Guard):
         """Why this node runs no checks; "" if it does."""
         if not self.comparison.machine.format.can_repair:
             return "checks and repairs need pyraft-lite 0.12 on all members"
-        return "--state_checks is off" if self.comparison.mode == "off" else ""
+        if self.comparison.mode == "off":
+            return "--state_checks is off"
+        return ""
 
     # -- the hooks of the node ----------------------------------------------------------------------------------------
 
     def findings(self) -> Findings:
-        comparison, walk = self.comparison, self.comparison.finished
-        if (difference := comparison.difference) is not None:
-            outcome, reason = Outcome.DIFFERENT, difference.text
-            if not (comparison.needs_repair or difference.resolution):
-                difference.obstacle = self._obstacle or "restart it without --state_checks=report"
-        elif walk is None:
-            outcome, reason = Outcome.NOT_COMPARED, self._obstacle or "it has not finished a round of checks yet"
-        else:
-            reason = "; ".join(f"{name}: {why}" for name, why in walk.skipped.items())
-            outcome = Outcome.NOT_COMPARED if reason else Outcome.EQUAL
-        recent = [x for x in [*comparison.history] if x.time > system.unix_time() - HISTORY or not x.resolution]
-        if rewrite := self._rewrites.pending:
-            recent.insert(0, rewrite)
+        comparison = self.comparison
+        walk = comparison.finished
+        outcome, reason = self._judge(walk)
+        index = 0
+        if walk is not None:
+            index = walk.index
+        since = system.unix_time() - HISTORY
+        recent = [each for each in [*comparison.history] if each.time > since or not each.resolution]
+        if self._rewrites.pending is not None:
+            recent.insert(0, self._rewrites.pending)
         is_ready = self._repair.is_tried or not comparison.needs_repair
-        index, refusal = walk.index if walk else 0, comparison.machine.interruptions.refusal
+        refusal = comparison.machine.interruptions.refusal
         return Findings(outcome, reason, index, self._rounds.progress, recent, comparison.count, is_ready, refusal)
+
+    def _judge(self, finished: Walk | None) -> tuple[Outcome, str]:
+        """Returns the outcome of the checks with its reason. A difference learns why it is not being repaired."""
+        difference = self.comparison.difference
+        if difference is not None:
+            if not (self.comparison.needs_repair or difference.resolution):
+                difference.obstacle = self._obstacle or "restart it without --state_checks=report"
+            return Outcome.DIFFERENT, difference.text
+        if finished is None:
+            return Outcome.NOT_COMPARED, self._obstacle or "it has not finished a round of checks yet"
+        reasons = "; ".join(f"{name}: {why}" for name, why in finished.skipped.items())
+        if reasons:
+            return Outcome.NOT_COMPARED, reasons
+        return Outcome.EQUAL, ""
 
     def verify(self) -> None:
         if self._raft.state is not State.LEADER:
@@ -118,7 +132,8 @@ class StateGuard(Guard):
 
     async def compare(self, question: Question) -> bytes:
         self._check_cluster(question.cluster)
-        comparison, finished = self.comparison, self.comparison.finished
+        comparison = self.comparison
+        finished = comparison.finished
         if question.wants_round and not (finished and question.index < finished.index):
             self._rounds.is_wanted = True
         if question.is_urgent:
@@ -129,11 +144,22 @@ class StateGuard(Guard):
         if comparison.difference is None:
             await self._raft.wait_applied(question.index)
         await self._thread.wait_turn()
-        compared, own = None if comparison.mode == "off" else comparison.compared, comparison.slice_at(question.index)
-        wrong, filled = frozenset(comparison.wrong), comparison.machine.filled
-        is_outrun = bool(comparison.machine.interruptions.refusal)
-        report = Report(wrong, compared, comparison.matched, comparison.release, own, is_outrun, filled)
-        return msgspec.msgpack.encode(report)
+        return msgspec.msgpack.encode(self._report(question.index))
+
+    def _report(self, index: int) -> Report:
+        comparison = self.comparison
+        compared = None
+        if comparison.mode != "off":
+            compared = comparison.compared
+        return Report(
+            wrong=frozenset(comparison.wrong),
+            compared=compared,
+            matched=comparison.matched,
+            release=comparison.release,
+            slice=comparison.slice_at(index),
+            is_outrun=bool(comparison.machine.interruptions.refusal),
+            filled=comparison.machine.field_copies.to_report(),
+        )
 
     async def state(self, request: Fetch) -> AsyncIterator[bytes]:
         """Sends a fresh snapshot, since a stored one may lack a change that no command has made."""
@@ -141,11 +167,11 @@ class StateGuard(Guard):
         self.allow_snapshot()
         await self._raft.wait_applied(request.index)
         await self.leadership.admit_query()
-        frozen = await self._raft.freeze()
+        meta, frozen = await self._raft.freeze()
         self.allow_snapshot()
         if self._raft.term != request.term or (self._raft.state is State.LEADER and not self.leadership.is_confirmed):
             raise RaftError("the leader has changed, or has not checked its own state yet")
-        async for part in send_state(*frozen):
+        async for part in send_state(meta, frozen):
             yield part
 
     def _check_cluster(self, cluster: str) -> None:

@@ -1,4 +1,4 @@
-"""Decides whose state wins when the leader changes (G14, G15, G19)."""
+"""Holds calls while the leader changes, asks the voters, and does as ``arbitration.py`` decides (G14, G15, G19)."""
 
 import asyncio
 import logging
@@ -11,7 +11,8 @@ import msgspec
 from pyraft_lite.core.configuration import Server
 from pyraft_lite.core.effects import RoleChanged
 from pyraft_lite.core.errors import NotLeaderError, RaftError, TransferError
-from pyraft_lite.objects.machine.field_copies import UNSEEN, without_others
+from pyraft_lite.objects.replica.checks import arbitration
+from pyraft_lite.objects.replica.checks.arbitration import Keep, OwnState, Refuse, Wait, YieldTo
 from pyraft_lite.objects.replica.checks.comparison import Comparison
 from pyraft_lite.objects.replica.checks.peers import RETRY_INTERVAL, Peers, Question, Report
 from pyraft_lite.objects.replica.checks.rewrites import Rewrites
@@ -25,10 +26,10 @@ STEP_DOWN_TIMEOUT = 2.0
 """Seconds that a leader holds commands while it waits for a successor with its state."""
 
 MATCH_TIMEOUT = 0.5
-"""The same once it has a successor that matches in all fields that their releases can compare."""
+"""Seconds that it still waits once a successor matches in all fields that their releases can compare."""
 
 HANDOVER_TIME = 0.4
-"""Seconds for which it holds them after its choice. A removal may wait much longer, for a new voter that catches up."""
+"""Seconds that it holds commands after its choice. A removal may wait much longer, for a new voter that catches up."""
 
 logger = logging.getLogger("node")
 
@@ -44,7 +45,8 @@ class Leadership:
         self._rounds = rounds
         self._rewrites = rewrites
         self._thread = comparison.machine.state_thread
-        self._confirmed = 0, comparison.machine.format  # A new cluster version may permit the first check.
+        self._confirmed_term = 0
+        self._confirmed_format = comparison.machine.format  # A new cluster version may permit the first check.
         self._confirming: asyncio.Task[None] | None = None
         self._error: RaftError | None = None
         self._stepping_down = asyncio.Lock()
@@ -58,8 +60,9 @@ class Leadership:
     @property
     def is_confirmed(self) -> bool:
         """This node leads, and its state is the one that counts."""
-        is_current = self._confirmed == (self._raft.term, self._comparison.machine.format)
-        return is_current and self._raft.state is State.LEADER and not self._comparison.needs_repair
+        if self._confirmed_term != self._raft.term or self._confirmed_format is not self._comparison.machine.format:
+            return False
+        return self._raft.state is State.LEADER and not self._comparison.needs_repair
 
     @property
     def is_open(self) -> bool:
@@ -102,6 +105,26 @@ class Leadership:
                 raise self._error.with_traceback(None)
             await asyncio.sleep(RETRY_INTERVAL)
 
+    def _own_state(self, index: int = 0) -> OwnState:
+        """Describes this node for the arbitration, with its digests at the check ``index``."""
+        comparison = self._comparison
+        return OwnState(
+            kind=type(comparison.machine.state),
+            release=comparison.release,
+            majority=len(self._raft.configuration.voters) // 2 + 1,
+            slice=comparison.slice_at(index),
+            latest_slice=comparison.latest_slice,
+            known_slices=comparison.known_slices(),
+            logged=comparison.logged,
+            has_served=self._confirmed_term >= comparison.logged_term,
+            wrong=frozenset(comparison.wrong),
+            other_copies=frozenset(comparison.other_copies),
+            copies=comparison.machine.field_copies,
+            needs_repair=comparison.needs_repair,
+            is_checked=self._is_checked,
+            refusal=self._interruptions.refusal,
+        )
+
     # -- a new leader -------------------------------------------------------------------------------------------------
 
     async def _try_to_confirm(self) -> None:
@@ -109,39 +132,78 @@ class Leadership:
         try:
             while self._raft.state is State.LEADER and not self.is_confirmed:
                 async with self._rounds.lock:
-                    await self._decide(self._raft.term)
+                    await self._confirm_term(self._raft.term)
                 if self._raft.state is State.LEADER and not self.is_confirmed:
                     await asyncio.sleep(ANSWER_TIMEOUT / 2)
         except RaftError as error:
             self._error = error
 
-    async def _decide(self, term: int) -> None:
-        raft, comparison = self._raft, self._comparison
-        if not self._is_checked or comparison.has_just_matched(term - 1) or self._interruptions.refusal:
-            await raft.read_index()  # Applies the entries of previous leaders, which may change both conditions.
-        version = comparison.machine.format
-        # After a transfer, the previous leader has just checked this node.
-        if (self._is_checked and not comparison.has_just_matched(term - 1)) or comparison.needs_repair:
-            # A leader that refuses calls comes here again and again, and must not fill its log.
-            index = raft.applied_index if self._interruptions.refusal else await self._rounds.spot_check()
-            if fields := await self._thread.run(next, comparison.look_again(is_spot=True), None):
-                comparison.diverge(fields, index, WITHOUT_COMMAND)
-            reports = await self._collect_reports(index)
-            richer = [server for server in reports if self._is_richer(reports[server])]
-            if raft.term != term or (richer and await self._yield_to(richer[0])):
-                return
-            await self._wait_turn(term)
-            if comparison.difference is None and (fields := self._find_outvoted(index, reports)):
-                is_rollout = any(each.release != comparison.release for each in reports.values())
-                comparison.diverge(fields, index, "it was outvoted as the new leader", is_rollout=is_rollout)
-            if comparison.needs_repair and not await self._prevail(reports, term):
-                return
+    async def _confirm_term(self, term: int) -> None:
+        """Makes one attempt to confirm this node as the leader of ``term``."""
+        comparison = self._comparison
+        if not self._needs_spot_check(term) or self._interruptions.refusal:
+            await self._raft.read_index()  # Applies the entries of previous leaders, which may change both conditions.
+        checked_format = comparison.machine.format
+        needs_arbitration = self._needs_spot_check(term) or comparison.needs_repair
+        if needs_arbitration and not await self._arbitrate(term):
+            return
         await self._record_rewrite(term)  # With --state_checks=report, every leader keeps its state.
-        self._confirmed = term, version
+        self._confirmed_term = term
+        self._confirmed_format = checked_format
+
+    def _needs_spot_check(self, term: int) -> bool:
+        """Returns False without checks, and after a transfer in which the previous leader has checked this node."""
+        return self._is_checked and not self._comparison.has_just_matched(term - 1)
+
+    async def _arbitrate(self, term: int) -> bool:
+        """Compares this state with those of the other voters, and returns whether this node serves it.
+
+        Raises:
+            NotLeaderError: This state must not be kept, since it may lack a part of an acknowledged command.
+        """
+        index = await self._check_own_state()
+        reports = await self._collect_reports(index)
+        if self._raft.term != term:
+            return False
+        richer = arbitration.find_richer(self._own_state(index), reports)
+        if richer is not None and await self._yield_to(richer):
+            return False
+        await self._wait_turn(term)
+        decision = arbitration.decide(self._own_state(index), reports)
+        outvote = decision.outvote
+        if outvote is not None:
+            cause = "it was outvoted as the new leader"
+            self._comparison.diverge(outvote.fields, index, cause, is_rollout=outvote.is_rollout)
+        match decision:
+            case Keep():
+                if decision.overrules:
+                    await self._overrule(term)
+                return True
+            case YieldTo():
+                await self._yield_to(decision.server)
+                return False
+            case Refuse():
+                self._report_refusal(decision.reason)
+                # Clients retry, since a node that has finished the command may soon answer.
+                raise NotLeaderError(decision.reason)
+            case Wait():
+                return False
+
+    async def _check_own_state(self) -> int:
+        """Logs a spot check, looks for a change without a command, and returns the index to ask the voters about."""
+        if self._interruptions.refusal:  # Such a leader comes here again and again, and must not fill its log.
+            index = self._raft.applied_index
+        else:
+            index = await self._rounds.spot_check()
+        changed = await self._thread.run(next, self._comparison.look_again(is_spot=True), None)
+        if changed:
+            self._comparison.diverge(changed, index, WITHOUT_COMMAND)
+        return index
 
     async def _record_rewrite(self, term: int) -> None:
         """Tells the operator if the state that this leader keeps contradicts the log (G16)."""
-        if contradiction := self._comparison.contradiction:
+        contradiction = self._comparison.contradiction
+        if contradiction:
             await self._wait_turn(term)
             last_command = max([*self._comparison.machine.last_runs.values()])
             await self._rewrites.record(contradiction, last_command)
@@ -156,89 +218,37 @@ class Leadership:
 
     async def _collect_reports(self, index: int) -> dict[Server, Report]:
         """Asks the other voters, until their reports decide whether this leader's state wins."""
-        comparison, reports = self._comparison, {}
-        differs, own = comparison.needs_repair, comparison.slice_at(index)
-        timeout = STEP_DOWN_TIMEOUT if differs else ANSWER_TIMEOUT
-        opponents = len(self._peers.voters)  # The nodes that may still agree against this one.
-        has_ally = False
-        needs_all = UNSEEN in without_others(comparison.machine.filled).values()  # Any one voter may have the data.
-        async with self._peers.ask_all(self._peers.voters, Question(index), timeout, lambda *_: True) as answers:
+        timeout = ANSWER_TIMEOUT
+        if self._comparison.needs_repair:
+            timeout = STEP_DOWN_TIMEOUT
+        voters = self._peers.voters
+        pending = len(voters)
+        reports: dict[Server, Report] = {}
+        async with self._peers.ask_all(voters, Question(index), timeout, lambda *_: True) as answers:
             async for server, report in answers:
+                pending -= 1
                 if report is not None:
                     reports[server] = report
-                counts = report is not None and self._counts(report)
-                opposes = bool(report and counts and comparison.differing(own, report.slice))
-                opponents -= not opposes
-                has_ally |= counts and not opposes
-                is_decided = counts if differs else has_ally and opponents < self._majority
-                if (is_decided and not needs_all) or (report is not None and self._is_richer(report)):
+                if arbitration.has_heard_enough(self._own_state(index), reports, pending):
                     break
         return reports
 
-    def _is_richer(self, report: Report) -> bool:
-        """Returns whether a node has data where this one has only a default that no client has seen."""
-        return self._comparison.is_guarded(report) and not self._comparison.guards_against(report)
+    def _report_refusal(self, refusal: str) -> None:
+        """Shows a refusal in the status, and logs it once."""
+        difference = self._comparison.difference
+        assert difference is not None
+        if difference.obstacle != refusal:
+            difference.obstacle = refusal
+            logger.error("%s", refusal)
 
-    def _counts(self, report: Report) -> bool:
-        """Returns whether a node has a say about this leader's state."""
-        return not report.differs and not self._comparison.guards_against(report)
-
-    @property
-    def _majority(self) -> int:
-        return len(self._raft.configuration.voters) // 2 + 1
-
-    def _find_outvoted(self, index: int, reports: dict[Server, Report]) -> list[str]:
-        """Returns the fields in which other nodes outvote this one. Leaves only those nodes in ``reports``.
-
-        That takes a majority. Against a node without an ally, one that still has the logged digests is enough, unless
-        clients have seen this node's state since.
-        """
-        comparison, own = self._comparison, self._comparison.slice_at(index)
-        counted = {server: report for server, report in reports.items() if self._counts(report)}
-        against = {server: x for server, x in counted.items() if comparison.differing(own, x.slice)}
-        is_alone = len(against) == len(counted) and comparison.logged_term > self._confirmed[0]
-        for theirs in against.values():
-            fields = comparison.differing(own, theirs.slice)
-            agreeing = [server for server, x in against.items() if not comparison.differing(theirs.slice, x.slice)]
-            is_logged = theirs.release == comparison.release and comparison.is_logged(theirs.slice, fields)
-            if len(agreeing) >= self._majority or (is_alone and is_logged):
-                for server in reports.keys() - agreeing:
-                    del reports[server]
-                return fields
-        return []
-
-    async def _prevail(self, reports: dict[Server, Report], term: int) -> bool:
-        """Transfers leadership to a node with a better state. If there is none, keeps this state, and returns True.
-
-        Raises:
-            NotLeaderError: This state must not be kept, since it may lack a part of an acknowledged command.
-        """
-        comparison, refusal = self._comparison, self._interruptions.refusal
-        assert comparison.difference is not None
-        better = [
-            server
-            for server, report in sorted(reports.items(), key=lambda each: len(each[1].wrong))
-            if not report.is_outrun
-            and (refusal or (report.wrong < comparison.wrong and not comparison.guards_against(report)))
-        ]
-        if better:
-            await self._yield_to(better[0])
-            return False
-        if refusal:
-            if comparison.difference.obstacle != refusal:
-                comparison.difference.obstacle = refusal
-                logger.error("%s", refusal)
-            raise NotLeaderError(refusal)  # Clients retry, since a node that has finished the command may soon answer.
-        # A different copy of a field overwrites no data, so it needs no majority.
-        if len(reports) + 1 < self._majority and comparison.wrong != comparison.other_copies:
-            return False
-        for each in [*self._interruptions.found.values()]:
-            await self._raft.apply(msgspec.msgpack.encode(each))
+    async def _overrule(self, term: int) -> None:
+        """Makes this state the one that counts, although it differs. The other nodes then adopt it."""
+        for interruption in [*self._interruptions.found.values()]:
+            await self._raft.apply(msgspec.msgpack.encode(interruption))
         await self._record_rewrite(term)
         await self._wait_turn(term)
-        comparison.reset("kept, since this node leads and knows no better state; the other nodes adopt it")
+        self._comparison.reset("kept, since this node leads and knows no better state; the other nodes adopt it")
         self._raft.supervise("storing the leader's state", self._store())
-        return True
 
     async def _yield_to(self, server: Server) -> bool:
         """Returns whether the transfer has succeeded."""
@@ -272,7 +282,8 @@ class Leadership:
             await self._stepping_down.acquire()
             hold.callback(self._stepping_down.release)
             successor = await self._choose(candidates) or successor
-            hold.callback(asyncio.get_running_loop().call_later(HANDOVER_TIME, hold.close).cancel)
+            release_early = asyncio.get_running_loop().call_later(HANDOVER_TIME, hold.close)
+            hold.callback(release_early.cancel)
             yield successor
 
     async def _choose(self, candidates: list[Server]) -> str:
@@ -296,8 +307,9 @@ class Leadership:
                         if report is not None:
                             soon = asyncio.get_running_loop().time() + MATCH_TIMEOUT
                             limit.reschedule(min(limit.when() or inf, soon))
-        if fit := [server for server in reports if self._may_succeed(reports[server])]:
-            return fit[0].id
+        for server, report in reports.items():
+            if self._may_succeed(report):
+                return server.id
         if reports:
             reasons = ", ".join(f"{server.id} differs" for server in reports)
             raise TransferError(f"cannot transfer leadership, since no voter is known to have this state: {reasons}")
@@ -305,4 +317,4 @@ class Leadership:
         return ""
 
     def _may_succeed(self, report: Report) -> bool:
-        return not report.differs or self._comparison.is_guarded(report)
+        return arbitration.may_succeed(self._own_state(), report)

@@ -10,7 +10,6 @@ from grpc_lite.client.channel import Channel
 from grpc_lite.status import CallError
 from pyraft_lite.core.configuration import Server
 from pyraft_lite.objects.codec.state.digests import Slice
-from pyraft_lite.objects.machine.field_copies import Filled
 from pyraft_lite.objects.routes import Routes, unary
 from pyraft_lite.runtime import Raft
 from pyraft_lite.runtime.transport import TransportError
@@ -44,7 +43,7 @@ class Report(msgspec.Struct, array_like=True, frozen=True):
         wrong, compared, matched, release: See ``Comparison``. Without checks, ``compared`` is None.
         slice: The node's digests, if the entry is a check that it has computed.
         is_outrun: The node has interrupted a command that may have been acknowledged.
-        filled: See ``ObjectMachine``. None from release 0.12.0.
+        filled: See ``FieldCopies.to_report``. None from release 0.12.0.
     """
 
     wrong: frozenset[str]
@@ -53,7 +52,7 @@ class Report(msgspec.Struct, array_like=True, frozen=True):
     release: int
     slice: Slice | None
     is_outrun: bool = False
-    filled: Filled | None = None
+    filled: dict[str, int] | None = None
 
     @property
     def differs(self) -> bool:
@@ -99,8 +98,9 @@ class Peers:
         """Returns the report of a node; None if it gives none within ``timeout`` seconds."""
         question = msgspec.structs.replace(question, cluster=self._raft.me.cluster_id)
         try:
-            send, request = unary(self._channel(address)), msgspec.msgpack.encode(question)
-            return msgspec.msgpack.decode(await self.routes.call(send, "Compare", request, timeout), type=Report)
+            send = unary(self._channel(address))
+            response = await self.routes.call(send, "Compare", msgspec.msgpack.encode(question), timeout)
+            return msgspec.msgpack.decode(response, type=Report)
         except (CallError, TransportError, msgspec.DecodeError):
             return None
 

@@ -12,11 +12,13 @@ def release_of(kind: type) -> int:
     """Returns a digest of the source of a class's module, and of the application's modules that it uses."""
     module = sys.modules.get(kind.__module__)
     home = _home(module)
-    seen, waiting = {module}, [module]
+    seen = {module}
+    waiting = [module]
     sources = {kind.__qualname__.encode()}
     while home and waiting:
         module = waiting.pop()
-        if not (file := getattr(module, "__file__", None)) or not Path(file).is_relative_to(home):
+        file = getattr(module, "__file__", None)
+        if not file or not Path(file).is_relative_to(home):
             continue
         if "site-packages" not in Path(file).relative_to(home).parts:  # A virtual environment may lie next to a script.
             with suppress(OSError):
@@ -30,10 +32,15 @@ def release_of(kind: type) -> int:
 def _home(module: ModuleType | None) -> Path | None:
     """Returns the directory of a module's top-level package, or of a script."""
     file = getattr(module, "__file__", None)
-    return Path(file).parents[(getattr(module, "__package__", None) or "").count(".")] if file else None
+    if not file:
+        return None
+    package = getattr(module, "__package__", None) or ""
+    return Path(file).parents[package.count(".")]
 
 
 def _module_of(value: object) -> ModuleType | None:
     with suppress(Exception):  # A proxy, such as Flask's ``request``, may raise anything.
-        return value if isinstance(value, ModuleType) else sys.modules.get(value.__module__)
+        if isinstance(value, ModuleType):
+            return value
+        return sys.modules.get(value.__module__)
     return None

@@ -19,7 +19,7 @@ from grpc_lite.status import CallError
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.core.messages import SnapshotMeta
 from pyraft_lite.node.options import NodeOptions
-from pyraft_lite.objects.machine.field_copies import Filled, find_guarded
+from pyraft_lite.objects.machine.field_copies import FieldCopies
 from pyraft_lite.objects.replica.checks.comparison import Comparison
 from pyraft_lite.objects.replica.checks.peers import Fetch, Peers
 from pyraft_lite.runtime import Raft, State
@@ -31,8 +31,11 @@ from pyraft_lite.storage.files import CHUNK_BYTES, make_directory
 STALL_TIMEOUT = 10.0
 """Seconds, besides the time for a snapshot, after which a node gives up on a silent source."""
 
-MIN_BACKOFF, MAX_BACKOFF = 1.0, 16.0
-"""Seconds between two repairs of a small state. The backoff doubles while the node keeps diverging."""
+MIN_BACKOFF = 1.0
+"""Seconds between two repairs of a small state."""
+
+MAX_BACKOFF = 16.0
+"""The backoff doubles up to so many seconds while the node keeps diverging."""
 
 BACKOFF_FACTOR = 30
 """For each follower, the backoff is at least so many times the duration of a snapshot, which delays the source."""
@@ -68,8 +71,9 @@ class Repair:
         self._options = options
         self.is_tried = False
         self._failed_at = -inf
-        self._saved: Difference | None = None
-        self._kept: Difference | None = None  # No passing error may hide that a repair would erase data.
+        self._saved: Difference | None = None  # The last difference for which the state was saved.
+        # The last one whose repair would erase data. A transient error must not replace that advice in the status.
+        self._kept: Difference | None = None
         self._is_due = asyncio.Event()
         self._skips_backoff = asyncio.Event()
         comparison.observe(partial(asyncio.get_running_loop().call_soon_threadsafe, self._is_due.set))
@@ -81,14 +85,17 @@ class Repair:
             self._skips_backoff.set()
 
     async def run(self) -> None:
-        raft, backoff, resumed_at = self._raft, 0.0, 0.0
+        raft = self._raft
+        backoff = 0.0
+        resumed_at = 0.0
         while True:
             difference = self._comparison.difference
             if not (difference and self._comparison.needs_repair and self._follows):
                 await _wait(self._is_due, MIN_BACKOFF)  # No event tells that the cluster version now permits repairs.
                 continue
-            is_repeated = system.monotonic() < resumed_at + MAX_BACKOFF
-            backoff = min(max(2 * backoff * is_repeated, MIN_BACKOFF), MAX_BACKOFF)
+            if system.monotonic() >= resumed_at + MAX_BACKOFF:  # The last repair has lasted.
+                backoff = 0.0
+            backoff = min(max(2 * backoff, MIN_BACKOFF), MAX_BACKOFF)
             await self._repair(difference)
             self._skips_backoff.clear()
             share = BACKOFF_FACTOR * raft.freeze_time * (len(raft.configuration.servers) - 1)
@@ -117,7 +124,8 @@ class Repair:
     async def _save_own_state(self) -> bool:
         """Returns whether it succeeded. The repair continues anyway: the state may be corrupt, or the disk full."""
         try:
-            path = await asyncio.to_thread(_save, self._options.directory / "diverged", *await self._raft.freeze())
+            meta, frozen = await self._raft.freeze()
+            path = await asyncio.to_thread(_save, self._options.directory / "diverged", meta, frozen)
         except (RaftError, OSError) as error:
             logger.warning("could not save the state of this node before its repair: %s", error)
             return False
@@ -125,8 +133,12 @@ class Repair:
         return True
 
     async def _fetch(self, index: int) -> Replacement:
-        raft, machine = self._raft, self._comparison.machine
-        name, address, timeout = raft.leader.id, raft.leader.address, STALL_TIMEOUT + 3 * raft.freeze_time
+        """Downloads and decodes a state of the leader that includes the entry ``index``. Changes nothing yet."""
+        raft = self._raft
+        machine = self._comparison.machine
+        name = raft.leader.id
+        address = raft.leader.address
+        timeout = STALL_TIMEOUT + 3 * raft.freeze_time
         request = msgspec.msgpack.encode(Fetch(raft.term, index, raft.me.cluster_id))
         parts: list[bytes] = []
         try:
@@ -137,13 +149,14 @@ class Repair:
                     limit.reschedule(asyncio.get_running_loop().time() + timeout)
         except TimeoutError:
             raise RaftError(f"{name} has sent nothing for {timeout:.0f} s") from None
-        index, data = msgspec.msgpack.decode(parts[0]), b"".join(parts[1:])
+        index = msgspec.msgpack.decode(parts[0])
+        data = b"".join(parts[1:])
         parts.clear()
         try:
             contents, codec = await asyncio.to_thread(machine.load, data)
         except Exception as error:  # The application's code runs, such as ``__post_init__``.
             raise RaftError(f"cannot restore the state of {name}: {redact(failure('restore it', error))}") from error
-        await self._check_loss(contents.filled, codec.filled)
+        await self._check_loss(FieldCopies(contents.filled), codec.filled)
 
         def install() -> None:
             self._comparison.resolve(f"repaired with the state of {name}")
@@ -153,20 +166,41 @@ class Repair:
 
         return Replacement(index, install, _Fetched(data))
 
-    async def _check_loss(self, filled: Filled, lacking: set[str]) -> None:
-        """Raises a RaftError if a state with these copies, whose release lacks these fields, would erase data."""
-        comparison, machine = self._comparison, self._comparison.machine
-        # Half a command is worth less than any copy that the leader has.
-        lost = [x for x in find_guarded(machine.filled, filled) if x in lacking or not machine.interruptions.found]
-        # A copy without values can go, unless it may have caused a difference in other fields.
-        if lost and not (comparison.other_copies and comparison.wrong != comparison.other_copies):
-            await self._raft.freeze()
+    async def _check_loss(self, leaders: FieldCopies, lacking: set[str]) -> None:
+        """Raises RaftError, with advice for the operator, if the leader's state would erase data.
+
+        Args:
+            lacking: The fields that the leader's release does not have.
+        """
+        lost = await self._find_lost(leaders, lacking)
+        difference = self._comparison.difference
+        if not lost or difference is None:
+            return
+        self.is_tried = True
+        self._kept = difference
+        difference.is_rollout = lacking.issuperset(lost)
+        advice = _OTHER_COPY
+        if difference.is_rollout:
+            advice = _RELEASE_LACKS
+        difference.obstacle = advice.format(", ".join(lost), self._raft.id)
+        raise RaftError(difference.obstacle)
+
+    async def _find_lost(self, leaders: FieldCopies, lacking: set[str]) -> list[str]:
+        """Returns the fields whose copies this node must not exchange for the leader's: see ``field_copies.py``."""
+        comparison = self._comparison
+        machine = comparison.machine
+        lost = machine.field_copies.find_guarded(leaders)
+        if machine.interruptions.found:
+            # An interrupted command may have left any field half changed, so even a different copy on the leader is
+            # better than this node's. Only the fields of which the leader has no copy at all are worth keeping.
+            lost = [name for name in lost if name in lacking]
+        # A copy that holds only defaults has no data to lose. But if other fields differ too, commands may have derived
+        # them from this copy, and the operator must choose.
+        has_spread = bool(comparison.other_copies) and comparison.wrong != comparison.other_copies
+        if lost and not has_spread:
+            await self._raft.freeze()  # Encoding the state updates ``valued``.
             lost = [name for name in lost if name in machine.codec.valued]
-        if lost and (difference := comparison.difference):
-            self.is_tried, difference.is_rollout = True, lacking.issuperset(lost)
-            advice = (_RELEASE_LACKS if difference.is_rollout else _OTHER_COPY).format(", ".join(lost), self._raft.id)
-            self._kept, difference.obstacle = difference, advice
-            raise RaftError(advice)
+        return lost
 
 
 async def _wait(event: asyncio.Event, seconds: float) -> None:
@@ -182,7 +216,7 @@ async def send_state(meta: SnapshotMeta, frozen: FSMSnapshot) -> AsyncIterator[b
     state = BytesIO()
     await asyncio.to_thread(frozen.persist, state)
     state.seek(0)
-    while part := state.read(CHUNK_BYTES):
+    for part in iter(partial(state.read, CHUNK_BYTES), b""):
         yield part
 
 

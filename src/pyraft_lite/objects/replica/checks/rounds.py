@@ -10,9 +10,8 @@ import msgspec
 from grpc_lite import system
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.objects.codec.state.digests import Round, choose_share
-from pyraft_lite.objects.machine.field_copies import without_others
 from pyraft_lite.objects.messages import Check, Digests
-from pyraft_lite.objects.replica.checks.comparison import Comparison
+from pyraft_lite.objects.replica.checks.comparison import Comparison, Walk
 from pyraft_lite.objects.replica.checks.peers import Peers, Question
 from pyraft_lite.runtime import Raft
 
@@ -44,17 +43,21 @@ class Rounds:
         self._comparison = comparison
         self._peers = peers
         self._thread = comparison.machine.state_thread
-        self.is_wanted = self.is_urgent = False
+        self.is_wanted = False
+        self.is_urgent = False
         self.lock = asyncio.Lock()
         self._urgent_round = 0
-        self._started_at = self._looked_at = -inf
+        self._started_at = -inf
+        self._looked_at = -inf
         self._looks: Iterator[list[str]] = iter(())
 
     @property
     def interval(self) -> float:
         """Seconds until the next slice, or until the next look at a long rest."""
+        if self._is_hurried:
+            return URGENT_INTERVAL
         rest = min(self._comparison.rests_until - system.monotonic(), ROUND_INTERVAL)
-        return URGENT_INTERVAL if self._is_hurried else max(SLICE_INTERVAL, rest)
+        return max(SLICE_INTERVAL, rest)
 
     @property
     def is_resting(self) -> bool:
@@ -68,32 +71,41 @@ class Rounds:
 
     @property
     def _costs(self) -> dict[str, int]:
-        finished = self._comparison.finished
-        return finished.round.costs if finished else {}
+        """The cost of each field in the last finished round."""
+        return _costs_of(self._comparison.finished)
 
     @property
     def progress(self) -> float:
         """The finished part of the current round, estimated by the previous one."""
-        walk = self._comparison.walk
-        done = sum(walk.round.costs.values()) if walk else 0
-        return done / max(sum(self._costs.values()), done * 1.01, 1) if self._costs else 0.0
+        if not self._costs:
+            return 0.0
+        done = sum(_costs_of(self._comparison.walk).values())
+        total = max(sum(self._costs.values()), done * 1.01, 1)  # The state may have grown since.
+        return done / total
 
     async def lead(self) -> None:
         """Checks the next slice, if one is due. A new leader continues the round of the previous one.
 
         Call this method and :meth:`follow` on a turn of the state thread.
         """
-        comparison, walk, term = self._comparison, self._comparison.walk, self._raft.term
+        comparison = self._comparison
+        walk = comparison.walk
+        term = self._raft.term
         if walk is not None and not walk.is_waiting and not self.is_urgent:
-            check = Check(await self._thread.begin(choose_share, walk.round, self._costs), walk.index, self._is_hurried)
+            share = await self._thread.begin(choose_share, walk.round, self._costs)
+            check = Check(share, walk.index, self._is_hurried)
         elif comparison.is_unchanged and not (walk or self.is_wanted or self.is_urgent):
-            if fields := await self._thread.begin(self._look):
+            fields = await self._thread.begin(self._look)
+            if fields:
                 logger.warning("%s, in %s; the other nodes will copy this state", WITHOUT_COMMAND, ", ".join(fields))
                 comparison.finished = None
             return
         elif self.is_urgent or system.monotonic() >= self._started_at + ROUND_INTERVAL:
-            check = Check(await self._thread.begin(self._first_share), 0, self.is_urgent)
-            self.is_wanted, self.is_urgent, self._started_at = False, False, system.monotonic()
+            share = await self._thread.begin(self._first_share)
+            check = Check(share, 0, self.is_urgent)
+            self.is_wanted = False
+            self.is_urgent = False
+            self._started_at = system.monotonic()
         else:
             return
         async with self.lock:
@@ -106,9 +118,11 @@ class Rounds:
 
     async def follow(self) -> None:
         """Looks for changes without a command, or asks an idle leader for a round that this node has missed."""
-        comparison, leader = self._comparison, self._raft.leader.address
+        comparison = self._comparison
+        leader = self._raft.leader.address
         is_idle = system.monotonic() > comparison.checked_at + 2 * SLICE_INTERVAL
-        if fields := await self._thread.begin(self._look):
+        fields = await self._thread.begin(self._look)
+        if fields:
             comparison.diverge(fields, self._raft.applied_index, WITHOUT_COMMAND)
         elif leader and is_idle and not (comparison.finished or comparison.needs_repair) and self._may_start():
             await self._peers.ask(leader, Question(self._raft.applied_index, wants_round=True), ROUND_INTERVAL)
@@ -123,9 +137,10 @@ class Rounds:
 
     def _may_start(self) -> bool:
         """Returns True at most once in ROUND_INTERVAL."""
-        if may_start := system.monotonic() >= self._looked_at + ROUND_INTERVAL:
-            self._looked_at = system.monotonic()
-        return may_start
+        if system.monotonic() < self._looked_at + ROUND_INTERVAL:
+            return False
+        self._looked_at = system.monotonic()
+        return True
 
     async def spot_check(self) -> int:
         """Logs a check of the first slice, and returns its index. The caller holds the lock."""
@@ -137,15 +152,22 @@ class Rounds:
         Raises:
             RaftError: This node no longer leads, or must not vouch for its state.
         """
-        comparison, own = self._comparison, self._comparison.slice_at(index)
+        comparison = self._comparison
+        own = comparison.slice_at(index)
         if own is None or comparison.needs_repair:
             raise RaftError("this node has no digests that others may rely on")
-        filled = without_others(comparison.machine.filled)
+        filled = comparison.machine.field_copies.to_stored()
         return await self._append(Digests(index, msgspec.msgpack.encode(own), comparison.release, filled))
 
     def _first_share(self) -> int:
-        walk = self._comparison.walk  # Even an unfinished round shows which fields are large.
-        return choose_share(Round(self._comparison.machine.state), self._costs or (walk.round.costs if walk else {}))
+        costs = self._costs or _costs_of(self._comparison.walk)  # Even an unfinished round shows the large fields.
+        return choose_share(Round(self._comparison.machine.state), costs)
 
     async def _append(self, entry: Check | Digests) -> int:
         return (await self._raft.apply(msgspec.msgpack.encode(entry))).index
+
+
+def _costs_of(walk: Walk | None) -> dict[str, int]:
+    if walk is None:
+        return {}
+    return walk.round.costs
