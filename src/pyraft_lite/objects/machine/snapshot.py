@@ -61,9 +61,8 @@ class ObjectSnapshot:
     def __init__(self, contents: Contents, codec: StateCodec, check: Callable[[], object]) -> None:
         layout = contents.format.snapshots
         kind = type(contents.state)
-        copy_ids = contents.filled
         writer = (kind.__module__, kind.__name__)
-        cluster = ClusterData(contents.members, contents.timers, copy_ids, contents.keys, writer)
+        cluster = ClusterData(contents.members, contents.timers, contents.filled, contents.keys, writer)
         state = layout.encode_state(contents.state, codec, check)
         self.parts = (
             layout.encode_head(kind),
