@@ -1,10 +1,10 @@
 """The errors that clients of replicated objects meet: those of the library, and those that the methods raise."""
 
-from dis import opname
 from types import FrameType
 from typing import Self
 
 from pyraft_lite.clients.reasons import Reason
+from pyraft_lite.objects.bytecode import is_at_raise
 
 
 class OutcomeUnknownError(Exception):
@@ -65,6 +65,6 @@ def raising_frame(error: BaseException) -> FrameType | None:
     last = error.__traceback__
     while last is not None and last.tb_next is not None:
         last = last.tb_next
-    if last is None or opname[last.tb_frame.f_code.co_code[last.tb_lasti]] != "RAISE_VARARGS":
+    if last is None or not is_at_raise(last):
         return None
     return last.tb_frame

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from types import CodeType
 from typing import Any
 
+from pyraft_lite.objects.bytecode import traits_of
 from pyraft_lite.objects.codec.classes import lineage_of
 from pyraft_lite.objects.codec.records import fields_of, info_of
 from pyraft_lite.objects.methods import METHOD, Method, methods_of
@@ -117,7 +118,10 @@ def _yields_name(value: object) -> bool:
 
 
 def _calls_super(value: object, name: str) -> bool:
-    return (code := _code_of(value)) is not None and {"super", name} <= {*code.co_names}
+    if not inspect.isfunction(value):
+        return False
+    names = traits_of(inspect.unwrap(value)).names
+    return "super" in names and name in names
 
 
 def _code_of(value: object) -> CodeType | None:

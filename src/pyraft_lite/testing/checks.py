@@ -13,6 +13,7 @@ from unittest.mock import patch
 import msgspec
 
 from pyraft_lite.core.entry import Entry
+from pyraft_lite.objects.bytecode import traits_of
 from pyraft_lite.objects.client.calls import ObjectClient
 from pyraft_lite.objects.client.contexts import Key
 from pyraft_lite.objects.client.direct.caller import DirectCaller
@@ -162,7 +163,7 @@ def check_linearizability(kind: type[Replicated]) -> Iterator[None]:
             return
         if key:
             raise TypeError(f"{method.name} has an idempotency key, so its calls cannot be checked")
-        if "log" in method.function.__code__.co_names:
+        if "log" in traits_of(method.function).names:
             raise TypeError(f"{method.name} uses self.log, so its calls cannot be checked")
         called, outcome = next(ticks), UNKNOWN
         responses: list[ExactResponse] = []

@@ -15,6 +15,7 @@ from weakref import WeakKeyDictionary
 
 import msgspec
 
+from pyraft_lite.objects.bytecode import traits_of
 from pyraft_lite.objects.codec.adapters.attrs import AttrsInfo
 from pyraft_lite.objects.codec.adapters.base import ClassInfo, Field
 from pyraft_lite.objects.codec.adapters.dataclass import DataclassInfo
@@ -98,7 +99,8 @@ def _is_deterministic(factory: Any, callers: tuple[object, ...] = ()) -> bool:
     elif isinstance(factory, type):
         used = [field.factory for field in fields_of(factory).values() if field.factory]
     elif isinstance(factory, FunctionType) and not factory.__closure__:
-        names, scope = factory.__code__.co_names, vars(builtins) | factory.__globals__
+        names = traits_of(factory).names
+        scope = vars(builtins) | factory.__globals__
         for each in map(scope.get, names):  # The later names may be its attributes.
             scope |= vars(each) if isinstance(each, ModuleType) else getattr(each, "__members__", {})
         used = [scope.get(name, MISSING) for name in names if not isinstance(scope.get(name), ModuleType)]

@@ -5,19 +5,18 @@ import inspect
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from types import CodeType, FunctionType, MethodType, ModuleType
-from typing import NamedTuple
+from types import FunctionType, MethodType, ModuleType
+from typing import Any, NamedTuple
 
+from pyraft_lite.objects.bytecode import traits_of
 from pyraft_lite.objects.execution.impurity import is_application_file
-
-_ASYNC = inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR
 
 
 class Reached(NamedTuple):
     """A function, the globals and attributes that it names, and the objects that those names may refer to."""
 
     function: FunctionType
-    names: set[str]
+    names: frozenset[str]
     objects: list[object]
 
 
@@ -29,35 +28,32 @@ def reachable(kind: type, method: Callable[..., object]) -> Iterator[Reached]:
     while waiting:
         owner, value = waiting.pop()
         for function in _functions_in(value):
-            is_new = (id(owner), function) not in seen
-            if is_new and is_application_file(function.__code__.co_filename, function.__globals__, home):
-                seen.add((id(owner), function))
-                names = {name for code in code_of(function.__code__) for name in code.co_names}
-                waiting += (references := [*_references(function, owner, names)])
-                yield Reached(function, names, [each for _, each in references])
+            if (id(owner), function) in seen:
+                continue
+            if not is_application_file(function.__code__.co_filename, function.__globals__, home):
+                continue
+            seen.add((id(owner), function))
+            names = traits_of(function).synchronous_names
+            references = list(_references(function, owner, names))
+            waiting.extend(references)
+            yield Reached(function, names, [each for _, each in references])
 
 
-def _functions_in(value: object) -> Iterator[FunctionType]:
+def _functions_in(value: Any) -> Iterator[FunctionType]:
     """Yields a function and those that it wraps. Runs no code of the value, which may be a lazy proxy."""
     for _ in range(sys.getrecursionlimit()):
-        if type(value) in (MethodType, staticmethod, classmethod, property):
-            value = getattr(value, "fget" if type(value) is property else "__func__")
+        if type(value) is property:
+            value = value.fget
+        elif type(value) in (MethodType, staticmethod, classmethod):
+            value = value.__func__
         if type(value) is FunctionType:
             yield value
-        if (value := inspect.getattr_static(value, "__wrapped__", None)) is None:
+        value = inspect.getattr_static(value, "__wrapped__", None)
+        if value is None:
             return
 
 
-def code_of(code: CodeType) -> Iterator[CodeType]:
-    """Yields code with its inner functions, except coroutines, which a method can only schedule or run on a loop."""
-    if not code.co_flags & _ASYNC:
-        yield code
-        for inner in code.co_consts:
-            if isinstance(inner, CodeType):
-                yield from code_of(inner)
-
-
-def _references(function: FunctionType, owner: object, names: set[str]) -> Iterator[tuple[object, object]]:
+def _references(function: FunctionType, owner: object, names: frozenset[str]) -> Iterator[tuple[object, object]]:
     """Yields the variables that a function uses, and their attributes of these names, each after its owner."""
     scope = {"asyncio": asyncio} | function.__globals__  # The function itself may import it.
     variables = [owner, *(scope[name] for name in sorted(names) if name in scope)]
@@ -69,7 +65,8 @@ def _references(function: FunctionType, owner: object, names: set[str]) -> Itera
     for variable in variables:
         yield owner, variable
         for name in sorted(names):
-            if (attribute := inspect.getattr_static(variable, name, None)) is not None:
+            attribute = inspect.getattr_static(variable, name, None)
+            if attribute is not None:
                 yield variable, attribute
                 if type(variable) is ModuleType and not any(attribute is each for each in variables):
                     variables.append(attribute)  # For ``module.instance.method()``.

@@ -33,11 +33,14 @@ _LOOP_ERRORS = re.compile(r"from a running event loop|loop is already running|an
 def runs_own_loop(kind: type, method: Callable[..., object]) -> bool:
     """Returns whether a method of ``kind`` starts an event loop, itself or through the application's helpers."""
     runners = {id(getattr(sys.modules.get(module), name, asyncio.run)) for module, name in _RUNNERS}
-    functions = [*reachable(kind, method)]
+    functions = list(reachable(kind, method))
     names = {name for each in functions for name in each.names}
-    if (names - {*dir(kind), *(fields_of(kind) or ())}) & (_USES_THE_LOOP | _USES_THREADS):
+    members = {*dir(kind), *fields_of(kind)}  # For example, a command ``submit`` is not that of an executor.
+    if (names - members) & (_USES_THE_LOOP | _USES_THREADS):
         return False
-    return bool(names & _RUNS_A_LOOP) or any(id(value) in runners for each in functions for value in each.objects)
+    if names & _RUNS_A_LOOP:
+        return True
+    return any(id(value) in runners for each in functions for value in each.objects)
 
 
 def is_loop_conflict(error: BaseException) -> bool:

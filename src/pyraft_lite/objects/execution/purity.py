@@ -5,7 +5,6 @@ the check covers every ``total`` of the replicated class, and of the records tha
 """
 
 import builtins
-import dis
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Iterator
 from contextlib import suppress
@@ -17,8 +16,8 @@ from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
 from uuid import UUID
 
 from pyraft_lite.objects.base import Log
+from pyraft_lite.objects.bytecode import Access, NameUse, traits_of
 from pyraft_lite.objects.codec.records import fields_of
-from pyraft_lite.objects.execution.call_graph import code_of
 from pyraft_lite.objects.methods import METHOD, Method, methods_of
 
 _SCALARS = NoneType, bool, int, float, str, bytes, Decimal, UUID, timedelta
@@ -31,7 +30,6 @@ _PURE_CALLABLES = (
     *_CONTAINERS,
 )
 _PURE_ATTRIBUTES = {name for each in (*_SCALARS, *_CONTAINERS, Log()) for name in dir(each) if name[0] != "_"}
-_ATTRIBUTE_READS = "LOAD_ATTR", "LOAD_METHOD", "LOAD_SUPER_ATTR"
 
 
 def pure_local_queries(kind: type) -> frozenset[Method]:
@@ -65,23 +63,20 @@ class _Check:
         if function in self._seen:
             return True
         self._seen.add(function)
-        has_closure = any(name != "__class__" for name in function.__code__.co_freevars)
+        traits = traits_of(function)
         defaults = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
-        if has_closure or any(type(each) not in _SCALARS for each in defaults):
+        if traits.has_closure or any(type(each) not in _SCALARS for each in defaults):
             return False
         self._add_records(_hints_of(function))
-        steps = [step for code in code_of(function.__code__) for step in dis.get_instructions(code)]
-        return all(self._is_pure_step(function, step) for step in steps if step.opcode in dis.hasname)
+        return all(self._is_pure_use(function, use) for use in traits.name_uses)
 
-    def _is_pure_step(self, function: FunctionType, step: dis.Instruction) -> bool:
-        name = step.argval
-        if step.opname in _ATTRIBUTE_READS:
-            return self._is_pure_attribute(name)
-        if step.opname != "LOAD_GLOBAL":  # An import or an assignment.
-            return False
-        for scope in (function.__globals__, vars(builtins)):
-            if name in scope:
-                return self._is_pure_value(name, scope[name])
+    def _is_pure_use(self, function: FunctionType, use: NameUse) -> bool:
+        if use.access is Access.READ_ATTRIBUTE:
+            return self._is_pure_attribute(use.name)
+        if use.access is Access.READ_GLOBAL:
+            for scope in (function.__globals__, vars(builtins)):
+                if use.name in scope:
+                    return self._is_pure_value(use.name, scope[use.name])
         return False
 
     def _is_pure_attribute(self, name: str) -> bool:

@@ -9,6 +9,7 @@ from enum import Enum
 from functools import cached_property
 from typing import Any
 
+from pyraft_lite.objects.bytecode import traits_of
 from pyraft_lite.objects.codec.adapters.base import ClassInfo, Field, make_field
 from pyraft_lite.objects.codec.hints import hints_of
 from pyraft_lite.objects.errors import raising_frame
@@ -87,7 +88,7 @@ class AttrsInfo(ClassInfo):
         for name, field in self._declared.items():
             if field.validator is not None and hasattr(target, name):
                 field.validator(target, field, getattr(target, name))
-        if (code := getattr(self.kind.__hash__, "__code__", None)) and _HASH in code.co_names:
+        if _HASH in traits_of(self.kind.__hash__).names:
             object.__setattr__(target, _HASH, None)
 
     def _arguments(self, values: Mapping[str, Any]) -> tuple[list[Any], dict[str, Any]]:

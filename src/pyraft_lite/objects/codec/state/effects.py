@@ -3,15 +3,14 @@
 For example, a ``__setstate__`` that enters ``self`` in a global index would replace the original with the copy.
 """
 
-import dis
 from collections.abc import Iterator
 from contextlib import suppress
 from enum import Enum
-from itertools import pairwise
 from logging import Logger
 from types import FunctionType, MethodType, ModuleType
 from typing import Any
 
+from pyraft_lite.objects.bytecode import traits_of
 from pyraft_lite.objects.codec.libraries import is_library
 from pyraft_lite.objects.codec.standard import LEAVES, SCALARS
 
@@ -54,7 +53,7 @@ def _functions_of(value: Any) -> list[FunctionType]:
 def _named_by(function: FunctionType, owner: type, root: type) -> Iterator[Any]:
     """Yields what each name in a function may mean: a global, or an attribute of a class or module that it uses."""
     scopes = [function.__globals__, *(vars(base) for base in owner.__mro__[:-1])]
-    for name in function.__code__.co_names:
+    for name in traits_of(function).names:
         for value in [scope[name] for scope in scopes if name in scope]:
             yield value
             if isinstance(value, ModuleType | type) and not is_library(_module_of(value), root):
@@ -69,9 +68,5 @@ def _module_of(value: ModuleType | type) -> str:
 
 
 def _assigns_shared(function: FunctionType, owner: type) -> bool:
-    for previous, current in pairwise(dis.get_instructions(function)):
-        if current.opname == "STORE_GLOBAL":
-            return True
-        if current.opname == "STORE_ATTR" and "self" not in previous.argrepr and hasattr(owner, current.argval):
-            return True
-    return False
+    traits = traits_of(function)
+    return traits.assigns_global or any(hasattr(owner, name) for name in traits.foreign_assignments)
