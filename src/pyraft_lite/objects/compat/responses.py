@@ -27,4 +27,6 @@ _LEGACY = _LegacyFormat()
 
 def format_for(arguments: bytes) -> ResponseFormat:
     """Returns the format that a caller decodes, which the format of its arguments shows."""
-    return _LEGACY if is_legacy(arguments) else EXACT
+    if is_legacy(arguments):
+        return _LEGACY
+    return EXACT

@@ -6,7 +6,6 @@ import re
 import sys
 from contextlib import suppress
 from functools import lru_cache
-from itertools import takewhile
 from traceback import walk_stack
 from types import FrameType
 from typing import Any
@@ -58,21 +57,22 @@ class ImpurityProfiler:
             self.stop()
         elif event == "c_call" or (event == "return" and frame.f_globals.get("__name__") == MODEL_MODULE):
             with suppress(Exception):  # It would be raised inside the command.
-                for function in [argument] if event == "c_call" else factories_used(frame, argument):
-                    if _advice_for(name := _name_of(function, frame)):
-                        self._record(name, frame)
+                if event == "c_call":
+                    self._inspect(argument, frame)
+                else:
+                    for factory in factories_used(frame, argument):
+                        self._inspect(factory, frame)
+
+    def _inspect(self, function: object, frame: FrameType) -> None:
+        name = _name_of(function, frame)
+        if _advice_for(name):
+            self._record(name, frame)
 
     def _record(self, name: str, frame: FrameType) -> None:
         if name.startswith("time.") and _package_of(frame) in ("asyncio", "grpc_lite"):  # The clock of an event loop.
             return
-        stack = [*takewhile(lambda each: each.f_code is not Watchdog.run.__code__, (x for x, _ in walk_stack(frame)))]
-        callbacks = [getattr(each, "__code__", None) for each in gc.callbacks]
-        if any(
-            _HARMLESS.fullmatch(str(x.f_globals.get("__name__")))
-            or x.f_code.co_name == "__del__"
-            or x.f_code in callbacks
-            for x in stack
-        ):
+        stack = _stack_of_command(frame)
+        if any(_is_harmless(each) for each in stack):
             return
         advice = _advice_for(name)
         for each in stack:
@@ -82,6 +82,24 @@ class ImpurityProfiler:
             if _package_of(each) in sys.stdlib_module_names and each.f_code.co_name != "__init__":
                 name = f"{each.f_globals['__name__']}.{each.f_code.co_name}"  # Such as uuid4, instead of urandom.
                 advice = _advice_for(name) or advice
+
+
+def _stack_of_command(innermost: FrameType) -> list[FrameType]:
+    """Returns a frame and its callers, up to the command's method."""
+    stack = []
+    for frame, _ in walk_stack(innermost):
+        if frame.f_code is Watchdog.run.__code__:
+            break
+        stack.append(frame)
+    return stack
+
+
+def _is_harmless(frame: FrameType) -> bool:
+    """Returns whether a frame belongs to a harmless package, or to a garbage collection that interrupts the command."""
+    if _HARMLESS.fullmatch(str(frame.f_globals.get("__name__"))):
+        return True
+    callbacks = [getattr(each, "__code__", None) for each in gc.callbacks]
+    return frame.f_code.co_name == "__del__" or frame.f_code in callbacks
 
 
 def is_application(frame: FrameType, module: str) -> bool:
@@ -104,14 +122,20 @@ def _package_of(frame: FrameType) -> str:
 
 @lru_cache(1024)
 def _advice_for(name: str) -> str:
-    return next((advice for pattern, advice in _ADVICE.items() if re.fullmatch(pattern, name)), "")
+    for pattern, advice in _ADVICE.items():
+        if re.fullmatch(pattern, name):
+            return advice
+    return ""
 
 
 def _name_of(function: Any, caller: FrameType) -> str:
     """Returns the name of a built-in function; "" for Python functions and for the standard streams."""
-    owner, name = getattr(function, "__self__", sys.stdout), getattr(function, "__qualname__", "")
+    owner = getattr(function, "__self__", sys.stdout)
+    name = getattr(function, "__qualname__", "")
     if owner is sys.stdout or owner is sys.stderr:
         return ""
     if owner is random._inst or (name == "Random.seed" and caller.f_locals.get("a", 0) is None):
         return f"random.{function.__name__}"
-    return f"{function.__module__}.{name}" if function.__module__ else name
+    if function.__module__:
+        return f"{function.__module__}.{name}"
+    return name

@@ -24,11 +24,17 @@ from pyraft_lite.program.logs import escape_control
 FIRST_CALLS = 5
 """Calls of each command that a node inspects after its start."""
 
-FREE_BYTES, BYTES_PER_CALL = 50_000, 10
-"""How much of the state a test encodes for each method: at first, and per call. This keeps a long test linear."""
+FREE_BYTES = 50_000
+"""How much of the state a test encodes for each method at first."""
 
-TRIAL_UNITS, MIN_TRIAL_UNITS = 3000, 200
-"""The budget for storing values on trial after one of a command's first calls: in total, and at least per field."""
+BYTES_PER_CALL = 10
+"""What each call adds to that allowance. This keeps a long test linear."""
+
+TRIAL_UNITS = 3000
+"""The budget for storing values on trial after one of a command's first calls. The fields share it."""
+
+MIN_TRIAL_UNITS = 200
+"""The smallest share of a field."""
 
 logger = logging.getLogger("node")
 
@@ -60,7 +66,9 @@ class Linter:
             self._index = state.log.index
         self._calls[method.name] += 1
         allowance = FREE_BYTES + BYTES_PER_CALL * self._calls[method.name]
-        before = self._encode(method, state) if self._is_test and self._encoded_bytes[method.name] < allowance else {}
+        before = {}
+        if self._is_test and self._encoded_bytes[method.name] < allowance:
+            before = self._encode(method, state)
         profiler = ImpurityProfiler(method.function.__module__)
 
         def finish(error: BaseException | None) -> None:
@@ -69,7 +77,8 @@ class Linter:
                 self._warn(file, line, f"the command {method.name} can make the replicas diverge, since it {text}")
             if before and (error is not None or not method.is_command):
                 after = self._encode(method, state)
-                if changed := [name for name in after if after[name] != before.get(name)]:
+                changed = [name for name in after if after[name] != before.get(name)]
+                if changed:
                     self._warn_of_change(method, f"{type(state).__name__}.{changed[0]}", error)
 
         if method.is_command:
@@ -97,7 +106,8 @@ class Linter:
 
     def check_restart(self, state: Base, codec: StateCodec) -> None:
         """Raises TypeError if a node could not restart with a state, and warns if the state would change."""
-        if path := codec.check_restart(state):
+        path = codec.check_restart(state)
+        if path:
             file = getattr(inspect.getmodule(type(state)), "__file__", None) or "<unknown>"
             text = (
                 f"{path} is different after a restart: fix how it is pickled, or, for a cache, prefix its name with _"
@@ -115,7 +125,8 @@ class Linter:
         self._warn(code.co_filename, code.co_firstlineno, f"{text}: {advice}")
 
     def _encode(self, method: Method, state: Base) -> dict[str, bytes]:
-        encoded, names = {}, Names(type(state))
+        encoded = {}
+        names = Names(type(state))
         for name, value in _declared(state).items():
             encoded[name] = b""
             with suppress(Exception):  # A snapshot reports values that cannot be stored.
@@ -124,13 +135,17 @@ class Linter:
         return encoded
 
     def _warn_of_change(self, method: Method, field: str, error: BaseException | None) -> None:
-        code, module = inspect.unwrap(method.function).__code__, method.function.__module__
         if error is None or not method.is_command:
+            code = inspect.unwrap(method.function).__code__
             text = f"the query {method.name} changed {field}, so the replicas diverge: change it only in commands"
             self._warn(code.co_filename, code.co_firstlineno, text)
-        elif places := [each for each in walk_tb(error.__traceback__) if is_application(each[0], module)]:
+            return
+        module = method.function.__module__
+        places = [(frame, line) for frame, line in walk_tb(error.__traceback__) if is_application(frame, module)]
+        if places:
+            frame, line = places[-1]
             text = f"the command {method.name} changed {field} and then raised {type(error).__name__}"
-            self._warn(places[-1][0].f_code.co_filename, places[-1][1], f"{text}; there is no rollback: validate first")
+            self._warn(frame.f_code.co_filename, line, f"{text}; there is no rollback: validate first")
 
     def _warn(self, file: str, line: int, text: str) -> None:
         if (file, line) not in self._reported:
@@ -165,7 +180,10 @@ class _FieldEncoder(Encoder):
     def _foreign(self, public: PublicValue, value: Any) -> list[Any]:
         parts = [*public.parts(value)]
         if public.container is not None:
-            parts += value.items() if isinstance(value, dict) else value
+            if isinstance(value, dict):
+                parts += value.items()
+            else:
+                parts += value
         self._temporary.append(parts)
         return self._reference(value) or [type(value).__name__, *map(self._encode, parts)]
 
@@ -178,6 +196,9 @@ class _FieldEncoder(Encoder):
 
 def _declared(record: Any) -> dict[str, Any]:
     """Returns the fields of an object, except those with ``compare=False``; if it has none, all attributes."""
-    fields, attributes = fields_of(type(record)), attributes_of(record)
-    ignored = info_of(type(record)).uncompared | ({"log"} if isinstance(record, Base) else set())
-    return {name: attributes.get(name) for name in fields or attributes if name not in ignored}
+    attributes = attributes_of(record)
+    names = fields_of(type(record)) or attributes
+    ignored = set(info_of(type(record)).uncompared)
+    if isinstance(record, Base):
+        ignored.add("log")
+    return {name: attributes.get(name) for name in names if name not in ignored}

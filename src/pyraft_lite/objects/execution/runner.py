@@ -3,7 +3,7 @@
 import logging
 from asyncio import CancelledError
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import asynccontextmanager
 from traceback import format_exception_only
 from typing import Any
 
@@ -60,17 +60,20 @@ class Runner:
         may_interrupt: Callable[[], bool],
     ) -> None:
         self.calls = {name: MethodCalls("command" if each.is_command else "query") for name, each in methods.items()}
-        self._commands, self._queries = Watchdog(may_interrupt), Watchdog()  # They may run on different threads.
+        # Commands and queries may run on different threads, so each kind has its own watchdog.
+        self._commands = Watchdog(may_interrupt)
+        self._queries = Watchdog()
         self.failures = Failures()
         self.linter = host.linter
         self._host = host
         self._on_interrupt = on_interrupt
-        self._bugs, self._conflicts = LimitedLog(logger), LimitedLog(logger)
+        self._bugs = LimitedLog(logger)
+        self._conflicts = LimitedLog(logger)
         self._suspended_until: dict[str, float] = {}
         self._limit = 0.0
         self._with_own_loop = {name for name, each in methods.items() if runs_own_loop(kind, each.function)}
         self._conditions_with_own_loop = {
-            name for name, x in methods.items() if x.every and runs_own_loop(kind, x.when)
+            name for name, each in methods.items() if each.every and runs_own_loop(kind, each.when)
         }
 
     @property
@@ -96,7 +99,8 @@ class Runner:
     ) -> bytes:
         """Runs a query, or a command of an entry of ``term``, and returns the encoded response."""
         watchdog = self._commands if method.is_command else self._queries
-        began, finish = system.monotonic(), self.linter.begin(method, state)
+        began = system.monotonic()
+        finish = self.linter.begin(method, state)
         try:
             if method.name in self._with_own_loop:
                 with without_state_loop():
@@ -129,7 +133,8 @@ class Runner:
         return (method.copy_result(type(state), result),)
 
     def _count(self, method: Method, began: float, errors: int = 0) -> None:
-        if calls := self.calls.get(method.name):  # Not for the library's own query.
+        calls = self.calls.get(method.name)
+        if calls is not None:  # Not for the library's own query.
             calls.count += 1
             calls.errors += errors
             calls.seconds += system.monotonic() - began
@@ -148,7 +153,10 @@ class Runner:
             return False
         task = f"the condition of {method.name}"
         try:
-            with without_state_loop() if method.name in self._conditions_with_own_loop else nullcontext():
+            if method.name in self._conditions_with_own_loop:
+                with without_state_loop():
+                    has_work = bool(self._queries.run(task, method.when, state, {}))
+            else:
                 has_work = bool(self._queries.run(task, method.when, state, {}))
         except _RAISED as error:
             logger.error("the condition of the timed command %s raised %s", method.name, escape_control(repr(error)))
@@ -181,7 +189,8 @@ class Runner:
         if is_loop_conflict(error):  # Also in a replay, in which the command may once have succeeded.
             advice = "call asyncio.run on a thread, or in a method that uses neither tasks nor threads"
             self._conflicts.write(f"{method.name} failed, since it starts an event loop inside the node's: {advice}")
-        error.with_traceback(error.__traceback__ and error.__traceback__.tb_next)  # Hides the watchdog.
+        if error.__traceback__ is not None:
+            error.with_traceback(error.__traceback__.tb_next)  # Hides the watchdog.
         # These errors may occur only in a replay, which has started before the program has finished its imports.
         is_news = self._host.is_proposer(term) or isinstance(error, NameError | ImportError)
         if method.is_command and is_news and not _is_deliberate(error, method.function.__module__):

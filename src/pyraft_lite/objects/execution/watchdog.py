@@ -46,11 +46,14 @@ class Watchdog:
     def running(self) -> str:
         """The name of the current call; "" without one."""
         call = self._call
-        return call[0] if call else ""
+        if call is None:
+            return ""
+        return call[0]
 
     def run(self, name: str, function: Callable[..., Any], state: object, arguments: dict[str, Any]) -> Any:
         """Calls a method. Raises :class:`CallInterrupted` after an interruption, even if the method caught it."""
-        call = self._call = name, threading.get_ident()
+        call = (name, threading.get_ident())
+        self._call = call
         try:
             try:
                 return function(state, **arguments)
@@ -83,10 +86,13 @@ class Watchdog:
 
     def _watch(self, limit: float, stop: threading.Event) -> None:
         while not stop.wait(0.1):
-            if (call := self._call) is None:
+            call = self._call
+            if call is None:
                 continue
             name, thread = call
-            deadline, slow_at, is_logged = self._cpu_time(call) + limit, system.monotonic() + SLOW_CALL, False
+            deadline = self._cpu_time(call) + limit
+            slow_at = system.monotonic() + SLOW_CALL
+            is_logged = False
             while not stop.wait(0.02) and self._call is call:
                 is_overdue = self._cpu_time(call) > deadline
                 if not is_logged and (is_overdue or system.monotonic() > slow_at):
@@ -101,7 +107,8 @@ class Watchdog:
     def _cpu_time(self, call: tuple[str, int]) -> float:
         """Returns the CPU time of a call's thread; 0 after the call, since that thread may have exited."""
         with suppress(OSError):
-            return time.clock_gettime(_clock_of(call[1])) if self._call is call else 0
+            if self._call is call:
+                return time.clock_gettime(_clock_of(call[1]))
         return 0
 
     def _interrupt(self, call: tuple[str, int]) -> None:

@@ -25,8 +25,11 @@ LIFETIME = 24 * 3600.0
 MAX_BYTES = 256 * 1024 * 1024
 """Memory for all keys and their responses."""
 
-KEY_BYTES, RESPONSE_OVERHEAD = 256, 128
-"""The memory that a key takes, and that a response takes besides its content."""
+KEY_BYTES = 256
+"""The memory that a key takes."""
+
+RESPONSE_OVERHEAD = 128
+"""The memory that a response takes besides its content."""
 
 EXPIRIES_PER_ENTRY = 100
 """Deleting all expired keys at once could block a node after an idle day."""
@@ -42,11 +45,14 @@ class IdempotencyKeys:
     """Keeps the first response for each key. At the limit, it drops the oldest responses, and then rejects new keys."""
 
     def __init__(self, stored: StoredKeys | None = None) -> None:
+        if stored is None:
+            stored = StoredKeys({}, {})
         # Unlike a dict, an OrderedDict finds its first item quickly after many deletions.
-        self._uses = OrderedDict(stored.uses if stored else {})
-        self._responses = OrderedDict(stored.responses if stored else {})
+        self._uses = OrderedDict(stored.uses)
+        self._responses = OrderedDict(stored.responses)
         self._response_bytes = sum(len(each) + RESPONSE_OVERHEAD for each in self._responses.values())
-        self._drops, self._rejections = LimitedLog(logger), LimitedLog(logger)
+        self._drops = LimitedLog(logger)
+        self._rejections = LimitedLog(logger)
         self._update_full_until()
 
     def __len__(self) -> int:
@@ -87,7 +93,10 @@ class IdempotencyKeys:
             return _encode(Response(error=KEYS_FULL, details=(text,)))
         if use.time + LIFETIME < time:
             return None
-        if use.fingerprint == command.fingerprint or 0 != use.json_fingerprint == command.json_fingerprint:
+        is_same_call = use.fingerprint == command.fingerprint
+        # Validation may add random defaults to a JSON call, so its retry can have a different ``fingerprint``.
+        is_json_retry = use.json_fingerprint != 0 and use.json_fingerprint == command.json_fingerprint
+        if is_same_call or is_json_retry:
             return self._responses.get(command.key) or _encode(Response(error=RESPONSE_DROPPED))
         text = "its idempotency key was used with a different command or different arguments: use one key per call"
         return _encode(Response(error=KEY_REUSED, details=(text,)))

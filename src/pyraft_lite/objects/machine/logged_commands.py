@@ -31,21 +31,26 @@ class History(ObjectMachine):
 
     def __init__(self, start: float, keys: IdempotencyKeys) -> None:
         super().__init__(_Stateless)
-        self._start, self._first_uses = start, keys.stored.uses
+        self._start = start
+        self._first_uses = keys.stored.uses
         self._known_sessions: set[int] = set()
         self._first = 0  # The index of the first command.
         self._ran: Command | None = None
 
     def replay(self, entries: Iterable[Entry]) -> Iterator[tuple[int, float, Command | None]]:
         """Yields the index and the time of each command that has run, and with None, of each malformed entry."""
-        for entry in (each for each in entries if each.type is EntryType.COMMAND):
-            time, self._ran = entry.appended_at / NANOSECONDS, None
+        for entry in entries:
+            if entry.type is not EntryType.COMMAND:
+                continue
+            time = entry.appended_at / NANOSECONDS
+            self._ran = None
             try:
                 found = self.decode_entry(entry.data)
             except msgspec.DecodeError:
                 yield entry.index, time, None
                 continue
-            self._first = self._first or entry.index
+            if not self._first:
+                self._first = entry.index
             if isinstance(found, End) or (isinstance(found, Command) and found.number):
                 self._adopt(found.session, getattr(found, "opened", 0), time)
             self.apply(entry)
@@ -54,10 +59,13 @@ class History(ObjectMachine):
 
     def _adopt(self, session: int, opened: int, time: float) -> None:
         """Opens a session at its first use, if a compacted entry has opened it. The log may have a retry of that."""
-        if session not in self._known_sessions and opened < self._first and time <= self._start + SESSION_TIMEOUT:
-            self._sessions.open(session, opened, time)
-            self._sessions.by_token[session].opened = opened or self._sessions.by_token[session].opened
+        if session in self._known_sessions:
+            return
         self._known_sessions.add(session)
+        if opened < self._first and time <= self._start + SESSION_TIMEOUT:
+            self._sessions.open(session, opened, time)
+            if opened:
+                self._sessions.by_token[session].opened = opened
 
     def decode_entry(self, data: bytes) -> Any:
         """Accepts the entries of all cluster versions, since the entry that switched them may be compacted."""
@@ -68,8 +76,11 @@ class History(ObjectMachine):
 
     def run_keyed(self, command: KeyedCommand, index: int, time: float) -> bytes:
         first_use = self._first_uses.get(command.key)
-        return _DONE if first_use and first_use.time < time else super().run_keyed(command, index, time)
+        if first_use is not None and first_use.time < time:
+            return _DONE
+        return super().run_keyed(command, index, time)
 
     def run_command(self, command: Command, index: int, time: float) -> bytes:
-        self._ran = None if command.method in SWITCHES else command
+        if command.method not in SWITCHES:
+            self._ran = command
         return _DONE

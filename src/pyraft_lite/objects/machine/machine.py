@@ -64,8 +64,11 @@ from pyraft_lite.objects.methods import Method, methods_of
 from pyraft_lite.program.logs import escape_control
 from pyraft_lite.runtime.api import Busy
 
-SECONDS_PER_OBJECT, SECONDS_PER_BYTE = 2e-6, 1.5e-9
-"""About how long it takes to encode a small object, and a byte of the idempotency keys."""
+SECONDS_PER_OBJECT = 2e-6
+"""About how long it takes to encode a small object."""
+
+SECONDS_PER_BYTE = 1.5e-9
+"""The same for a byte of the idempotency keys."""
 
 TICK = msgspec.msgpack.encode(Command(0))
 """The entry that only advances the clock. It is a timed command that is never due, which all releases accept."""
@@ -123,14 +126,16 @@ class ObjectMachine:
     ) -> None:
         check_declaration(kind)
         self.methods = methods_of(kind)
-        for problem in (each for method in self.methods.values() for each in method.problems):
-            logger.warning("%s", problem)
+        for method in self.methods.values():
+            for problem in method.problems:
+                logger.warning("%s", problem)
         self.timed = [each for each in self.methods.values() if each.every]
         self.nesting = find_nesting(kind, self.methods)
         self._kind = kind
         hints_of(kind)  # Fails if an annotation is invalid.
         self._is_interrupted = False
-        self._index = self._term = 0  # Of the last entry that this process has applied, and of its last command.
+        self._index = 0  # Of the last entry that this process has applied.
+        self._term = 0  # Of its last command.
         self.restore_observers: list[Callable[[], None]] = []
         self.host = host or Host()
         self.interruptions = Interruptions()
@@ -140,7 +145,8 @@ class ObjectMachine:
         self.lock = threading.RLock()  # Unlike a plain lock, it knows its owner.
         self.is_busy = False
         self.last_runs: dict[str, int] = {}
-        self.ticks = self.revision = 0
+        self.ticks = 0
+        self.revision = 0
         self.query_log = QueryLog()
         state = kind()
         self._install(Contents(format_of(version), 0.0, {}, {}, {}, None, state, {}), StateCodec(state))
@@ -175,7 +181,8 @@ class ObjectMachine:
 
     def busy(self) -> Busy | None:
         """Returns the call that occupies the state thread, if it is slow."""
-        if (seconds := self.state_thread.busy_time) < SLOW_CALL:
+        seconds = self.state_thread.busy_time
+        if seconds < SLOW_CALL:
             return None
         return Busy(self.runner.running or _OTHER_WORK, seconds, self.state_thread.is_stuck)
 
@@ -208,7 +215,9 @@ class ObjectMachine:
         return self._locked(self._query, method, bytes(arguments), applied)
 
     def _query(self, method: Method, data: bytes, applied: int) -> bytes:
-        log = self.state.log = self.query_log = QueryLog(max(self._index, applied), self._time)
+        log = QueryLog(max(self._index, applied), self._time)
+        self.state.log = log
+        self.query_log = log
         response = self.runner.run(method, self.state, method.decode_arguments(data), responses=format_for(data))
         if log.was_read and method.is_local:
             self._check_clock_use(method, log, "local")
@@ -223,7 +232,8 @@ class ObjectMachine:
 
     def query_here(self, method: Method, data: bytes, applied: int) -> tuple[Any] | bytes:
         """The same as :meth:`query`, for a thread of the program that holds the lock; see :meth:`Runner.run_here`."""
-        log = self.state.log = QueryLog(max(self._index, applied), self._time)
+        log = QueryLog(max(self._index, applied), self._time)
+        self.state.log = log
         found = self.runner.run_here(method, self.state, method.decode_arguments(data))
         if log.was_read:
             self._check_clock_use(method, log, "local")
@@ -261,7 +271,9 @@ class ObjectMachine:
         if not is_command and isinstance(command, CheckEntry):
             self.host.on_check(entry, command)
             return _encode(Response())
-        self._time, self._time_from = max(self._time, entry.appended_at / NANOSECONDS), system.monotonic()
+        now = system.monotonic()
+        self._time = max(self._time, entry.appended_at / NANOSECONDS)
+        self._time_from = now
         self._index = entry.index
         self._sessions.end_idle(self._time)
         self.keys.expire(self._time)
@@ -270,31 +282,54 @@ class ObjectMachine:
         if entry.term != self._term:
             self._term = entry.term
             self.interruptions.note_command(entry.term)
-        is_keyed = isinstance(command, KeyedCommand)
-        run = self.run_keyed if is_keyed else self.run_command
         if not command.session:
-            return run(command, entry.index, self._time) if is_keyed else self._run_timed(command, entry.index)
+            return self._run_without_session(command, entry.index)
         if not command.number:
-            opened = self._sessions.open(command.session, entry.index if self.format.closes_sessions else 0, self._time)
-            return _encode(Response(msgspec.Raw(_encode(opened or None))))
-        opened = command.opened if isinstance(command, SessionCommand) else 0
+            return self._open_session(command.session, entry.index)
+        return self._run_in_session(command, entry.index)
+
+    def _run_without_session(self, command: Command, index: int) -> bytes:
+        """Runs a JSON call or a timed command."""
+        if isinstance(command, KeyedCommand):
+            return self.run_keyed(command, index, self._time)
+        return self._run_timed(command, index)
+
+    def _open_session(self, token: int, index: int) -> bytes:
+        """Opens a session. The result is the index of the entry that opened it, or None if sessions have no index."""
+        if not self.format.closes_sessions:
+            index = 0
+        opened = self._sessions.open(token, index, self._time)
+        return _encode_result(opened or None)
+
+    def _run_in_session(self, command: Command, index: int) -> bytes:
+        """Runs a command, unless its session has expired or has seen the command's number before (G1)."""
+        opened = 0
+        if isinstance(command, SessionCommand):
+            opened = command.opened
         session = self._sessions.find(command.session, opened, self._time)
         if session is None:
             return _encode(Response(error=SESSION_ENDED))
         self._sessions.confirm(session, command.confirmed)
-        if command.number < session.confirmed:  # A repeated command that arrived late.
-            return _encode(Response(error=RESPONSE_DROPPED if self.format.drops_responses else SESSION_ENDED))
+        if command.number < session.confirmed:  # A duplicate that arrived late.
+            if self.format.drops_responses:
+                return _encode(Response(error=RESPONSE_DROPPED))
+            return _encode(Response(error=SESSION_ENDED))
         response = session.responses.get(command.number)
         if response is None:
-            response = run(command, entry.index, self._time)
+            if isinstance(command, KeyedCommand):
+                response = self.run_keyed(command, index, self._time)
+            else:
+                response = self.run_command(command, index, self._time)
             self._sessions.keep(session, command.number, _without_trace(response), may_drop=self.format.drops_responses)
-        return response or _encode(Response(error=RESPONSE_DROPPED))
+        if not response:  # The session has dropped its content.
+            return _encode(Response(error=RESPONSE_DROPPED))
+        return response
 
     def _apply_other(self, entry: Response | Member | End) -> bytes:
         if isinstance(entry, Response):
             return _encode(entry)
         if isinstance(entry, End):
-            return _encode(Response(msgspec.Raw(_encode(self._sessions.end(entry.session, entry.opened)))))
+            return _encode_result(self._sessions.end(entry.session, entry.opened))
         self.members[entry.node] = entry
         return _encode(Response())
 
@@ -317,10 +352,12 @@ class ObjectMachine:
 
         Their numbers are the beginnings of the periods in milliseconds, which other versions of the class understand.
         """
-        begins = {each: int(time // each.every * each.every * 1000) for each in self.timed}
-        due = [each for each in self.timed if begins[each] > self._timers.get(each.name, 0)]
-        due = [each for each in due if self._locked(self._has_work, each, time)]
-        return [Command(0, begins[each], 0, each.name, NO_ARGUMENTS) for each in due]
+        commands = []
+        for method in self.timed:
+            period_start = int(time // method.every * method.every * 1000)
+            if period_start > self._timers.get(method.name, 0) and self._locked(self._has_work, method, time):
+                commands.append(Command(session=0, number=period_start, method=method.name, arguments=NO_ARGUMENTS))
+        return commands
 
     def _has_work(self, method: Method, time: float) -> bool:
         self.state.log = _log(self._index, time)
@@ -332,7 +369,8 @@ class ObjectMachine:
             return _encode(Response())
         self._timers[command.method] = command.number
         response = self.run_command(command, index, self._time)
-        if method := self.methods.get(command.method):
+        method = self.methods.get(command.method)
+        if method is not None:
             self.runner.note_timed_run(method, decode_response(response).error)
         return response
 
@@ -354,10 +392,16 @@ class ObjectMachine:
     @property
     def contents(self) -> Contents:
         """All that this machine replicates, without a copy."""
-        sessions, keys = self._sessions.by_token, self.keys.stored
-        members, timers = self.members, self._timers
-        filled = self.field_copies.to_stored()
-        return Contents(self.format, self._time, sessions, members, timers, keys, self.state, filled)
+        return Contents(
+            format=self.format,
+            time=self._time,
+            sessions=self._sessions.by_token,
+            members=self.members,
+            timers=self._timers,
+            keys=self.keys.stored,
+            state=self.state,
+            filled=self.field_copies.to_stored(),
+        )
 
     def snapshot(self) -> ObjectSnapshot:
         return ObjectSnapshot(self.contents, self.codec, self._check_interrupted)
@@ -367,7 +411,8 @@ class ObjectMachine:
         self.host.linter.check_restart(self.state, self.codec)
 
     def restore(self, source: BinaryIO) -> None:
-        self.install(*self.load(source.read()))
+        found, codec = self.load(source.read())
+        self.install(found, codec)
 
     def load(self, snapshot: bytes) -> tuple[Contents, StateCodec]:
         """Decodes a snapshot for :meth:`install`, and changes nothing."""
@@ -390,8 +435,12 @@ class ObjectMachine:
     def _install(self, found: Contents, codec: StateCodec) -> None:
         self.revision += 1
         self.codec = codec
-        self.format, self.members, self._timers = found.format, found.members, found.timers
-        self._time, self._time_from = found.time, system.monotonic()
+        self.format = found.format
+        self.members = found.members
+        self._timers = found.timers
+        now = system.monotonic()
+        self._time = found.time
+        self._time_from = now
         self.state: Base = found.state
         self.field_copies = FieldCopies.after_loading(found.filled, codec.present)
         self._sessions: Sessions = Sessions(found.sessions)
@@ -422,9 +471,14 @@ class ObjectMachine:
             if command.method in self.methods and method.arguments.is_incomplete(data):
                 raise StorageError(f"{text}; give it a default, or upgrade this node") from None
             raise StorageError(f"{text}; install a newer version, or declare what was renamed or removed") from None
-        self._index, self._time = index, time
+        self._index = index
+        self._time = time
         self.last_runs[method.name] = index
-        log = self.state.log = _log(index, time, ALL_CALLS if self.format.allows_nested_calls else NO_CALLS)
+        if self.format.allows_nested_calls:
+            log = _log(index, time, ALL_CALLS)
+        else:
+            log = _log(index, time, NO_CALLS)
+        self.state.log = log
         response = self.runner.run(method, self.state, arguments, self._term, responses=format_for(data))
         log._may_call = QUERIES
         self.host.linter.check_stored(method, arguments, self.state, self.codec)
@@ -437,11 +491,17 @@ def _log(index: int, time: float, may_call: int = QUERIES) -> Log:
     return log
 
 
+def _encode_result(result: object) -> bytes:
+    return _encode(Response(msgspec.Raw(_encode(result))))
+
+
 def _without_trace(response: bytes) -> bytes:
     if response.startswith(_SHORT_RESPONSE):
         return response
     found = decode_response(response)
-    return _encode(msgspec.structs.replace(found, trace="")) if found.trace else response
+    if not found.trace:
+        return response
+    return _encode(msgspec.structs.replace(found, trace=""))
 
 
 def limit_response(response: bytes, kind: str) -> bytes:

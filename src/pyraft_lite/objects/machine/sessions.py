@@ -1,5 +1,7 @@
 """Sessions of clients, in the replicated state: they keep the responses to commands that a client may send again."""
 
+from collections.abc import Iterable
+
 import msgspec
 
 from pyraft_lite.objects.messages import MAX_UNCONFIRMED, SESSION_TIMEOUT
@@ -39,7 +41,8 @@ class Sessions:
         """Opens a session if the client has none. Returns the index of the entry that opened it."""
         session = self.find(token, 0, time)
         if session is None:
-            session = self.by_token[token] = Session(time, opened=index)
+            session = Session(time, opened=index)
+            self.by_token[token] = session
         return session.opened
 
     def find(self, token: int, opened: int, time: float) -> Session | None:
@@ -47,7 +50,7 @@ class Sessions:
         session = self.by_token.get(token)
         if session is None or opened not in (0, session.opened):
             return None
-        self.by_token[token] = self.by_token.pop(token)
+        self.by_token[token] = self.by_token.pop(token)  # Moves it to the end.
         session.used_at = time
         return session
 
@@ -69,11 +72,18 @@ class Sessions:
 
     def confirm(self, session: Session, number: int) -> None:
         """Deletes the responses to the commands below ``number``."""
-        if number > session.confirmed:
-            newly, session.confirmed = range(session.confirmed, number), number
-            is_short = number - newly.start <= len(session.responses)  # Most commands confirm one of many.
-            for each in newly if is_short else [each for each in session.responses if each < number]:
-                self._size -= len(session.responses.pop(each, b""))
+        previous = session.confirmed
+        if number <= previous:
+            return
+        session.confirmed = number
+        # Walk the shorter of the two: most commands confirm one of many responses, but a client may skip numbers.
+        confirmed: Iterable[int]
+        if number - previous <= len(session.responses):
+            confirmed = range(previous, number)
+        else:
+            confirmed = [each for each in session.responses if each < number]
+        for each in confirmed:
+            self._size -= len(session.responses.pop(each, b""))
 
     def keep(self, session: Session, number: int, response: bytes, *, may_drop: bool) -> None:
         """Keeps the response to a command. If there are too many, drops the content of others."""
@@ -93,4 +103,5 @@ class Sessions:
                 session.responses[number] = b""
 
     def _delete(self, token: int) -> None:
-        self._size -= sum(map(len, self.by_token.pop(token).responses.values()))
+        session = self.by_token.pop(token)
+        self._size -= sum(map(len, session.responses.values()))

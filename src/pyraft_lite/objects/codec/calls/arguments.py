@@ -80,9 +80,13 @@ class Arguments:
         self.schema = Schema([hints.get(name, Any) for name in self.names], required)
         self._legacy = None
         with suppress(TypeError):  # A required keyword follows an optional parameter.
-            fields: Any = [
-                (x.name, hints.get(x.name, Any), x.default)[: 2 + (x.default is not x.empty)] for x in parameters
-            ]
+            fields: list[Any] = []
+            for parameter in parameters:
+                hint = hints.get(parameter.name, Any)
+                if parameter.default is parameter.empty:
+                    fields.append((parameter.name, hint))
+                else:
+                    fields.append((parameter.name, hint, parameter.default))
             struct = msgspec.defstruct(name, fields, array_like=True, forbid_unknown_fields=True)
             self._legacy = conversions.decoder_for(struct)
         self.is_new = is_new or self._legacy is None

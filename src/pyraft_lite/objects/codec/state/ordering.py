@@ -48,7 +48,11 @@ def _text_of(value: Any, levels: int = 3) -> str:
 
 
 def _sorts_by_attributes(value: object) -> bool:
-    """The choice is part of the format, including that for elements that are classes themselves."""
+    """Returns whether an element of a set is sorted by its attributes, rather than by its ``repr``.
+
+    The answer decides the order of the elements in snapshots and calls, so it is part of the format and must not
+    change. That also holds for the special case of an element that is a class, not an instance.
+    """
     if isinstance(value, type):
         return info_of(value).lists_fields and info_of(value).is_fillable
     return info_of(type(value)).lists_fields or type(value).__repr__ is object.__repr__
