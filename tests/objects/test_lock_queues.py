@@ -120,7 +120,7 @@ def test_a_parked_watch_leaves_a_node_without_a_leader(monkeypatch: pytest.Monke
             assert await anext(tokens) is None
             ((service, *_),) = requests
             for machine in world.machines:
-                if machine.fsm is not service.machine:
+                if machine.fsm is not service.replica.machine:
                     machine.kill()
             await asyncio.sleep(8)
             assert len(requests) > 1

@@ -1,9 +1,13 @@
 """What clients and nodes send each other, and what they store in the log and in snapshots."""
 
 from hashlib import sha256
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple, TypeAlias, TypeVar
 
 import msgspec
+
+from grpc_lite.messages import MAX_MESSAGE_BYTES
+
+T = TypeVar("T")
 
 SESSION_TIMEOUT = 3600.0
 """Seconds without a command, by the clock of the log, after which a session ends."""
@@ -212,3 +216,19 @@ class ExactResponse(Response, frozen=True):
 
 
 decode_response = msgspec.msgpack.Decoder(ExactResponse).decode
+
+
+def limit_response(response: bytes, kind: str) -> bytes:
+    """Returns a response, or an error if it is too large for a message."""
+    if len(response) <= MAX_MESSAGE_BYTES:
+        return response
+    text = f"the {kind} ran, but its result is too large: {len(response)} bytes, at most {MAX_MESSAGE_BYTES}"
+    return msgspec.msgpack.encode(Response(error="CommandError", details=(text,)))
+
+
+def decode_request(request: bytes, decoder: "msgspec.msgpack.Decoder[T]") -> T:
+    """Decodes the request of an RPC, or raises ValueError."""
+    try:
+        return decoder.decode(request)
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise ValueError(f"malformed request: {error}") from None

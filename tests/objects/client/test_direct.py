@@ -407,7 +407,7 @@ def test_a_command_keeps_its_key_and_replaces_an_expired_session(app, host):
     with idempotency_key("once"):
         assert is_direct(app.add)
         assert app.add() == before + 1
-    client_of(host).node.hosted.service.machine._sessions.by_token.clear()
+    client_of(host).node.hosted.replica.machine._sessions.by_token.clear()
     assert app.add() == before + 2
 
 

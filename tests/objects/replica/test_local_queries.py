@@ -114,14 +114,14 @@ def test_a_command_waits_for_a_local_query(node, accounts):
         reading = threads.submit(accounts.all)
         assert reached.wait(30)
         moving = threads.submit(accounts.move)
-        while not (node._client.node.hosted.service.machine.is_busy or moving.done()):
+        while not (node._client.node.hosted.replica.machine.is_busy or moving.done()):
             time.sleep(0.001)
         resume.set()
         assert (reading.result(), moving.result()) == ([99, 1], 2)
 
 
 def test_a_local_query_never_sees_half_a_restore_or_a_repair(node, accounts, monkeypatch):
-    machine = node._client.node.hosted.service.machine
+    machine = node._client.node.hosted.replica.machine
     snapshot = snapshot_of(machine).read()
     accounts.move()
 

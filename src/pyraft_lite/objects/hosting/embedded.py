@@ -170,7 +170,7 @@ class EmbeddedNode:
     def _start_work(self, client: Client, stack: AsyncExitStack) -> None:
         if self._work is not None:
             connected = make_proxy(self._kind, AwaitedCalls(client, LoopThread.current()))
-            self._work.start(self.hosted.raft, self.hosted.service.leadership, connected)
+            self._work.start(self.hosted.raft, self.hosted.replica.leadership, connected)
             # The work finishes first, so that its cleanup can make calls, and precedes the next leader's work.
             self.hosted.node.before_stop = stack.push_async_callback(self._work.stop)
 
@@ -187,7 +187,7 @@ class EmbeddedNode:
                 roster.failure = str(error)
                 raise
             if self.recent is not None:
-                publish_revisions(roster.board, self.hosted.raft, self.hosted.service.machine)
+                publish_revisions(roster.board, self.hosted.raft, self.hosted.replica.machine)
             roster.announce_serving(is_publishing=self.recent is not None)
             self._hosting.push_async_callback(starting.pop_all().aclose)
         logger.info("process %d hosts the node in %s", os.getpid(), directory)

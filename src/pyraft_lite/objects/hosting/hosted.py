@@ -6,7 +6,6 @@ from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, suppress
 
 import grpc
-import msgspec
 
 from grpc_lite import system
 from grpc_lite.fork_guard import delays_forks
@@ -58,7 +57,8 @@ class HostedNode:
             self.running.result()
         stack.push_async_callback(self._stop)
         self.raft = self.node.raft
-        self.local_queries = LocalQueries(self._kind, self.service.machine, self.raft, self._required_index)
+        self.replica = self.service.replica
+        self.local_queries = LocalQueries(self.raft, self.replica, self._required_index)
         self.running.add_done_callback(lambda _: self.local_queries.close())
 
     async def _stop(self) -> None:
@@ -71,14 +71,10 @@ class HostedNode:
         Raises:
             ShutdownError: The node has stopped.
         """
-        machine = self.service.machine
         await self.catch_up()  # First, since the fallback may end at this node again once it is cut off.
-        if not await self.service.freshness.reaches(self._acknowledged()):
+        if not await self.replica.freshness.reaches(self._acknowledged()):
             return None
-        await machine.state_thread.wait_turn(is_patient=True)
-        if machine.is_provisional:
-            return None
-        return await machine.state_thread.begin(machine.query, method, msgspec.Raw(arguments), self.raft.applied_index)
+        return await self.replica.query_in_host(method, arguments)
 
     def note_command(self, index: int, timeout: float, writer: Writer) -> None:
         """Records a command of this process for :meth:`catch_up`. Each writer calls this on its own thread."""

@@ -28,6 +28,7 @@ from pyraft_lite.objects.messages import CheckEntry, Member
 from pyraft_lite.objects.replica.checks.comparison import Comparison
 from pyraft_lite.objects.replica.checks.guard import StateGuard
 from pyraft_lite.objects.replica.idle_snapshots import snapshot_when_idle
+from pyraft_lite.objects.replica.replica import Replica
 from pyraft_lite.objects.replica.stuck import relieve_when_stuck
 from pyraft_lite.objects.replica.timers import run_timers
 from pyraft_lite.objects.replica.watching import MAX_WATCHES
@@ -37,7 +38,7 @@ from pyraft_lite.objects.services.json_service import add_json_service
 from pyraft_lite.objects.services.rejections import reason_for
 from pyraft_lite.objects.services.service import ObjectService, add_to_server
 from pyraft_lite.runtime import Raft, State
-from pyraft_lite.runtime.api import Application
+from pyraft_lite.runtime.api import Application, HistoryReach
 from pyraft_lite.runtime.state_loop import StateLoop
 from pyraft_lite.runtime.state_thread import StateThread
 
@@ -105,8 +106,10 @@ class NodeHost(Host):
     @asynccontextmanager
     async def running(self) -> AsyncIterator[tuple[Node, ObjectService]]:
         """Starts the node with its services and background tasks. Enter this context on Raft's event loop."""
-        options, machine = self._options, self._machine
-        node = self._node = Node(options, machine)
+        options = self._options
+        machine = self._machine
+        node = Node(options, machine)
+        self._node = node
         async with machine.runner.watching(options.max_command_time), node, AsyncExitStack() as started:
             raft = node.raft
             self.replays_to = raft.last_index
@@ -114,8 +117,9 @@ class NodeHost(Host):
             history = recording(raft, options.directory, options.history, self._comparison.release)
             node.history = await started.enter_async_context(history)
             guard = StateGuard(node, self._comparison, options)
-            service = self._add_services(guard)
-            versions = service.versions
+            replica = Replica(raft, guard)
+            service = self._add_services(replica)
+            versions = replica.versions
             announce = _announce(Routes(service_names(self._kind)), options, self._member(), addresses)
             announcing = raft.supervise("announcing this node's version", announce)
             raft.attach(
@@ -130,20 +134,22 @@ class NodeHost(Host):
             raft.supervise("taking idle snapshots", snapshot_when_idle(raft, self._comparison))
             yield node, service
 
-    def _add_services(self, guard: StateGuard) -> ObjectService:
-        node, kind = self._node, self._kind
-        service = ObjectService(node.raft, self._machine, guard)
+    def _add_services(self, replica: Replica) -> ObjectService:
+        node = self._node
+        kind = self._kind
+        service = ObjectService(node.raft, replica)
         name, *aliases = service_names(kind)
-        add, internal = partial(add_to_server, kind), ["Announce", "Compare", "State"]
+        add = partial(add_to_server, kind)
+        internal = ["Announce", "Compare", "State"]
         node.add_service(
             name, service, add, streams=MAX_WATCHES, peers_only=internal, aliases=aliases, reason_for=reason_for
         )
         add_json_service(node, kind, service)
-        add_inspect_service(node, kind, self._machine)
+        add_inspect_service(node, replica)
         return service
 
     def _application(self) -> Application:
-        machine, history = self._machine, self._node.history
+        machine = self._machine
         return Application(
             self._kind.__name__,
             self._options.version,
@@ -151,12 +157,18 @@ class NodeHost(Host):
             lambda: machine.keys.usage(machine.time),
             machine.busy,
             machine.runner.failures,
-            lambda: history.reach if history else None,
+            self._history_reach,
         )
+
+    def _history_reach(self) -> HistoryReach | None:
+        if self._node.history is None:
+            return None
+        return self._node.history.reach
 
     def _member(self) -> Member:
         commands = [each for each in self._machine.methods.values() if each.is_command]
-        parameters, shapes = {x.name: x.parameters for x in commands}, {x.name: x.shape for x in commands}
+        parameters = {each.name: each.parameters for each in commands}
+        shapes = {each.name: each.shape for each in commands}
         return Member(self._node.raft.id, NEWEST.version, parameters, shapes)
 
 
@@ -165,8 +177,8 @@ def _cluster_addresses(raft: Raft, options: NodeOptions) -> Sequence[str]:
     own = options.raft.local_address  # The configuration has a different one if this node has moved.
     if raft.configuration:
         return [*(server.address for server in raft.configuration if server.id != raft.id), own]
-    if listed := options.peers or options.join:
-        return listed
+    if options.peers or options.join:
+        return options.peers or options.join
     if options.bootstrap or options.restore:
         return [own]
     raise RaftError(f"{options.directory} has no data: use --peers with all nodes, --bootstrap or --join")
@@ -192,8 +204,10 @@ def _is_in_use(error: Exception) -> bool:
 
 async def _announce(routes: Routes, options: NodeOptions, member: Member, nodes: Sequence[str]) -> None:
     """Tells the leader the version of this node, as soon as there is a leader."""
-    request, reported = msgspec.msgpack.encode(to_announcement(member)), ""
-    tls, address = options.security.outgoing, options.raft.local_address
+    request = msgspec.msgpack.encode(to_announcement(member))
+    tls = options.security.outgoing
+    address = options.raft.local_address
+    reported = ""
     while True:
         try:
             async with LeaderChannel(nodes, tls=tls, own_node=address, own_listen=options.listen) as channel:

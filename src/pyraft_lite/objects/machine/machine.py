@@ -27,7 +27,6 @@ from typing import Any, BinaryIO, TypeVar
 import msgspec
 
 from grpc_lite import system
-from grpc_lite.messages import MAX_MESSAGE_BYTES
 from pyraft_lite.core.entry import NANOSECONDS, Entry
 from pyraft_lite.core.errors import IncompatibleError, RaftError, StorageError
 from pyraft_lite.objects.base import ALL_CALLS, NO_CALLS, QUERIES, Base, Log, QueryLog
@@ -59,6 +58,7 @@ from pyraft_lite.objects.messages import (
     Response,
     SessionCommand,
     decode_response,
+    limit_response,
 )
 from pyraft_lite.objects.methods import Method, methods_of
 from pyraft_lite.program.logs import escape_control
@@ -502,14 +502,6 @@ def _without_trace(response: bytes) -> bytes:
     if not found.trace:
         return response
     return _encode(msgspec.structs.replace(found, trace=""))
-
-
-def limit_response(response: bytes, kind: str) -> bytes:
-    """Returns a response, or an error if it is too large for a message."""
-    if len(response) <= MAX_MESSAGE_BYTES:
-        return response
-    text = f"the {kind} ran, but its result is too large: {len(response)} bytes, at most {MAX_MESSAGE_BYTES}"
-    return _encode(Response(error="CommandError", details=(text,)))
 
 
 def log_error(command: Command, response: bytes) -> None:

@@ -23,7 +23,9 @@ class Clock:
     """
 
     def __init__(self, raft: Raft, machine: ObjectMachine, leadership: Leadership) -> None:
-        self._raft, self._machine, self._leadership = raft, machine, leadership
+        self._raft = raft
+        self._machine = machine
+        self._leadership = leadership
         self._ticking: asyncio.Task[RaftError | None] | None = None
         self._tick_deadline = 0.0
 

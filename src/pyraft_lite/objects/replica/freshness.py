@@ -22,11 +22,16 @@ class Freshness:
     def __init__(self, raft: Raft) -> None:
         self._raft = raft
         self._missed = 0  # An index that was not applied in time. Until it is, no query waits.
-        self._alone_since = inf if raft.leader.address else system.monotonic()
+        self._alone_since = inf  # When this node lost its leader, while it has none.
+        if not raft.leader.address:
+            self._alone_since = system.monotonic()
         raft.observe(self._role_changed)
 
     def _role_changed(self, change: RoleChanged) -> None:
-        self._alone_since = inf if change.leader.address else min(self._alone_since, system.monotonic())
+        if change.leader.address:
+            self._alone_since = inf
+        else:
+            self._alone_since = min(self._alone_since, system.monotonic())
 
     async def reaches(self, index: int) -> bool:
         """Returns whether this node may answer a query that must see the entry at ``index``. It may wait briefly."""

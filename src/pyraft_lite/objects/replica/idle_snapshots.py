@@ -15,8 +15,11 @@ from pyraft_lite.runtime import Raft
 QUIET = 0.25
 """Least seconds without a command."""
 
-MIN_INTERVAL, INTERVAL_FACTOR = 10.0, 1000
-"""Idle snapshots are at least so many seconds apart, and so many times as long as the last one has held commands."""
+MIN_INTERVAL = 10.0
+"""Least seconds between two idle snapshots."""
+
+INTERVAL_FACTOR = 1000
+"""The interval is also at least so many times as long as the last snapshot has held commands."""
 
 MAX_FREEZE = 0.01
 """The estimated seconds for which the snapshot of a small state holds commands."""
@@ -38,7 +41,8 @@ async def snapshot_when_idle(raft: Raft, comparison: Comparison) -> None:
             continue
         try:
             if await _take(raft, comparison):
-                stored, interval = last_command, MIN_INTERVAL
+                stored = last_command
+                interval = MIN_INTERVAL
         except Exception as error:  # Nothing depends on this snapshot. The next regular one reports a lasting cause.
             logger.debug("could not take an idle snapshot: %s", error)
             interval *= 2

@@ -5,10 +5,9 @@ from contextlib import contextmanager
 from typing import Any
 
 from grpc_lite.signal_handlers import raise_if_from_signal_handler
-from pyraft_lite.objects.base import Base
-from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.messages import decode_response
 from pyraft_lite.objects.methods import Method
+from pyraft_lite.objects.replica.replica import Replica
 from pyraft_lite.runtime import Raft
 
 QUERIES_PER_TURN = 1000
@@ -23,13 +22,16 @@ class LocalQueries:
         acknowledged: Returns the index of the latest command that queries must see.
     """
 
-    def __init__(self, kind: type[Base], machine: ObjectMachine, raft: Raft, acknowledged: Callable[[], int]) -> None:
-        self._kind = kind
-        self._machine = machine
+    def __init__(self, raft: Raft, replica: Replica, acknowledged: Callable[[], int]) -> None:
         self._raft = raft
+        self._removed = raft.removed
+        self._replica = replica
+        self._kind = replica.kind
+        self._machine = replica.machine
         self._acknowledged = acknowledged
-        self._lock: Any = machine.lock
-        self._count = self._suspensions = 0
+        self._lock: Any = replica.machine.lock
+        self._count = 0
+        self._suspensions = 0
         self._is_open = True
 
     def close(self) -> None:
@@ -39,13 +41,14 @@ class LocalQueries:
     def run(self, method: Method, arguments: bytes) -> tuple[Any] | None:
         """Returns the result of a query; None if the node's state thread must run it."""
         self._count += 1
-        if not self._count % QUERIES_PER_TURN or not self._is_open or self._machine.is_busy:
+        if self._count % QUERIES_PER_TURN == 0 or not self._is_open or self._machine.is_busy:
             return None
-        if self._raft.removed.is_set() and self._raft.is_removed:  # The event is cheaper, but stays set.
+        if self._removed.is_set() and self._raft.is_removed:  # The event is cheaper, but stays set.
             return None
-        if self._lock._is_owned() or self._machine.interruptions.found:
+        if self._lock._is_owned() or not self._replica.may_serve("direct"):
             return None
-        if (applied := self._raft.applied_index) < self._acknowledged():
+        applied = self._raft.applied_index
+        if applied < self._acknowledged():
             return None
         suspensions = self._suspensions
         try:  # Not ``with``, in which Ctrl-C can leak a lock on Python 3.14.
@@ -59,7 +62,9 @@ class LocalQueries:
                 raise_if_from_signal_handler(error)
         if suspensions != self._suspensions:  # The state may have changed halfway.
             return None
-        return (method.result_of(self._kind, decode_response(found)),) if isinstance(found, bytes) else found
+        if isinstance(found, bytes):
+            return (method.result_of(self._kind, decode_response(found)),)
+        return found
 
     @property
     def is_inside(self) -> bool:
@@ -69,7 +74,7 @@ class LocalQueries:
     @property
     def is_state_thread(self) -> bool:
         """The caller is a command or query of this node, or a task that one of them has started."""
-        return self._machine.state_thread.is_current
+        return self._replica.thread.is_current
 
     @contextmanager
     def suspended(self) -> Iterator[None]:

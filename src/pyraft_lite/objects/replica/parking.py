@@ -31,7 +31,8 @@ class _Group:
         """Waits until the watch must run its own query. Returns False if the node closes its streams instead."""
         if argument == self._selected:
             return True
-        self.parked.setdefault(argument, []).append(event := asyncio.Event())
+        event = asyncio.Event()
+        self.parked.setdefault(argument, []).append(event)
         try:
             await event.wait()
         finally:
@@ -44,7 +45,8 @@ class _Group:
         try:
             async with aclosing(results):
                 async for _, data in results:
-                    if (response := decode_response(data)).error:
+                    response = decode_response(data)
+                    if response.error:
                         return True
                     self._selected = selector.decode_result(response)
                     self._wake(self._selected)
@@ -68,11 +70,13 @@ class ParkedWatches:
 
     async def follow(self, watch: Watch, check: Callable[[], object]) -> AsyncGenerator[tuple[int, bytes], None]:
         """Yields the same results as :meth:`WatchedQueries.follow`."""
-        method, last = self._methods.get(watch.method), b""
+        method = self._methods.get(watch.method)
+        last = b""
         if method is not None and method.selector is not None:
             async with aclosing(self._watched.follow(watch, check)) as results:
-                if (first := await anext(results, None)) is None:
-                    return
+                first = await anext(results, None)
+            if first is None:
+                return
             yield first
             _, last = first
             arguments = [*method.decode_arguments(watch.arguments).values()]
@@ -86,10 +90,12 @@ class ParkedWatches:
 
     async def _park(self, selector: Method, arguments: list[object]) -> bool:
         shared = selector.encode_arguments(arguments[:-1], {})
-        group = self._groups.get(key := (selector, shared))
+        key = selector, shared
+        group = self._groups.get(key)
         if group is None or group.following.done():
             results = self._watched.follow(Watch(0, selector.name, msgspec.Raw(shared)), lambda: None)
-            group = self._groups[key] = _Group(selector, results)
+            group = _Group(selector, results)
+            self._groups[key] = group
         try:
             return await group.wait(arguments[-1])
         finally:

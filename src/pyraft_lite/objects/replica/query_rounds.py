@@ -33,7 +33,9 @@ class QueryRounds:
     """
 
     def __init__(self, raft: Raft, thread: StateThread, may_read: Callable[[], bool]) -> None:
-        self._raft, self._thread, self._may_read = raft, thread, may_read
+        self._raft = raft
+        self._thread = thread
+        self._may_read = may_read
         self._loop = asyncio.get_running_loop()
         self._next: list[_Query] = []
 
@@ -52,7 +54,9 @@ class QueryRounds:
             await asyncio.shield(query.job)
         if isinstance(query.outcome, Exception):
             raise query.outcome
-        return query.outcome if self._may_read() else None
+        if not self._may_read():
+            return None
+        return query.outcome
 
     def _begin(self) -> None:
         queries = [each for each in self._next if not each.confirmed.cancelled()]
@@ -88,7 +92,10 @@ def _release(queries: Sequence[_Query], outcome: int | RaftError) -> None:
 
 def _run_some(unstarted: deque[_Query]) -> None:
     end = system.monotonic() + TURN_TIME
-    while unstarted and system.monotonic() < end and (query := _take(unstarted)):
+    while unstarted and system.monotonic() < end:
+        query = _take(unstarted)
+        if query is None:  # The event loop has just taken back the rest.
+            return
         try:
             query.outcome = query.run()
         except Exception as error:

@@ -24,7 +24,8 @@ logger = logging.getLogger("node")
 
 async def relieve_when_stuck(node: Node, machine: ObjectMachine) -> None:
     """Sends the callers of a stuck node to the other nodes. A leader first needs a successor."""
-    raft, thread = node.raft, machine.state_thread
+    raft = node.raft
+    thread = machine.state_thread
     while True:
         await asyncio.sleep(max(STUCK - thread.busy_time, INTERVAL))
         if thread.is_stuck and raft.state is State.LEADER:
@@ -36,7 +37,8 @@ async def relieve_when_stuck(node: Node, machine: ObjectMachine) -> None:
 async def _transfer(node: Node, machine: ObjectMachine) -> None:
     raft = node.raft
     voters = [each for each in raft.configuration.voters if each.id != raft.id]
-    for voter, status in zip(voters, await asyncio.gather(*(_ask(node, each) for each in voters)), strict=True):
+    statuses = await asyncio.gather(*(_ask(node, each) for each in voters))
+    for voter, status in zip(voters, statuses, strict=True):
         busy = machine.busy()
         if busy is None or not busy.is_stuck or raft.state is not State.LEADER:
             return

@@ -32,7 +32,8 @@ async def run_timers(raft: Raft, machine: ObjectMachine, versions: Versions, lea
             continue
         try:
             await versions.prepare()
-            if (notice := versions.timer_notice()) and notice != logged:
+            notice = versions.timer_notice()
+            if notice and notice != logged:
                 logger.warning("%s", notice)
             logged = notice
             for command in await machine.state_thread.run(lambda: machine.due(machine.time)):

@@ -16,9 +16,8 @@ from pyraft_lite.core.effects import RoleChanged, State
 from pyraft_lite.core.errors import NotLeaderError, ShutdownError
 from pyraft_lite.node.services.watches import Watches
 from pyraft_lite.objects.base import QueryLog
-from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.messages import Watch
-from pyraft_lite.objects.replica.clock import Clock
+from pyraft_lite.objects.replica.replica import Replica
 from pyraft_lite.runtime import Raft
 from pyraft_lite.runtime.fsm_runner import TURN_TIME
 
@@ -69,17 +68,19 @@ class WatchedQueries:
     They take turns with other calls: at most one new watch and one part of a round wait for the state thread (G20).
     """
 
-    def __init__(self, raft: Raft, machine: ObjectMachine, clock: Clock) -> None:
+    def __init__(self, raft: Raft, replica: Replica) -> None:
+        machine = replica.machine
         self._raft = raft
+        self._replica = replica
         self._machine = machine
         self._selectors = {each.selector.name: each.selector for each in machine.methods.values() if each.selector}
-        self._clock = clock
-        self._thread = machine.state_thread
+        self._clock = replica.clock
+        self._thread = replica.thread
         self._watchers: Counter[_Key] = Counter()
         self._results: dict[_Key, _Result] = {}
         self._awaited: Counter[_Key] = Counter()  # The highest index that a watcher has asked for.
         self._has_news = False  # A result was stored since the end of the last round.
-        self._running: _Key | None = None  # The state thread sets it.
+        self._running: _Key | None = None  # The query that the state thread has started last.
         self._job: asyncio.Future[list[_Run]] | None = None
         self._watches = Watches()
         self._starting = asyncio.Lock()
@@ -105,15 +106,22 @@ class WatchedQueries:
         def start() -> list[_Run]:
             check()
             known = self._results.get(key)
-            return [known.run] if known and known.applied == self._raft.applied_index else self._run_some([key])
+            if known is not None and known.applied == self._raft.applied_index:
+                return [known.run]
+            return self._run_some([key])
 
         def read() -> bytes | None:
             if self._thread.is_rejecting and not self._is_running(key):  # That query would block the next node, too.
                 raise NotLeaderError
-            return self._results[key].run.response if self._results[key].applied >= watch.after else None
+            result = self._results[key]
+            if result.applied < watch.after:
+                return None
+            return result.run.response
 
-        # ``wait`` asks the leader for its first result, which is linearizable (G5).
-        earliest = self._clock.earliest() if watch.after and self._raft.state is State.LEADER else -inf
+        earliest = -inf
+        if watch.after and self._raft.state is State.LEADER:
+            # ``wait`` asks the leader for its first result, which is linearizable (G5).
+            earliest = self._clock.earliest()
         self._watchers[key] += 1
         self._awaited[key] = max(self._awaited[key], watch.after)
         try:
@@ -135,9 +143,7 @@ class WatchedQueries:
 
     async def _start(self, key: _Key, run: Callable[[], list[_Run]]) -> None:
         await self._wait_to_start(key)
-        self._machine.interruptions.check_refusal()
-        if self._machine.is_provisional:
-            raise NotLeaderError
+        self._replica.check_watchable()
         await self._store([key], run)
 
     async def _wait_to_start(self, key: _Key) -> None:
@@ -165,10 +171,14 @@ class WatchedQueries:
         return len(runs)
 
     def _run_some(self, keys: Sequence[_Key]) -> list[_Run]:
-        runs, machine, end = [], self._machine, system.monotonic() + TURN_TIME
+        """Runs the first of these queries, for one turn of the state thread."""
+        machine = self._machine
         revision = machine.revision
-        for self._running in keys:
-            name, arguments = self._running
+        end = system.monotonic() + TURN_TIME
+        runs = []
+        for key in keys:
+            self._running = key
+            name, arguments = key
             method = self._selectors.get(name) or machine.methods[name]
             response = machine.query_watched(method, msgspec.Raw(arguments), self._raft.applied_index)
             runs.append(_Run(response, machine.query_log, revision))
@@ -197,19 +207,23 @@ class WatchedQueries:
 
     async def _run_round(self) -> float:
         """Runs the outdated queries in parts, and returns the seconds that they took."""
-        keys, seconds, wake_at = self._outdated(), 0.0, system.monotonic() + WAKE_INTERVAL
+        keys = self._outdated()
+        seconds = 0.0
+        wake_at = system.monotonic() + WAKE_INTERVAL
         while keys:
             await self._thread.wait_turn(is_patient=True)
-            if self._machine.is_provisional:
+            if not self._replica.may_serve("local"):
                 self._loop.call_later(QUIET, self._plan)  # If this state wins, no entry needs to follow.
                 break
             while keys and keys[0] not in self._results:
                 keys.popleft()
             part = [*takewhile(self._results.__contains__, islice(keys, MAX_PART))]
             began = system.monotonic()
-            for _ in range(await self._store(part, partial(self._run_some, part))):
+            finished = await self._store(part, partial(self._run_some, part))
+            for _ in range(finished):
                 keys.popleft()
-            seconds += (now := system.monotonic()) - began
+            now = system.monotonic()
+            seconds += now - began
             if now > wake_at:
                 wake_at = now + WAKE_INTERVAL
                 self._watches.wake()
@@ -220,11 +234,14 @@ class WatchedQueries:
 
     async def _pause(self, seconds: float) -> None:
         """Leaves the state thread to commands for so many seconds, or until they stop coming."""
-        end, applied = system.monotonic() + seconds, -1
-        while applied != self._raft.applied_index and (left := end - system.monotonic()) > 0:
+        end = system.monotonic() + seconds
+        while True:
+            left = end - system.monotonic()
+            if left <= 0:
+                return
             applied = self._raft.applied_index
             await asyncio.sleep(min(left, QUIET))
-            if left <= QUIET:
+            if left <= QUIET or self._raft.applied_index == applied:
                 return
 
     def _role_changed(self, change: RoleChanged) -> None:

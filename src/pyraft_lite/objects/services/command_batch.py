@@ -8,8 +8,7 @@ import grpc
 from grpc_lite.messages import MAX_MESSAGE_BYTES
 from pyraft_lite.clients.reasons import Reason
 from pyraft_lite.core.errors import LeadershipLostError, RaftError
-from pyraft_lite.objects.machine.machine import limit_response
-from pyraft_lite.objects.messages import Failure, Outcome
+from pyraft_lite.objects.messages import Failure, Outcome, limit_response
 from pyraft_lite.objects.services.rejections import to_failure
 from pyraft_lite.runtime import Applied
 
@@ -23,7 +22,7 @@ class CommandBatch:
     """The commands of one request.
 
     Args:
-        may_change: Returns whether the cluster may keep a different result than this one.
+        is_final: Returns whether the cluster will keep the result of the command at an index.
 
     Attributes:
         outcomes: In the order of the commands.
@@ -31,19 +30,20 @@ class CommandBatch:
         ended: Resolves when the last command has finished.
     """
 
-    def __init__(self, count: int, may_change: Callable[[Applied], bool]) -> None:
+    def __init__(self, count: int, is_final: Callable[[int], bool]) -> None:
         self.outcomes: list[Outcome] = [b""] * count
         self.index = 0
         self.has_failures = False
         self.ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._unfinished, self._size = count, 0
-        self._may_change = may_change
+        self._unfinished = count
+        self._size = 0
+        self._is_final = is_final
 
     def finish(self, number: int, outcome: Applied | RaftError) -> None:
         """Notes the outcome of a proposal."""
         if not isinstance(outcome, Applied):
             self.fail(number, to_failure(outcome, had_no_effect=outcome.had_no_effect))
-        elif self._may_change(outcome):
+        elif not self._is_final(outcome.index):
             self.finish(number, LeadershipLostError(BEHIND_INTERRUPTION))
         else:
             assert isinstance(outcome.response, bytes)

@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import suppress
 from itertools import chain
-from typing import cast
 
 import grpc
 
@@ -13,13 +12,10 @@ from grpc_lite.status import CallError
 from pyraft_lite.core.entry import NANOSECONDS
 from pyraft_lite.node.node import Node
 from pyraft_lite.node.services.backup import catch_up
-from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.codec.records import attributes_of, fields_of
 from pyraft_lite.objects.codec.state.display import JsonWriter
-from pyraft_lite.objects.machine.logged_commands import History
-from pyraft_lite.objects.machine.machine import ObjectMachine
-from pyraft_lite.objects.machine.snapshot import ObjectSnapshot
 from pyraft_lite.objects.messages import Command
+from pyraft_lite.objects.replica.replica import Replica
 from pyraft_lite.pb.raft_inspect_pb2 import DumpRequest, InspectPart, LogRequest
 from pyraft_lite.pb.raft_inspect_pb2_grpc import RaftInspectServicer, RaftInspectStub, add_RaftInspectServicer_to_server
 from pyraft_lite.program.logs import escape_control
@@ -38,54 +34,71 @@ _GAP = "was compacted while it was read, so the output lacks the entries {} to {
 class InspectService(RaftInspectServicer):
     """The service ``RaftInspect`` of one node."""
 
-    def __init__(self, raft: Raft, kind: type[Base], machine: ObjectMachine) -> None:
+    def __init__(self, raft: Raft, replica: Replica) -> None:
         self._raft = raft
-        self._kind = kind
-        self._machine = machine
+        self._replica = replica
 
     async def Dump(self, request: DumpRequest, context: object) -> AsyncIterator[InspectPart]:
         await catch_up(self._raft, request.index)
-        meta, frozen = await self._raft.freeze()
         # The node continues with its state while the reader takes its time with a copy.
-        state = await asyncio.to_thread(cast(ObjectSnapshot, frozen).copy_state, self._kind)
-        del frozen
-        fields = {name: getattr(state, name, None) for name in (*fields_of(self._kind), *attributes_of(state))}
+        index, state = await self._replica.copy_state()
+        kind = self._replica.kind
+        fields = {name: getattr(state, name, None) for name in (*fields_of(kind), *attributes_of(state))}
         if request.field and request.field not in fields:
-            text = f"{self._kind.__name__} has no field {request.field!r:.100}; its fields are: {', '.join(fields)}"
+            text = f"{kind.__name__} has no field {request.field!r:.100}; its fields are: {', '.join(fields)}"
             raise CallError(grpc.StatusCode.NOT_FOUND, text)
-        yield InspectPart(note=f"the state of {self._raft.id} at index {meta.index}")
-        texts = JsonWriter(1).write(fields[request.field]) if request.field else JsonWriter(2).write(fields)
-        parts = _in_parts(chain(texts, "\n"))
-        while part := await asyncio.to_thread(next, parts, None):
+        yield InspectPart(note=f"the state of {self._raft.id} at index {index}")
+        if request.field:
+            texts = JsonWriter(1).write(fields[request.field])
+        else:
+            texts = JsonWriter(2).write(fields)
+        async for part in _stream(chain(texts, "\n")):
             yield part
 
     async def Log(self, request: LogRequest, context: object) -> AsyncIterator[InspectPart]:
         await catch_up(self._raft, request.index)
-        since = system.unix_time() - request.since if request.since else 0
-        index, last, history, name = 0, self._raft.applied_index, None, f"the log of {self._raft.id}"
-        while entries := self._raft.read_log(index + 1, last, BATCH_BYTES):
+        since = 0.0
+        if request.since:
+            since = system.unix_time() - request.since
+        name = f"the log of {self._raft.id}"
+        last = self._raft.applied_index
+        index = 0  # Of the last entry that was read.
+        history = None
+        while True:
+            entries = self._raft.read_log(index + 1, last, BATCH_BYTES)
+            if not entries:
+                break
             first = entries[0].index
             if history is None or first > index + 1:
                 start = next((each.appended_at for each in entries if each.appended_at > 0), 0) / NANOSECONDS
-                history = History(start, self._machine.keys)
+                history = self._replica.new_history(start)
                 yield InspectPart(note=f"{name} {_reach(index, first, start, since)}")
-            commands = (each for each in history.replay(entries) if each[1] >= since)
-            parts = _in_parts(self._line(*each, as_json=request.json) for each in commands)
-            while part := await asyncio.to_thread(next, parts, None):
+            lines = (
+                self._line(position, time, command, as_json=request.json)
+                for position, time, command in history.replay(entries)
+                if time >= since
+            )
+            async for part in _stream(lines):
                 yield part
             index = entries[-1].index
-        if index < last:
-            yield InspectPart(note=f"{name} {_GAP.format(index + 1, last) if index else 'is empty after a snapshot'}")
+        if 0 < index < last:
+            yield InspectPart(note=f"{name} {_GAP.format(index + 1, last)}")
+        elif index < last:
+            yield InspectPart(note=f"{name} is empty after a snapshot")
 
     def _line(self, index: int, time: float, command: Command | None, *, as_json: bool) -> str:
-        name, arguments = command and command.method, None
+        name = None
+        arguments = None
         if command is not None:
+            name = command.method
             with suppress(Exception):  # Its text may quote a secret.
-                arguments = self._machine.methods[command.method].decode_arguments(command.arguments)
+                arguments = self._replica.methods[name].decode_arguments(command.arguments)
         if as_json:
             return _json({"index": index, "time": format_time(time), "command": name, "arguments": arguments}) + "\n"
-        words = [f"{key}={_json(each)}" for key, each in (arguments or {}).items()]
-        words = ["(this version cannot decode the entry)"] if arguments is None else words
+        if arguments is None:
+            words = ["(this version cannot decode the entry)"]
+        else:
+            words = [f"{key}={_json(each)}" for key, each in arguments.items()]
         return " ".join((str(index), format_time(time), escape_control(name or "?"), *words)) + "\n"
 
 
@@ -95,12 +108,24 @@ def _reach(previous: int, first: int, start: float, since: float) -> str:
         return _GAP.format(previous + 1, first - 1)
     if first == 1:
         return "reaches back to the start of the cluster"
-    shortfall = ", which is less than --since asks for" if 0 < since < start else ""
+    shortfall = ""
+    if 0 < since < start:
+        shortfall = ", which is less than --since asks for"
     return f"reaches back to {format_time(start)} (index {first}){shortfall}; older entries are compacted"
 
 
 def _json(value: object) -> str:
     return "".join(JsonWriter().write(value))
+
+
+async def _stream(texts: Iterable[str]) -> AsyncIterator[InspectPart]:
+    """Yields the texts in messages. A thread consumes ``texts``, which may decode and format large values."""
+    parts = _in_parts(texts)
+    while True:
+        part = await asyncio.to_thread(next, parts, None)
+        if part is None:
+            return
+        yield part
 
 
 def _in_parts(texts: Iterable[str]) -> Iterator[InspectPart]:
@@ -114,7 +139,8 @@ def _in_parts(texts: Iterable[str]) -> Iterator[InspectPart]:
         yield InspectPart(data=bytes(waiting))
 
 
-def add_inspect_service(node: Node, kind: type[Base], machine: ObjectMachine) -> None:
+def add_inspect_service(node: Node, replica: Replica) -> None:
     """Adds the service to a node."""
-    service, add = InspectService(node.raft, kind, machine), add_RaftInspectServicer_to_server
+    service = InspectService(node.raft, replica)
+    add = add_RaftInspectServicer_to_server
     node.add_admin_service("pyraft_lite.RaftInspect", service, add, RaftInspectStub, MAX_STREAMS)

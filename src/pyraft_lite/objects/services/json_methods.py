@@ -20,19 +20,20 @@ class JsonMethod:
     """Describes a method, validates its arguments, and converts its responses."""
 
     def __init__(self, kind: type, method: Method) -> None:
-        self._kind, self.method = kind, method
+        self._kind = kind
+        self.method = method
         signature = inspect.signature(method.function)
         _, *parameters = signature.parameters.values()
         self._required = [each.name for each in parameters if each.default is each.empty]
-        plain, hints = (hints_of(method.function, include_extras=extras) for extras in (False, True))
+        plain = hints_of(method.function, include_extras=False)
+        hints = hints_of(method.function, include_extras=True)
         shown = [each.replace(annotation=plain.get(each.name, each.empty)) for each in parameters]
         signature = signature.replace(parameters=shown, return_annotation=plain.get("return", signature.empty))
-        query = MethodDescription.LOCAL_QUERY if method.is_local else MethodDescription.QUERY
+        without_modules = re.sub(r"\b(?<!['\"])(\w+\.)+(?=[A-Z])", "", str(signature))
         self.description = MethodDescription(
             name=method.name,
-            kind=MethodDescription.COMMAND if method.is_command else query,
-            signature=method.name
-            + re.sub(r"\b(?<!['\"])(\w+\.)+(?=[A-Z])", "", str(signature)).replace("NoneType", "None"),
+            kind=_kind_of(method),
+            signature=method.name + without_modules.replace("NoneType", "None"),
             doc=inspect.getdoc(method.function) or "",
         )
         try:
@@ -53,7 +54,8 @@ class JsonMethod:
 
     def encode_arguments(self, text: str) -> bytes:
         """Validates JSON, and returns the arguments as a Python client sends them."""
-        if not isinstance(data := parse(text), dict):
+        data = parse(text)
+        if not isinstance(data, dict):
             raise ValueError(f"expected a JSON object with the arguments by name: {self.description.signature}")
         problems = [f"{name!r:.100} is unknown" for name in data if name not in self._parameters]
         problems += [f"{name!r} is missing" for name in self._required if name not in data]
@@ -67,13 +69,24 @@ class JsonMethod:
             return Outcome(dropped=True)
         try:
             if response.error:
-                name = response.raised.name.rpartition(".")[2] if response.raised else response.error
+                name = response.error
+                if response.raised:
+                    name = response.raised.name.rpartition(".")[2]
                 raised = unpack_exception(self._kind, response, self.method.function.__module__)
                 text = str(raised).encode(errors="backslashreplace").decode()
                 return Outcome(raised=Raised(type=name, message=text[:100_000]))
-            if len(result := self._result.dump(self.method.decode_result(response))) > MAX_RESULT_BYTES:
+            result = self._result.dump(self.method.decode_result(response))
+            if len(result) > MAX_RESULT_BYTES:
                 raise ValueError(f"it has {len(result)} bytes, but the limit is {MAX_RESULT_BYTES}")
             return Outcome(result=result)
         except Exception as error:  # A status would say that the method did not run.
             text = f"{self.method.name} ran, but its outcome cannot be sent as JSON: {error!r:.1000}"
             return Outcome(raised=Raised(type="CommandError", message=text))
+
+
+def _kind_of(method: Method) -> "MethodDescription.Kind.ValueType":
+    if method.is_command:
+        return MethodDescription.COMMAND
+    if method.is_local:
+        return MethodDescription.LOCAL_QUERY
+    return MethodDescription.QUERY

@@ -41,14 +41,17 @@ class JsonService:
     """Translates JSON calls for the service of a replicated class."""
 
     def __init__(self, raft: Raft, kind: type[Base], service: ObjectService) -> None:
-        self._raft, self._kind, self._machine, self._service = raft, kind, service.machine, service
+        self._raft = raft
+        self._kind = kind
+        self._service = service
+        self._replica = service.replica
         self._threads = asyncio.Semaphore(MAX_THREADS)
         self._describing: asyncio.Task[dict[str, JsonMethod]] | None = None
 
     async def _methods(self) -> dict[str, JsonMethod]:
         """Describes the methods when they are first needed, which takes long with many models."""
         if self._describing is None:
-            methods = self._machine.methods.items()
+            methods = self._replica.methods.items()
             describing = asyncio.to_thread(lambda: {name: JsonMethod(self._kind, each) for name, each in methods})
             self._describing = asyncio.create_task(describing)
         return await asyncio.shield(self._describing)
@@ -58,7 +61,7 @@ class JsonService:
         return pb.Description(name=self._kind.__name__, methods=[each.description for each in methods.values()])
 
     async def Call(self, request: pb.CallRequest, context: object) -> pb.Outcome:
-        known = self._machine.methods.get(request.method)
+        known = self._replica.methods.get(request.method)
         if self._raft.state is not State.LEADER and not (known and known.is_local):
             raise NotLeaderError  # The leader validates the call. Its version may have different methods.
         method = await self._find(request.method)
@@ -80,35 +83,38 @@ class JsonService:
 
     def is_unrepeatable(self, request: pb.CallRequest, error: Any) -> bool:
         """Returns whether a retry after an error could run a command twice."""
-        known = self._machine.methods.get(request.method)
+        known = self._replica.methods.get(request.method)
         return not (request.idempotency_key or error.had_no_effect or (known and not known.is_command))
 
     async def _find(self, name: str) -> JsonMethod:
-        if name not in (methods := await self._methods()):
+        methods = await self._methods()
+        if name not in methods:
             text = f"{self._kind.__name__} has no method {name!r:.100}; it has {', '.join(methods):.2000}"
             raise CallError(StatusCode.NOT_FOUND, text)
-        if reason := methods[name].description.unsupported:
+        reason = methods[name].description.unsupported
+        if reason:
             raise CallError(StatusCode.INVALID_ARGUMENT, reason[:2000])
         return methods[name]
 
     async def _command(self, method: JsonMethod, request: pb.CallRequest) -> bytes:
-        name, text = request.method, request.arguments
+        name = request.method
+        text = request.arguments
         command = KeyedCommand(0, 0, 0, name)
-        await self._service.versions.prepare()
+        await self._replica.versions.prepare()
         if request.idempotency_key:
             with _rejecting(name):
                 fingerprint = messages.fingerprint_of(name, await _convert(lambda x: canonical(parse(x)), text or "{}"))
             key = messages.digest_of_key(request.idempotency_key)
             command = KeyedCommand(0, 0, 0, name, key=key, json_fingerprint=fingerprint)
-            await self._service.leadership.admit_query()
-            # A validator may depend on the time, and reject the retry of a call that ran.
-            await self._machine.state_thread.wait_turn()
-            stored = self._machine.keys.response_to(command, self._machine.time)
+            # The key comes first, since a validator may depend on the time, and reject the retry of a call that ran.
+            stored = await self._replica.stored_response(command)
             # Different JSON may still mean the same arguments, which only the validated call shows.
-            if stored and not self._machine.is_provisional and decode_response(stored).error not in _KEY_ERRORS:
+            if stored and decode_response(stored).error not in _KEY_ERRORS:
                 return stored
         arguments = await self._validate(method, text)
-        fingerprint = await self._on_thread(method.method.fingerprint, bytes(arguments)) if command.key else 0
+        fingerprint = 0
+        if command.key:
+            fingerprint = await self._on_thread(method.method.fingerprint, bytes(arguments))
         command = msgspec.structs.replace(command, arguments=arguments, fingerprint=fingerprint)
         return await self._service.apply(command)
 
@@ -131,7 +137,8 @@ class JsonService:
 
 
 async def _outcome(method: JsonMethod, data: bytes) -> pb.Outcome:
-    if (response := decode_response(data)).error in _KEY_ERRORS:
+    response = decode_response(data)
+    if response.error in _KEY_ERRORS:
         raise CallError(_KEY_ERRORS[response.error], f"{method.method.name} did not run, since {response.details[0]}")
     if response.error or method.method.returns_classes:  # Code of the application may run.
         return await asyncio.to_thread(method.outcome, response)
@@ -139,7 +146,9 @@ async def _outcome(method: JsonMethod, data: bytes) -> pb.Outcome:
 
 
 async def _convert(function: Callable[[Any], T], data: str | bytes) -> T:
-    return function(data) if len(data) < LARGE else await asyncio.to_thread(function, data)
+    if len(data) < LARGE:
+        return function(data)
+    return await asyncio.to_thread(function, data)
 
 
 @contextmanager
@@ -149,7 +158,10 @@ def _rejecting(name: str) -> Iterator[None]:
         yield
     except (ValueError, TypeError, ArithmeticError, RecursionError) as error:
         start = f"invalid arguments of {name}: "
-        reason = f"they are nested {MAX_DEPTH} levels deep" if isinstance(error, RecursionError) else str(error)
+        if isinstance(error, RecursionError):
+            reason = f"they are nested {MAX_DEPTH} levels deep"
+        else:
+            reason = str(error)
         reason = reason.removeprefix(start).encode(errors="backslashreplace").decode()
         raise CallError(StatusCode.INVALID_ARGUMENT, start + reason[:2000]) from None
 

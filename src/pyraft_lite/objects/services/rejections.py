@@ -15,7 +15,9 @@ def reason_for(error: Exception) -> str:
     """Returns the reason code of an error. A forwarded call keeps that of the leader, which may have sent none."""
     if isinstance(error, CallError | UpgradeNeededError):
         return error.reason
-    return Reason.NOT_ACCEPTED if isinstance(error, RaftError) and error.had_no_effect else Reason.OTHER
+    if isinstance(error, RaftError) and error.had_no_effect:
+        return Reason.NOT_ACCEPTED
+    return Reason.OTHER
 
 
 def to_call_error(error: Exception) -> CallError:

@@ -141,11 +141,11 @@ def test_the_parent_of_a_reloader_leaves_the_node_to_its_children(start, monkeyp
 
 def test_an_upgraded_node_accepts_its_new_command_before_it_has_announced_it(start, monkeypatch):
     with start() as older:
-        wait_for(lambda: older.client.node.hosted.service.versions.announced)
+        wait_for(lambda: older.client.node.hosted.replica.versions.announced)
     monkeypatch.setattr(serving, "_announce", lambda *_: asyncio.Event().wait())
     newer = start(kind=Newer.Tally)
     newer.tally.reward()
-    assert newer.client.node.hosted.service.machine.state.bonus == 1
+    assert newer.client.node.hosted.replica.machine.state.bonus == 1
 
 
 def test_a_different_class_is_rejected_even_while_no_worker_hosts(start, monkeypatch):
@@ -245,7 +245,7 @@ def test_local_queries_see_the_commands_of_all_workers_also_while_the_host_is_st
     for _ in range(20):
         assert writer.tally.add() == host.tally.peek()
         assert writer.tally.add() == reader.tally.peek()
-    own = id(host.client.node.hosted.service.machine.state)
+    own = id(host.client.node.hosted.replica.machine.state)
     BLOCKED[own] = threading.Event()
     try:
         for _ in range(3):
@@ -278,7 +278,7 @@ def test_an_index_of_a_previous_cluster_is_forgotten(start):
 @pytest.mark.usefixtures("lasting_leader")
 def test_a_query_leaves_a_host_that_is_stuck_in_the_command_of_a_different_machine(follower):
     host, _, reader, others = follower
-    machine = host.client.node.hosted.service.machine
+    machine = host.client.node.hosted.replica.machine
     BLOCKED[id(machine.state)] = threading.Event()
     try:
         others[0].tally.add()
@@ -356,5 +356,5 @@ def test_the_host_of_a_follower_uses_a_lane_and_sees_those_commands(lone_followe
             peek = pool.submit(tally.peek)
             assert not wait([peek], timeout=0.2).done
         assert peek.result() == total + 1
-    with lone_follower.client.node.hosted.service.machine.lock:  # As in a signal handler during a local query.
+    with lone_follower.client.node.hosted.replica.machine.lock:  # As in a signal handler during a local query.
         assert not is_direct(tally.add)

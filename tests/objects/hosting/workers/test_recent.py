@@ -56,7 +56,7 @@ def shelf(host, new_worker):
 def is_reused(host, look, between=lambda: None):
     before = look()
     between()
-    books = host.hosted.service.machine.state.books
+    books = host.hosted.replica.machine.state.books
     books.append("unlogged")
     after = look()
     books.pop()
@@ -85,7 +85,7 @@ def test_the_number_of_responses_is_bounded(host, shelf, monkeypatch):
 
 
 def test_a_restored_snapshot_invalidates_the_responses(host, shelf):
-    machine, snapshot = host.hosted.service.machine, io.BytesIO()
+    machine, snapshot = host.hosted.replica.machine, io.BytesIO()
     machine.snapshot().persist(snapshot)
     snapshot.seek(0)
     assert not is_reused(host, shelf.look, partial(machine.restore, snapshot))
@@ -119,7 +119,7 @@ def test_tasks_share_a_query_but_not_its_result_or_its_cancellation(host, new_wo
     async def main():
         async with new_worker() as shelf:
             await shelf.put("b")
-            runs = host.hosted.service.machine.runner.calls["look"]
+            runs = host.hosted.replica.machine.runner.calls["look"]
             results = await asyncio.gather(*(shelf.look() for _ in range(50)))
             assert (results, len({*map(id, results)})) == ([["a", "b"]] * 50, 50)
             assert runs.count < 10
