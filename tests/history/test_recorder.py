@@ -1,10 +1,12 @@
 """A real node keeps its history, and never depends on it."""
 
 import shutil
+import time
 from datetime import UTC, datetime
 
 import pytest
 
+from grpc_lite import system
 from pyraft_lite import RaftError
 from pyraft_lite.history import recorder, retention
 from pyraft_lite.history.layout import BEFORE_CHANGE
@@ -38,9 +40,11 @@ def test_turning_it_off_deletes_it_but_no_other_file(site, off):
     with site.running() as shop:
         shop.buy("tea")
     (site.history / "notes.txt").touch()
+    for name in ("2026-03-01", "2026-03-02.old"):
+        (site.history / name).mkdir()
     with site.running(history=off):
         assert "the node has no history" in site.back_up().stderr
-    assert [each.name for each in site.history.iterdir()] == ["notes.txt"]
+    assert sorted(each.name for each in site.history.iterdir()) == ["2026-03-01", "2026-03-02.old", "notes.txt"]
 
 
 DAMAGE = {
@@ -102,6 +106,30 @@ def test_old_calls_expire(site):
     assert replay(site.export)[0] == {"tea": order}
     with pytest.raises(RaftError, match="does not reach back to since="):
         replay(site.export, since=index_of(order) - 1)
+
+
+def test_a_start_after_a_long_stop_leaves_time_for_an_export(site, monkeypatch):
+    with site.running() as shop:
+        orders = {"tea": shop.buy("tea")}
+    with site.running(BadShop) as shop:
+        shop.expire()
+    monkeypatch.setattr(system, "unix_time", lambda: time.time() + 3 * 24 * 3600)
+    with site.running():
+        assert site.back_up().returncode == 0
+    assert replay(site.export)[0] == orders
+
+
+def test_a_rollback_keeps_the_good_base_if_only_one_fits(site, monkeypatch):
+    large = "x" * 100_000
+    monkeypatch.setattr(retention, "budget_for", lambda *_: 1.8 * len(large))
+    with site.running(history=0) as shop:
+        orders = {large: shop.buy(large)}
+    with site.running(BadShop) as shop:
+        shop.expire()
+        orders[large.upper()] = shop.buy(large.upper())
+    with site.running():
+        assert site.back_up().returncode == 0
+    assert replay(site.export)[0] == orders
 
 
 def test_the_history_of_a_different_disk_is_deleted(site):

@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from pyraft_lite.history.layout import BEFORE_CHANGE, Base, Segment, oldest_unbroken
-from pyraft_lite.history.retention import MAX_BASES, next_to_delete
+from pyraft_lite.history.retention import MAX_BASES, has_room_for_base, is_base_due, next_to_delete
 from tests.support.sizes import size
 
 
@@ -42,6 +42,22 @@ def test_small_bases_outlast_entries_that_exceed_the_budget_between_two_snapshot
 def test_a_base_expires_only_when_the_next_one_is_old_enough():
     bases, segments = trim(*history(4, 1, 1), budget=1000, oldest_time=299)
     assert (bases[0].time, segments[0].first) == (200, 201)
+
+
+@pytest.mark.parametrize("fitting", [2, 3, 8])
+def test_a_month_of_a_large_state_keeps_a_day_and_lets_old_data_expire(fitting):
+    hour, day, base_bytes = 3600, 24 * 3600, 1000
+    budget = fitting * base_bytes + 500
+    bases, segments = [Base("1-0-0", base_bytes, "")], []
+    for index in range(1, 30 * 24):
+        now = index * hour
+        segments.append(Segment(index, index, 1))
+        is_due = is_base_due(bases[-1], segments, now, day, budget)
+        if is_due and has_room_for_base(bases, base_bytes, now - day, budget):
+            bases.append(Base(f"1-{index}-{now * 1000}", base_bytes, "periodic"))
+        trim(bases, segments, budget, now - day)
+        assert now - oldest_unbroken(bases, segments, index).time >= min(now, day)
+        assert now - bases[0].time <= 2 * day
 
 
 @pytest.mark.parametrize("seed", range(size(50, 2000)))

@@ -17,7 +17,7 @@ from pyraft_lite.core.messages import SnapshotMeta
 from pyraft_lite.history import retention
 from pyraft_lite.history.blocks import UNKNOWN, encode_block
 from pyraft_lite.history.export import Export
-from pyraft_lite.history.layout import BEFORE_CHANGE, folders_in, oldest_unbroken
+from pyraft_lite.history.layout import BEFORE_CHANGE, Base, folders_in, oldest_unbroken
 from pyraft_lite.history.store import HistoryStore, delete_history
 from pyraft_lite.runtime import Raft
 from pyraft_lite.runtime.api import HistoryReach
@@ -77,6 +77,7 @@ class Recorder:
         self.reach: HistoryReach | None = None
         self._raft, self._directory, self._seconds, self._release = raft, directory, seconds, f"{release:016x}"
         self._started_with = raft.latest_snapshot
+        self._expires_from = _end_of_grace(self._started_with, seconds)
         self._replays_to = raft.last_index
         self._store: HistoryStore | None = None  # None until the first write, and after an error.
         self._batches: list[tuple[list[Entry], list[Any]]] = []  # Of consecutive entries, with their responses.
@@ -209,7 +210,7 @@ class Recorder:
         if store.release != self._release and budget > _size_of(snapshot):
             if snapshot is None and not store.bases:
                 self._add_base(store, None, "the start of the cluster")
-            elif snapshot is not None and self._path_of(snapshot).exists():
+            elif snapshot is not None and self._path_of(snapshot).exists() and self._has_room(store, snapshot, budget):
                 self._add_base(store, snapshot, BEFORE_CHANGE if store.release else "the first")
             store.note_release(self._release)
         return store
@@ -219,6 +220,8 @@ class Recorder:
         reason = ""
         if not oldest_unbroken(store.bases, store.segments, self._recorded):
             reason = "after a gap"
+        elif not self._has_room(store, latest, budget):
+            reason = ""
         elif store.bases[-1].last < repaired <= index:  # No single version of the code reproduces a rolling upgrade.
             reason = "after a repair"
         elif retention.is_base_due(store.bases[-1], store.segments, system.unix_time(), self._seconds, budget):
@@ -236,6 +239,11 @@ class Recorder:
         self._trim(store, budget)
         if had_room and not store.bases:  # Starting over from the same snapshot would fail again.
             self._outgrown = index
+
+    def _has_room(self, store: HistoryStore, snapshot: SnapshotMeta | None, budget: int) -> bool:
+        if not store.bases:
+            return True
+        return retention.has_room_for_base(store.bases, _size_of(snapshot), self._oldest_time(), budget)
 
     def _add_base(self, store: HistoryStore, snapshot: SnapshotMeta | None, reason: str) -> None:
         if snapshot is None:
@@ -258,9 +266,29 @@ class Recorder:
         return min(available, retention.budget_for(_size_of(latest), disk.total))
 
     def _trim(self, store: HistoryStore, budget: int) -> None:
-        oldest_time = -inf if self._exports else system.unix_time() - self._seconds
+        oldest_time = self._oldest_time()
         while part := retention.next_to_delete(store.bases, store.segments, oldest_time, budget):
             store.delete(part)
+
+    def _oldest_time(self) -> float:
+        """Returns the Unix time at which a replay must still be able to start."""
+        now = system.unix_time()
+        if self._exports or now < self._expires_from:
+            return -inf
+        return now - self._seconds
+
+
+def _end_of_grace(started_with: SnapshotMeta | None, seconds: float) -> float:
+    """Returns the Unix time until which nothing expires on a node that has just started.
+
+    A cluster may have been stopped because of an accident, and its operator needs time for an export. A quick restart
+    gets no such time, or a node whose workers are recycled would never delete anything.
+    """
+    now = system.unix_time()
+    period = seconds / retention.PERIODS
+    if started_with is not None and Base(started_with.id, 0, "").time < now - period:
+        return now + period
+    return -inf
 
 
 def _size_of(snapshot: SnapshotMeta | None) -> int:

@@ -40,6 +40,16 @@ def available_bytes(state_bytes: int, history_bytes: int, free_bytes: int) -> in
     return history_bytes + free_bytes - FREE_BYTES - FREE_SNAPSHOTS * state_bytes
 
 
+def has_room_for_base(bases: Sequence[Base], base_bytes: int, oldest_time: float, budget: int) -> bool:
+    """Returns whether an unbroken history can take a new base without losing more than it gains.
+
+    If fewer than three bases fit, the new one would replace one that a replay since ``oldest_time`` needs.
+    """
+    if len(bases) >= MIN_BASES or bases[-1].time <= oldest_time:
+        return True
+    return sum(each.size for each in bases) + base_bytes <= budget
+
+
 def is_base_due(newest: Base, segments: Sequence[Segment], now: float, seconds: float, budget: int) -> bool:
     """Returns whether a history that covers ``seconds`` needs a periodic base."""
     recent_bytes = sum(each.size for each in segments if each.last > newest.last)
