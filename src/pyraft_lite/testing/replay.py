@@ -1,9 +1,10 @@
 """Tests a new version of a class against the calls that a cluster has recorded."""
 
+import warnings
 from datetime import datetime
 from os import PathLike
 
-from pyraft_lite.objects.replay.report import ReplayReport
+from pyraft_lite.objects.replay.report import NEW_FIELD, ReplayReport
 from pyraft_lite.objects.replicated import Replicated
 
 
@@ -12,15 +13,17 @@ def check_replay(
 ) -> ReplayReport:
     """Checks that a class reproduces the outcome of each recorded call, and the state of the cluster.
 
+    Fields that this version has added do not count. Any other field that cannot be compared causes a warning.
+
     Args:
         kind: The new version of the replicated class.
         history: A file written by ``raftadmin backup --history``.
         since: The replay starts at the last base before this log index or time. The default is the oldest base.
 
     Raises:
-        AssertionError: The class behaves differently, or the history has no calls. The message starts with the first
-            call whose outcome has changed, if there is one.
-        RaftError: The history is corrupt, or the class cannot load its state or decode a call.
+        AssertionError: The class behaves differently or cannot load the newest snapshot, or the history has no calls.
+            The message starts with the first call whose outcome has changed, if there is one.
+        RaftError: The history is corrupt, or the class cannot load the base or decode a call.
     """
     __tracebackhide__ = True
     memory = kind.in_memory(replay=history, since=since)
@@ -30,6 +33,11 @@ def check_replay(
         raise AssertionError(f"a call behaves differently: {report.changes[0]}\n{report}")
     if report.difference:
         raise AssertionError(f"{report.difference}\n{report}")
+    if report.load_error:
+        raise AssertionError(f"a node of this version could not start: {report.load_error}\n{report}")
     if not report.commands:
         raise AssertionError(f"{history} has no calls to replay\n{report}")
+    for name, reason in report.not_compared.items():
+        if reason != NEW_FIELD:
+            warnings.warn(f"the replay has not compared the field {name}: {reason}", RuntimeWarning, stacklevel=2)
     return report

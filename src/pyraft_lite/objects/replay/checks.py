@@ -7,10 +7,9 @@ from pyraft_lite.core.entry import Entry
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.codec.state.digests import BUDGET, Round, compare
 from pyraft_lite.objects.execution.host import Host
-from pyraft_lite.objects.machine.field_copies import find_owners, owner_of
 from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.messages import Check, CheckEntry
-from pyraft_lite.objects.replay.report import ReplayReport
+from pyraft_lite.objects.replay.report import NEW_FIELD, ReplayReport
 from pyraft_lite.objects.replica.checks.comparison import Comparison
 from pyraft_lite.runtime.guard import Difference
 from pyraft_lite.storage.backups import open_backup
@@ -35,6 +34,7 @@ class ReplayChecks(Host):
         self._report = report
         self._started_at = system.monotonic()
         self._seconds = 0.0
+        self._has_compared_snapshot = False
 
     def start(self, machine: ObjectMachine, index: int) -> None:
         """Starts with a machine that has the state at this entry."""
@@ -52,7 +52,9 @@ class ReplayChecks(Host):
         self._seconds += system.monotonic() - now
         walk = comparison.finished
         if walk is not None and not walk.different and walk.index > self._report.matched:
-            self._note_match(walk.index, walk.skipped)
+            says_less = self._has_compared_snapshot and walk.skipped  # Logged digests skip each class that has changed.
+            if not says_less:
+                self._note_match(walk.index, walk.skipped)
         self._note_difference()
 
     def compare_with(self, snapshot: Path, index: int) -> None:
@@ -63,22 +65,21 @@ class ReplayChecks(Host):
         try:
             with open_backup(snapshot) as (_, file):
                 contents, codec = machine.load(file.read())
-        except StorageError:  # It needs a different version of the class. The report says how far the checks reach.
+        except StorageError as error:  # The result of the replay is still useful, as after a rollback.
+            self._report.load_error = str(error)
             return
-        ours = Round(machine.state)
-        theirs = Round(contents.state)
-        with_defaults = {owner_of(name) for name in codec.filled}
+        self._has_compared_snapshot = True
+        ours = Round(machine.state, omitted=codec.filled)
+        theirs = Round(contents.state, omitted=codec.filled)
         different: dict[str, None] = {}
-        skipped: dict[str, str] = {}
+        skipped = dict.fromkeys(sorted(codec.filled), NEW_FIELD)
         while not (ours.is_done and theirs.is_done):
             own = ours.advance(BUDGET)
             other = theirs.advance(BUDGET)
             fields, reasons = compare(own, other, type(machine.state))
-            skipped |= reasons
+            skipped = reasons | skipped
             for name in fields:
-                if with_defaults & find_owners([name], [own, other]):
-                    skipped[name] = "this version has added a field"
-                elif name not in skipped:
+                if name not in skipped:
                     different[name] = None
         if different:
             self._comparison.diverge([*different], index, "")

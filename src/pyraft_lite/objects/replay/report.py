@@ -10,6 +10,9 @@ from pyraft_lite.program.output import format_time
 MAX_CHANGES = 10_000
 """Changes that a report keeps."""
 
+NEW_FIELD = "this version has added it"
+"""Why a field is not compared if the cluster lacks it."""
+
 _PRINTED_CHANGES = 10
 
 
@@ -71,6 +74,7 @@ class ReplayReport:
         difference: The fields, entries and commands at which the state first differed from the cluster's, or "".
         matched: The last entry at which a check found the state equal to the cluster's, or 0.
         not_compared: The fields that could not be compared, each with the reason.
+        load_error: Why the class cannot load the cluster's newest snapshot, or "".
     """
 
     first: int = 0
@@ -85,6 +89,7 @@ class ReplayReport:
     difference: str = ""
     matched: int = 0
     not_compared: dict[str, str] = field(default_factory=dict)
+    load_error: str = ""
 
     def __str__(self) -> str:
         lines = [
@@ -98,6 +103,8 @@ class ReplayReport:
             lines.append(f"no difference up to entry {self.matched}")
         else:
             lines.append("no check has compared the whole state")
+        if self.load_error:
+            lines.append(f"cannot load the newest snapshot: {self.load_error}")
         lines += [f"not compared: {name}: {reason}" for name, reason in self.not_compared.items()]
         lines.append(f"outcomes: {self.changed} changed, {self.unknown} unknown")
         lines += [f"  {change}" for change in self.changes[:_PRINTED_CHANGES]]

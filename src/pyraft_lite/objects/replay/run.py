@@ -170,7 +170,9 @@ class Replay:
 
     def _gap(self, last: int) -> StorageError:
         text = f"the entries {self.report.last + 1} to {last} of the history are missing or corrupt"
-        return StorageError(f"{text}: use the history of a different node, a later since=, or until={self.report.last}")
+        other_node = "use the history of a different node (raftadmin ADDRESS backup FILE --history --stale)"
+        after_gap = "a since= between the gap and the accident"
+        return StorageError(f"{text}: {other_node}, until={self.report.last}, or {after_gap}")
 
     def _explain_end(self, history: History) -> str:
         last, is_export = self.report.last, history.path.is_file()

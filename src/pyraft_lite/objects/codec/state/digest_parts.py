@@ -3,7 +3,7 @@
 import copyreg
 import sys
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Sequence, Set
 from contextlib import suppress
 from datetime import timezone
 from enum import Enum, EnumType, Flag
@@ -18,7 +18,7 @@ from fastcrc import crc64
 from msgspec import UNSET
 
 from pyraft_lite.objects.codec.libraries import is_standard
-from pyraft_lite.objects.codec.records import attributes_of, fields_of, generic_of, info_of, is_cache
+from pyraft_lite.objects.codec.records import attributes_of, fields_of, generic_of, info_of, is_cache, qualify
 from pyraft_lite.objects.codec.standard import LEAVES, MAPPINGS, SEQUENCES, unfrozen
 from pyraft_lite.objects.codec.state.foreign import PublicValue, StoredForms, is_foreign, public_value_of
 from pyraft_lite.objects.codec.state.reduction import NEW_OBJECT, reduce_data, reducer_for
@@ -69,8 +69,12 @@ def canonical(kind: type) -> type:
     return found
 
 
-def rule_for(kind: Any, met: Met) -> Rule | None:
-    """Returns the rule for a canonical class, if it is a standard type or a record. Adds the class to ``met``."""
+def rule_for(kind: Any, met: Met, omitted: Set[str] = frozenset()) -> Rule | None:
+    """Returns the rule for a canonical class, if it is a standard type or a record. Adds the class to ``met``.
+
+    Args:
+        omitted: Fields of records that do not count, such as ``Order.note``.
+    """
     name = kind.__qualname__
     if kind in _LEAVES:
         return Rule(name, 25, kind is bytearray, _LEAVES[kind])
@@ -85,14 +89,19 @@ def rule_for(kind: Any, met: Met) -> Rule | None:
         return Rule(name, 5, False, _getter(["_value_" if issubclass(kind, Flag | int) else "_name_"]))
     is_mutable = _is_mutable(kind)
     info = info_of(kind)
+    fields = [each for each in compared_fields(kind) if qualify(kind, each) not in omitted]
     if info.is_model and info.has_shadowed_fields:  # Reading a deprecated field would issue a warning.
-        return Rule(name, 8, is_mutable, partial(_raw_attributes, [*compared_fields(kind), *info.extra_slots]))
+        return Rule(name, 8, is_mutable, partial(_raw_attributes, [*fields, *info.extra_slots]))
     if info.is_model:
-        return Rule(name, 8, is_mutable, _getter([*compared_fields(kind), *info.extra_slots]))
+        return Rule(name, 8, is_mutable, _getter([*fields, *info.extra_slots]))
     methods = kind.__getstate__, kind.__reduce__
     libraries = (None, "dataclasses", *info.state_modules)
     if fields_of(kind) and all(getattr(each, "__module__", None) in libraries for each in methods):
-        return Rule(name, 8, is_mutable, _getter(compared_fields(kind)), _container_of(kind))
+        return Rule(name, 8, is_mutable, _getter(fields), _container_of(kind))
+    if omitted and issubclass(kind, tuple):  # A named tuple otherwise counts with all its items.
+        kept = [each for each in info.fields if qualify(kind, each) not in omitted]
+        if len(kept) < len(info.fields):
+            return Rule(name, 8, is_mutable, _getter(kept))
     return None
 
 

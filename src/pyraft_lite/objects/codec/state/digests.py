@@ -5,7 +5,7 @@ nor on whether objects are shared.
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from functools import lru_cache
 from itertools import chain, islice, repeat
 from math import nan
@@ -89,15 +89,18 @@ class Round:
 
     Args:
         is_spot: Only the first slice is needed, which saves copying all keys of large containers.
+        omitted: Fields of records that do not count, such as ``Order.note``.
 
     Attributes:
         costs: The cost so far, by field.
         unfinished: The fields that the next slice covers.
     """
 
-    def __init__(self, state: object, *, is_spot: bool = False) -> None:
+    def __init__(self, state: object, *, is_spot: bool = False, omitted: Set[str] = frozenset()) -> None:
         self.state = state
-        self._walks = {name: _Walk(state, _owner_of(type(state), name), is_spot) for name in _fields_of_root(state)}
+        self._walks = {
+            name: _Walk(state, _owner_of(type(state), name), is_spot, omitted) for name in _fields_of_root(state)
+        }
         self._allowed = 0
         self.costs = dict.fromkeys(self._walks, 0)
         self.unfinished = {name: walk.run(name) for name, walk in self._walks.items()}
@@ -220,8 +223,9 @@ class _Walk:
     A shared object is digested wherever it occurs. A reference to an enclosing object is digested as its depth.
     """
 
-    def __init__(self, root: object, owner: type, is_spot: bool) -> None:
+    def __init__(self, root: object, owner: type, is_spot: bool, omitted: Set[str]) -> None:
         self._is_spot = is_spot
+        self._omitted = omitted
         self.cost = 0
         self.held: Part | None = None  # Reported within a large set, where each node is at different elements.
         self._root, self._owner = root, owner
@@ -338,7 +342,9 @@ class _Walk:
             if (base := canonical(kind)) is not kind:
                 return self._rule(base)
             origin = _name_of(kind, self._owner, type(self._root))
-            rule = rule_for(kind, self._met) or rule_for_other(kind, type(self._root), self._met[kind], self.forms)
+            rule = rule_for(kind, self._met, self._omitted)
+            if rule is None:
+                rule = rule_for_other(kind, type(self._root), self._met[kind], self.forms)
             self._rules[kind] = rule._replace(origin=origin)
         return self._rules[kind]
 
