@@ -16,10 +16,11 @@ from pyraft_lite.core.entry import Entry
 from pyraft_lite.objects.bytecode import traits_of
 from pyraft_lite.objects.client.calls import ObjectClient
 from pyraft_lite.objects.client.contexts import Key
-from pyraft_lite.objects.client.direct.caller import DirectCaller
 from pyraft_lite.objects.client.direct.lane import Lane
-from pyraft_lite.objects.client.direct.loop_caller import LoopCaller
 from pyraft_lite.objects.client.direct.loop_link import LoopLink
+from pyraft_lite.objects.client.drivers.direct_caller import DirectCaller
+from pyraft_lite.objects.client.drivers.loop_caller import LoopCaller
+from pyraft_lite.objects.client.resources import Resources
 from pyraft_lite.objects.codec.exceptions import unpack_exception
 from pyraft_lite.objects.codec.records import attributes_of
 from pyraft_lite.objects.codec.state.codec import StateCodec
@@ -188,9 +189,11 @@ def check_linearizability(kind: type[Replicated]) -> Iterator[None]:
             responses.append(await respond(client, method, arguments))
         return responses[0]
 
-    def record_on(caller: DirectCaller, lane: Lane, method: Method, arguments: bytes, key: Key | None) -> ExactResponse:
+    def record_on(
+        caller: DirectCaller, own: Resources, lane: Lane, method: Method, arguments: bytes, key: Key | None
+    ) -> ExactResponse:
         with recording(caller.client.kind, method, arguments, key) as responses:
-            responses.append(respond_on(caller, lane, method, arguments, key))
+            responses.append(respond_on(caller, own, lane, method, arguments, key))
         return responses[0]
 
     async def record_awaited(

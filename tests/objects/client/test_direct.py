@@ -23,7 +23,8 @@ from pyraft_lite import OutcomeUnknownError, call_timeout, command, idempotency_
 from pyraft_lite.objects.client import calls, session
 from pyraft_lite.objects.client.call_queue import CallQueue
 from pyraft_lite.objects.client.direct import lane, link
-from pyraft_lite.objects.client.direct.caller import DirectCaller
+from pyraft_lite.objects.client.drivers import first_attempt
+from pyraft_lite.objects.client.drivers.direct_caller import DirectCaller
 from pyraft_lite.testing import LocalCluster, check_linearizability
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from tests.objects.test_exit import PRELUDE, run
@@ -307,7 +308,7 @@ def test_a_timeout_of_the_socket_is_retried(app, monkeypatch, name):
 
 
 def test_a_signal_handler_at_any_line_can_make_more_calls_than_a_session_keeps(app, monkeypatch):
-    for module in (calls, session):
+    for module in (first_attempt, session):
         monkeypatch.setattr(module, "MAX_UNCONFIRMED", 2)
     results = []
     for trace in each_line(lambda: results.extend(app.add() for _ in range(3))):

@@ -13,8 +13,9 @@ from pyraft_lite.admin import backup
 from pyraft_lite.core.entry import Position
 from pyraft_lite.core.formation import Formation
 from pyraft_lite.history import recorder, store
-from pyraft_lite.objects.client import sending
+from pyraft_lite.objects.client import batches, sending
 from pyraft_lite.objects.client.calls import ObjectClient
+from pyraft_lite.objects.client.drivers.event_loop import EventLoopDriver
 from pyraft_lite.objects.hosting.leader_work import LeaderWork
 from pyraft_lite.objects.machine.idempotency import IdempotencyKeys
 from pyraft_lite.objects.machine.machine import ObjectMachine
@@ -68,7 +69,7 @@ def an_unknown_outcome_stays_open(patch: pytest.MonkeyPatch) -> None:
 
     async def settle(*_: object) -> None: ...
 
-    patch.setattr(ObjectClient, "_settle", settle)
+    patch.setattr(EventLoopDriver, "_settle", settle)
 
 
 @shop_mutant("G3", budget=60)
@@ -76,22 +77,23 @@ def the_last_attempt_decides(patch: pytest.MonkeyPatch) -> None:
     """A command is reported as rejected although an attempt before the rejected one has run."""
     choose_faults(patch, {Kind.TRANSFER: 1}, rate=0.1)
     patch.setattr(guarantees, "SCENARIOS", guarantees.SCENARIOS[-1:])
-    original = ObjectClient._send
+    original = EventLoopDriver._send
 
-    async def send(client: ObjectClient, *arguments):
+    async def send(driver: EventLoopDriver, *arguments):
         try:
-            return await original(client, *arguments)
+            return await original(driver, *arguments)
         except OutcomeUnknownError as error:
             raise error.__cause__ if isinstance(error.__cause__, UpgradeNeededError) else error from None
 
-    patch.setattr(ObjectClient, "_send", send)
+    patch.setattr(EventLoopDriver, "_send", send)
 
 
 @shop_mutant("G3")
 def every_failure_has_no_effect(patch: pytest.MonkeyPatch) -> None:
     """A client believes that no attempt without a response has reached the log."""
-    original = sending._with_effect
-    patch.setattr(sending, "_with_effect", lambda error, _=None: original(error, True))
+    original = batches.with_effect
+    for module in (batches, sending):
+        patch.setattr(module, "with_effect", lambda error, _=None: original(error, True))
 
 
 # -- idempotency keys --------------------------------------------------------------------------------------------------
@@ -135,7 +137,7 @@ def a_large_command_has_no_index(patch: pytest.MonkeyPatch) -> None:
     original = sending.Sender.send
 
     def send(sender: sending.Sender, request: bytes, deadline: float):
-        return (sending.Sender._send_single if len(request) > sending.LARGE_CALL else original)(
+        return (sending.Sender._send_single if len(request) > batches.LARGE_CALL else original)(
             sender, request, deadline
         )
 

@@ -24,8 +24,8 @@ from pyraft_lite.admin.entrance import Target
 from pyraft_lite.core import State
 from pyraft_lite.locks import LockLostError, Locks
 from pyraft_lite.node.options import NodeOptions
+from pyraft_lite.objects.client.batches import LARGE_CALL
 from pyraft_lite.objects.client.proxy import make_proxy
-from pyraft_lite.objects.client.sending import LARGE_CALL
 from pyraft_lite.objects.client.threads import LoopThread
 from pyraft_lite.objects.hosting.embedded import EmbeddedNode
 from pyraft_lite.objects.hosting.leader_work import GRACE_PERIOD, LeaderWork

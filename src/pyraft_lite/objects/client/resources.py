@@ -4,6 +4,9 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
+import grpc
+
+from grpc_lite.status import CallError
 from pyraft_lite.clients.leader_channel import LeaderChannel
 from pyraft_lite.objects.client.direct.lane import Lane
 from pyraft_lite.objects.client.sending import Sender
@@ -44,10 +47,7 @@ class Resources:
     settling: asyncio.Lock = field(default_factory=asyncio.Lock)
     close_reader: Callable[[], Awaitable[None]] | None = None
 
-    def sender_for(self, method: Method | None) -> Sender:
-        """Returns the sender for a call, or for a request about the session if there is no method."""
-        if method is None or method.is_command:
-            return self.commands
+    def query_sender(self, method: Method) -> Sender:
         if method.is_local:
             return self.local_queries
         return self.queries
@@ -58,6 +58,13 @@ class Resources:
         if method.is_local:
             return self.local_lane
         return self.query_lane
+
+    def note_error(self, error: CallError) -> None:
+        """Remembers an overload, since it may explain why a later attempt times out."""
+        code, details = error.status
+        if code is grpc.StatusCode.RESOURCE_EXHAUSTED:
+            self.overload = details
+            self.overload_at = asyncio.get_running_loop().time()
 
     async def disconnect(self) -> None:
         await self.channel.__aexit__()

@@ -2,17 +2,21 @@
 
 from collections.abc import Callable, Sequence
 
-import grpc
 import msgspec
 
 from grpc_lite.client.blocking import BlockingConnection
 from grpc_lite.status import CallError
-from pyraft_lite.objects.client.direct.call import no_response
-from pyraft_lite.objects.client.sending import decode_batch, error_of
-from pyraft_lite.objects.messages import REPORT_EFFECTS, Failure
+from pyraft_lite.objects.client.batches import (
+    COMMANDS_METADATA,
+    Batch,
+    decode_outcomes,
+    encode_batch,
+    error_of,
+    malformed,
+)
+from pyraft_lite.objects.client.direct.attempt import no_response
+from pyraft_lite.objects.messages import Failure
 from pyraft_lite.objects.routes import Routes
-
-_encode = msgspec.msgpack.encode
 
 
 class QueryExchange:
@@ -27,7 +31,9 @@ class QueryExchange:
         try:
             if len(requests) == 1:
                 return [self._send(connection, "Query", requests[0], timeout)]
-            return _decode(self._send(connection, "Queries", _encode(("", requests)), timeout))[1]
+            response = self._send(connection, "Queries", encode_batch(Batch("", requests)), timeout)
+            _, outcomes = _decode(response)
+            return outcomes
         except CallError as error:
             return _failures(error, requests)
 
@@ -40,7 +46,7 @@ class CommandExchange:
     """The ``Exchange`` of commands.
 
     Args:
-        node: As for ``Sender``.
+        node: As for ``Batch``.
         acknowledge: Receives the index of each batch before its callers get their results.
     """
 
@@ -53,26 +59,37 @@ class CommandExchange:
         self, connection: BlockingConnection, requests: list[bytes], timeout: float
     ) -> Sequence[bytes | CallError]:
         path, mark = self._routes.latest("Commands")
+        request = encode_batch(Batch(self._node, requests))
         try:
-            response = connection.call(path, _encode((self._node, requests)), timeout, ((REPORT_EFFECTS, "1"), *mark))
+            response = connection.call(path, request, timeout, COMMANDS_METADATA + mark)
             index, outcomes = _decode(response)
         except CallError as error:
             return _failures(error, requests)
         if self._acknowledge is not None:
             self._acknowledge(index)
-        return outcomes + [no_response() for _ in requests[len(outcomes) :]]  # Commands must not start over.
+        while len(outcomes) < len(requests):  # A command without an outcome may have run, so it must not start over.
+            outcomes.append(no_response())
+        return outcomes
 
 
 def _decode(response: bytes) -> tuple[int, list[bytes | CallError]]:
     try:
-        index, outcomes = decode_batch(response)
+        index, outcomes = decode_outcomes(response)
     except msgspec.DecodeError as error:
-        raise CallError(grpc.StatusCode.INTERNAL, f"malformed response: {error}") from None
-    return index, [each if isinstance(each, bytes) else error_of(each) for each in outcomes]
+        raise malformed(error) from None
+    decoded: list[bytes | CallError] = []
+    for outcome in outcomes:
+        if isinstance(outcome, bytes):
+            decoded.append(outcome)
+        else:
+            decoded.append(error_of(outcome))
+    return index, decoded
 
 
 def _failures(error: CallError, requests: list[bytes]) -> list[CallError]:
     """Returns the outcomes of a failed request. After a rejection there are none: it may concern only this route."""
     # The traceback of the original would keep the caller's frames alive.
     copy = error_of(Failure(error.code().value[0], error.status[1], reason=error.reason))
-    return [] if copy.had_no_effect else [copy] * len(requests)
+    if copy.had_no_effect:
+        return []
+    return [copy] * len(requests)

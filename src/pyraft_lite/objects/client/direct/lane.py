@@ -7,9 +7,10 @@ from grpc_lite import system
 from grpc_lite.client.blocking import BlockingConnection
 from grpc_lite.status import CallError
 from pyraft_lite.clients.leader_channel import LeaderChannel
-from pyraft_lite.objects.client.direct.call import DirectCall, no_response
+from pyraft_lite.objects.client.batches import MOST_CALLS
+from pyraft_lite.objects.client.direct.attempt import DirectAttempt, no_response
 from pyraft_lite.objects.client.direct.link import Link
-from pyraft_lite.objects.client.sending import GRACE, LINGER, MOST_CALLS
+from pyraft_lite.objects.client.sending import GRACE, LINGER
 
 Exchange = Callable[[BlockingConnection, list[bytes], float], Sequence[bytes | CallError]]
 """Sends calls in one request with a timeout, and returns their outcomes. Calls without one start over."""
@@ -21,75 +22,82 @@ class Lane:
     def __init__(self, channel: LeaderChannel, exchange: Exchange) -> None:
         self.link = Link(channel)
         self._exchange = exchange
-        self._waiting: dict[DirectCall, bytes] = {}  # The thread that removes a call is responsible for its outcome.
-        self._sent_at = self._round_trip = 0.0
+        self._waiting: dict[DirectAttempt, bytes] = {}  # The thread that removes an attempt must set its outcome.
+        self._sent_at = 0.0
+        self._round_trip = 0.0
 
-    def send(self, call: DirectCall, request: bytes) -> None:
-        """Makes one attempt, and sets the outcome of the call. The call stays unsent if the connection is slow."""
-        batch: list[DirectCall] = []
+    def send(self, attempt: DirectAttempt, request: bytes) -> None:
+        """Sends an attempt, and sets its outcome. It stays unsent if the connection is slow."""
+        batch: list[DirectAttempt] = []
         try:
-            if self.link.acquire(call) or self._wait_for_turn(call, request):
-                self._send_batch(call, request, batch)
-            self._leave(call)
+            if self.link.acquire(attempt) or self._wait_for_turn(attempt, request):
+                self._send_batch(attempt, request, batch)
+            self._leave(attempt)
         except BaseException:
-            self._leave(call)
+            self._leave(attempt)
             for each in batch:
                 each.set_outcome(no_response())
             raise
 
-    def _leave(self, call: DirectCall) -> None:
-        self._waiting.pop(call, None)
-        if self.link.release(call) and self._waiting:
-            for first in [*self._waiting][:1]:
-                first.wake()
+    def _leave(self, attempt: DirectAttempt) -> None:
+        self._waiting.pop(attempt, None)
+        if self.link.release(attempt) and self._waiting:
+            waiting = [*self._waiting]  # An atomic copy: a different thread may have emptied the dictionary by now.
+            if waiting:
+                waiting[0].wake()
 
-    def _wait_for_turn(self, call: DirectCall, request: bytes) -> bool:
-        """Returns True with the connection, or False when the call has an outcome."""
+    def _wait_for_turn(self, attempt: DirectAttempt, request: bytes) -> bool:
+        """Returns True with the connection, or False when the attempt has an outcome."""
         if self._round_trip > LINGER:  # The call would wait here, and then again on the event loop.
-            call.set_outcome(None)
+            attempt.set_outcome(None)
             return False
         wakeup = threading.Lock()
         wakeup.acquire()
-        call.wakeup = wakeup
-        self._waiting[call] = request
-        has_turn, end = False, self._sent_at + LINGER
-        while call in self._waiting and not (has_turn := self.link.acquire(call)):
+        attempt.wakeup = wakeup
+        self._waiting[attempt] = request
+        has_turn = False
+        end = self._sent_at + LINGER
+        while attempt in self._waiting:
+            has_turn = self.link.acquire(attempt)
+            if has_turn:
+                break
             if not wakeup.acquire(timeout=max(end - system.monotonic(), 0)):
                 break
-        if self._waiting.pop(call, None) is not None:
+        if self._waiting.pop(attempt, None) is not None:
             if not has_turn:
-                call.set_outcome(None)
+                attempt.set_outcome(None)
             return has_turn
-        self._leave(call)
-        while not call.has_outcome:
-            left = call.deadline + GRACE - system.monotonic()
+        self._leave(attempt)  # A different thread has put the attempt into its batch.
+        while not attempt.has_outcome:
+            left = attempt.deadline + GRACE - system.monotonic()
             if not wakeup.acquire(timeout=min(max(left, 0), threading.TIMEOUT_MAX)):
-                call.set_outcome(no_response())
+                attempt.set_outcome(no_response())
         return False
 
-    def _send_batch(self, call: DirectCall, request: bytes, batch: list[DirectCall]) -> None:
+    def _send_batch(self, attempt: DirectAttempt, request: bytes, batch: list[DirectAttempt]) -> None:
         self._sent_at = system.monotonic()
         connection = self.link.connection
         if connection is None:
-            call.set_outcome(None)
+            attempt.set_outcome(None)
             return
-        batch.append(call)
+        batch.append(attempt)
         requests = [request]
         # A signal handler may suspend the main thread, and wait for the others.
         if self._waiting and threading.get_ident() != threading.main_thread().ident:
-            requests += self._take_waiting(call.timeout, batch)
-        outcomes = iter(self._exchange(connection, requests, call.timeout))
+            requests += self._take_waiting(attempt.timeout, batch)
+        outcomes = iter(self._exchange(connection, requests, attempt.timeout))
         self._round_trip = system.monotonic() - self._sent_at
         for each in batch:
             each.set_outcome(next(outcomes, None))
 
-    def _take_waiting(self, timeout: float, batch: list[DirectCall]) -> list[bytes]:
-        """Moves the waiting calls that have this timeout to a batch, and returns their requests."""
+    def _take_waiting(self, timeout: float, batch: list[DirectAttempt]) -> list[bytes]:
+        """Moves the waiting attempts that have this timeout to a batch, and returns their requests."""
         requests = []
-        for call in [*self._waiting][: MOST_CALLS - 1]:
-            if call.timeout == timeout:
-                batch.append(call)  # First, so that an interruption cannot lose the call.
-                if (request := self._waiting.pop(call, None)) is None:
+        for attempt in [*self._waiting][: MOST_CALLS - 1]:
+            if attempt.timeout == timeout:
+                batch.append(attempt)  # First, so that an interruption cannot lose the call.
+                request = self._waiting.pop(attempt, None)
+                if request is None:
                     batch.pop()
                 else:
                     requests.append(request)

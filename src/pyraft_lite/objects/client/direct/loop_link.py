@@ -10,10 +10,10 @@ import grpc
 from grpc_lite import system
 from grpc_lite.status import CallError
 from pyraft_lite.clients.leader_channel import LeaderChannel, NotSentError
+from pyraft_lite.objects.client.batches import COMMANDS_METADATA
 from pyraft_lite.objects.client.direct import link
-from pyraft_lite.objects.client.direct.call import DirectCall, no_response
+from pyraft_lite.objects.client.direct.attempt import DirectAttempt, no_response
 from pyraft_lite.objects.client.sending import GRACE, Sender
-from pyraft_lite.objects.messages import REPORT_EFFECTS
 from pyraft_lite.objects.routes import Routes
 
 RETRY_TIMEOUT = 1.0
@@ -39,7 +39,8 @@ class LoopLink:
         self._queries = Sender(self._attempt, "Query", "Queries")
         self._channel: LeaderChannel | None = None
         self._task: asyncio.Task[None] | None = None
-        self._calls, self._called_at = 0, 0.0
+        self._calls = 0
+        self._called_at = 0.0
         self._is_closed = False
 
     async def close(self) -> None:
@@ -50,7 +51,9 @@ class LoopLink:
 
     def note_call(self) -> bool:
         """Counts a call, and returns whether there is a channel for it."""
-        self._calls = 1 if self._is_idle() else self._calls + 1
+        if self._is_idle():
+            self._calls = 0
+        self._calls += 1
         self._called_at = system.monotonic()
         is_stopped = self._task is None or self._task.done()
         if is_stopped and self._calls >= link.WARM_UP and not self._is_closed:
@@ -62,25 +65,33 @@ class LoopLink:
             return False
         return True
 
-    async def send(self, call: DirectCall, request: bytes) -> None:
-        """Makes one attempt, and sets the outcome of the call."""
-        sender = self._commands if call.method.is_command else self._queries
+    async def send(self, attempt: DirectAttempt, request: bytes) -> None:
+        """Sends an attempt, and sets its outcome."""
+        is_command = attempt.call.method.is_command
+        if is_command:
+            sender = self._commands
+        else:
+            sender = self._queries
         self.in_flight += 1
         try:
-            response = await sender.send(request, self.loop.time() + call.timeout)
+            response = await sender.send(request, self.loop.time() + attempt.timeout)
         except CallError as error:
-            outcome = error
-            if system.monotonic() > call.deadline + GRACE:  # This event loop was blocked, so the call gets a retry.
-                call.deadline = system.monotonic() + min(call.timeout, RETRY_TIMEOUT)
-                outcome = no_response()
-            call.set_outcome(None if error.had_no_effect else outcome)
+            was_blocked = system.monotonic() > attempt.deadline + GRACE
+            if was_blocked:  # This event loop could not read the response in time, so the call gets a retry.
+                attempt.deadline = system.monotonic() + min(attempt.timeout, RETRY_TIMEOUT)
+            if error.had_no_effect:
+                attempt.set_outcome(None)
+            elif was_blocked:
+                attempt.set_outcome(no_response())
+            else:
+                attempt.set_outcome(error)
         except asyncio.CancelledError:
             sender.drop_abandoned()
             raise
         else:
-            if call.method.is_command:
+            if is_command:
                 self._acknowledge(sender.index)
-            call.set_outcome(response)
+            attempt.set_outcome(response)
         finally:
             self.in_flight -= 1
 
@@ -105,7 +116,7 @@ class LoopLink:
     async def _attempt(self, name: str, request: bytes, timeout: float) -> bytes:
         path, metadata = self._routes.latest(name)
         if name == "Commands":
-            metadata = ((REPORT_EFFECTS, "1"), *metadata)
+            metadata = COMMANDS_METADATA + metadata
         try:
             response: bytes = await self._connected().attempt(path, request, timeout, metadata)
         except CallError as error:

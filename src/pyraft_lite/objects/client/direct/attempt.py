@@ -1,58 +1,56 @@
-"""A call whose first attempt a blocking thread makes, and its takeover by the event loop."""
+"""The first attempt of a call, which the calling thread makes, and the takeover of that call by the event loop."""
 
 import asyncio
 import threading
 from collections.abc import Callable, Coroutine
-from typing import Any, NamedTuple
+from typing import Any
 
 import grpc
 
 from grpc_lite import system
 from grpc_lite.signal_handlers import is_from_signal_handler
 from grpc_lite.status import CallError
-from pyraft_lite.objects.client.contexts import Key
+from pyraft_lite.objects.client.call import Call
 from pyraft_lite.objects.client.session import ClientSession
 from pyraft_lite.objects.messages import Command, ExactResponse
-from pyraft_lite.objects.methods import Method
+
+Resume = Callable[["DirectAttempt", bytes | CallError | None], Coroutine[Any, Any, ExactResponse]]
 
 
-class FirstAttempt(NamedTuple):
-    """An attempt that may have reached the leader. A query has no session."""
-
-    request: Command
-    session: ClientSession | None
-    outcome: bytes | CallError
-
-
-Resume = Callable[["DirectCall", FirstAttempt | None], Coroutine[Any, Any, ExactResponse]]
-
-
-class DirectCall:
+class DirectAttempt:
     """The state that the calling thread shares with the thread that sends its batch, and with the event loop.
 
+    The calling thread writes only to this object, never to the ``Call``. A signal handler may suspend the thread just
+    before it sets ``request``, while the event loop takes the call over and sends it with a new sequence number. If
+    the thread then replaced the request of the call, a retry would run the command twice.
+
     Args:
-        resume: Finishes the call on the event loop.
+        resume: Finishes the call on the event loop; see :meth:`EventLoopDriver.resume`.
 
     Attributes:
+        deadline: When the call fails, by ``system.monotonic``.
         session: Set before a command reserves its sequence number.
-        request: Set before the call can be sent.
+        request: Set before the attempt can be sent, and never changed afterward.
         has_outcome: Until then, the attempt must be assumed to be in flight.
         outcome: The response, or the error; None if the attempt had no effect, and the call can start over.
-        is_taken_over: The calling thread must not send the call, and must ignore its outcome.
+        is_taken_over: The calling thread must not send the attempt, and must ignore its outcome.
         wakeup: A locked lock, if the calling thread has to wait for a different one.
     """
 
-    def __init__(self, method: Method, arguments: bytes, key: Key | None, timeout: float, resume: Resume) -> None:
-        self.method, self.arguments, self.key, self.timeout = method, arguments, key, timeout
+    _task: asyncio.Task[ExactResponse] | None = None
+    _starts_over = False
+
+    def __init__(self, call: Call, timeout: float, resume: Resume) -> None:
+        self.call = call
+        self.timeout = timeout
         self.deadline = system.monotonic() + timeout
         self.session: ClientSession | None = None
         self.request: Command | None = None
-        self.has_outcome = self.is_taken_over = False
+        self.has_outcome = False
         self.outcome: bytes | CallError | None = None
+        self.is_taken_over = False
         self.wakeup: threading.Lock | None = None
         self._resume = resume
-        self._first: FirstAttempt | None = None
-        self._task: asyncio.Task[ExactResponse] | None = None
 
     def set_outcome(self, outcome: bytes | CallError | None) -> None:
         if not self.has_outcome:
@@ -76,14 +74,20 @@ class DirectCall:
         if self._task is None:
             # The thread sets ``request`` and then reads this flag, so at least one side sees the other.
             self.is_taken_over = True
-            outcome = self.outcome if self.has_outcome else no_response()
-            if self.request is not None and outcome is not None:
-                self._first = FirstAttempt(self.request, self.session, outcome)
-            self._task = asyncio.create_task(self._resume(self, self._first))
+            outcome = self._assumed_outcome()
+            self._starts_over = outcome is None
+            self._task = asyncio.create_task(self._resume(self, outcome))
             self._task.add_done_callback(lambda done: done.cancelled() or done.exception())  # It may have no reader.
-        if self._first is None and self.session is not None:
+        if self._starts_over and self.session is not None:  # The thread may have reserved its number only by now.
             self.session.finish(self)
         return self._task
+
+    def _assumed_outcome(self) -> bytes | CallError | None:
+        if self.request is None:
+            return None
+        if not self.has_outcome:
+            return no_response()
+        return self.outcome
 
     async def finish(self) -> ExactResponse:
         return await self.take_over()

@@ -10,12 +10,14 @@ import msgspec
 
 from grpc_lite import system
 from grpc_lite.per_process import PerProcess
+from pyraft_lite.objects.client.batches import MOST_CALLS
+from pyraft_lite.objects.client.call import Call
 from pyraft_lite.objects.client.contexts import Key, call_timeout, key_for
-from pyraft_lite.objects.client.direct.call import DirectCall
-from pyraft_lite.objects.client.direct.caller import LoopClient, first_response
+from pyraft_lite.objects.client.direct.attempt import DirectAttempt
 from pyraft_lite.objects.client.direct.loop_link import LoopLink
-from pyraft_lite.objects.client.interface import WaitOnLoop
-from pyraft_lite.objects.client.sending import MOST_CALLS
+from pyraft_lite.objects.client.drivers.event_loop import EventLoopDriver
+from pyraft_lite.objects.client.drivers.first_attempt import cancel, first_response, may_bypass_loop, prepare
+from pyraft_lite.objects.client.interface import Client, WaitOnLoop
 from pyraft_lite.objects.messages import ExactResponse
 from pyraft_lite.objects.methods import Method
 
@@ -26,16 +28,20 @@ MIN_TIMEOUT = 0.001
 class LoopCaller:
     """Any event loop may call :meth:`respond`, but only that of ``link`` sends calls itself."""
 
-    def __init__(self, client: LoopClient, link: LoopLink, wait: WaitOnLoop) -> None:
+    def __init__(self, client: Client, driver: EventLoopDriver, link: LoopLink, wait: WaitOnLoop) -> None:
         self.client = client
+        self._state = driver.state
+        self._resume = driver.resume
         self._link = PerProcess[LoopLink]()
         self._link.set(link)
         self._wait = wait
-        self._direct_commands = self._relayed_commands = 0
+        self._direct_commands = 0
+        self._relayed_commands = 0
         self._has_drained = asyncio.Event()
         self._turn = asyncio.Lock()
         self._waiting = 0
-        self._latest_failure = self._handled_failure = object()  # See ``DirectCaller`` (G2).
+        self._latest_failure = object()  # See ``DirectCaller`` (G2).
+        self._handled_failure = self._latest_failure
 
     async def close(self) -> None:
         link = self._link.get()
@@ -60,34 +66,44 @@ class LoopCaller:
     def _may_send(self, link: LoopLink, method: Method, arguments: bytes) -> bool:
         if self._latest_failure is not self._handled_failure or link.in_flight >= MOST_CALLS:
             return False
-        if method.is_command and (self._relayed_commands or not self.client.has_ready_session):
+        if method.is_command and (self._relayed_commands or not self._has_ready_session()):
             return False
-        return self.client.may_bypass_loop(method, arguments) and link.note_call()
+        return may_bypass_loop(self._state, method, arguments) and link.note_call()
+
+    def _has_ready_session(self) -> bool:
+        """Returns whether a command can start without a new session, and without settling an unknown outcome."""
+        session = self._state.own.session
+        return session is not None and session.is_settled and not session.may_have_expired
 
     async def respond_on(self, link: LoopLink, method: Method, arguments: bytes, key: Key | None) -> ExactResponse:
-        client = self.client
-        call = DirectCall(method, arguments, key, client.time_limit, client.resume)
-        self._direct_commands += method.is_command
+        """Makes the first attempt on the caller's event loop, and leaves any others to that of the client."""
+        state = self._state
+        attempt = DirectAttempt(Call(state, method, arguments, key), state.time_limit, self._resume)
+        if method.is_command:
+            self._direct_commands += 1
         try:
-            if client.prepare(call) and not call.is_taken_over:
-                await link.send(call, msgspec.msgpack.encode(call.request))
-            response = first_response(client, call)
+            if prepare(state, state.own, attempt) and not attempt.is_taken_over:
+                await link.send(attempt, msgspec.msgpack.encode(attempt.request))
+            response = first_response(state, attempt)
             if response is not None:
                 return response
             self._latest_failure = object()  # Later commands must not overtake this call.
-            return await self._wait(call.finish())
+            return await self._wait(attempt.finish())
         except BaseException:
-            client.cancel(call)
+            cancel(state.own, attempt)
             raise
         finally:
-            self._direct_commands -= method.is_command
+            if method.is_command:
+                self._direct_commands -= 1
             if not self._direct_commands:
                 self._has_drained.set()
 
     async def _relay(self, method: Method, arguments: bytes, key: Key | None) -> ExactResponse:
         """Makes a call through the client's event loop."""
-        failure, timeout = self._latest_failure, self.client.time_limit
-        self._relayed_commands += method.is_command
+        failure = self._latest_failure
+        timeout = self._state.time_limit
+        if method.is_command:
+            self._relayed_commands += 1
         try:
             if method.is_command and (self._direct_commands or self._waiting):
                 with call_timeout(await self._wait_for_turn(timeout)):
@@ -95,7 +111,8 @@ class LoopCaller:
             else:
                 response = await self._wait(self.client.respond(method, arguments, key))
         finally:
-            self._relayed_commands -= method.is_command
+            if method.is_command:
+                self._relayed_commands -= 1
         self._handled_failure = failure
         return response
 

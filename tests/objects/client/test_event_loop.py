@@ -51,10 +51,10 @@ class BusyLeader:
 async def test_a_call_that_waits_until_its_timeout_is_not_sent():
     tally = await connected(ObjectMachine(Tally))
     tally.__replicated_client__._own.channel = leader = BusyLeader()
-    tally.__replicated_client__._timeout = 0.2
+    tally.__replicated_client__._state.timeout = 0.2
     calls = [asyncio.create_task(tally.read()) for _ in range(MAX_IN_FLIGHT)]
     await asyncio.sleep(0)
-    tally.__replicated_client__._timeout = 0.1
+    tally.__replicated_client__._state.timeout = 0.1
     with pytest.raises(TimeoutError, match="add was not sent: there is no leader, or too many calls are in flight"):
         await tally.add()
     assert leader.sent == MAX_IN_FLIGHT

@@ -1,0 +1,228 @@
+"""Decides what a call does after each attempt. It does no I/O: a driver sends the requests, and waits."""
+
+from typing import Any, Protocol, TypeAlias
+
+import grpc
+import msgspec
+
+from grpc_lite.status import CallError
+from pyraft_lite.clients.backoff import Backoff
+from pyraft_lite.clients.compat import reason_of
+from pyraft_lite.clients.leader_channel import RETRIED, RefusedError
+from pyraft_lite.clients.reasons import Reason
+from pyraft_lite.objects.client.contexts import Deadline, Key
+from pyraft_lite.objects.client.session import ClientSession
+from pyraft_lite.objects.compat.fallback import Fallback, check_key_support
+from pyraft_lite.objects.errors import OutcomeUnknownError, UpgradeNeededError
+from pyraft_lite.objects.messages import SESSION_ENDED, Command, End, ExactResponse, decode_response
+from pyraft_lite.objects.methods import Method
+
+UPGRADE_BACKOFF = 0.1
+"""Seconds between two attempts of a call that waits for a new cluster version."""
+
+REJECTIONS = (
+    grpc.StatusCode.FAILED_PRECONDITION,
+    grpc.StatusCode.INVALID_ARGUMENT,
+    grpc.StatusCode.PERMISSION_DENIED,
+    grpc.StatusCode.UNAUTHENTICATED,
+    grpc.StatusCode.UNIMPLEMENTED,
+)
+"""Statuses of requests that were rejected before they ran, and would be rejected again."""
+
+_encode = msgspec.msgpack.encode
+
+
+class Done(msgspec.Struct, frozen=True):
+    """The call has its response, which holds the result or the exception of the method."""
+
+    response: ExactResponse
+
+
+class Retry(msgspec.Struct, frozen=True):
+    """Send the request after this many seconds. A command keeps its sequence number."""
+
+    delay: float = 0.0
+
+
+class NeedsSession(msgspec.Struct, frozen=True):
+    """The command has not run, because its session has expired. Begin it again in a new session."""
+
+
+class Failed(msgspec.Struct, frozen=True):
+    """The request has no response. Unless the error is an OutcomeUnknownError, none of its attempts can run (G3)."""
+
+    error: Exception
+
+
+Step: TypeAlias = Done | Retry | NeedsSession | Failed
+
+
+class ClientView(Protocol):
+    """The facts about its client that a call reads; see ``ClientState``."""
+
+    kind: type[Any]
+    fallback: Fallback
+    is_closed: bool
+
+    @property
+    def time_limit(self) -> float: ...
+    def leader(self) -> str: ...
+    def cause(self, otherwise: str) -> str: ...
+
+
+class Call:
+    """One call of a command or query, through all its attempts.
+
+    A driver passes a request to :meth:`begin`. It then alternates between :meth:`next_attempt` and :meth:`on_outcome`
+    for as long as the step is ``Retry``. A call whose request had no effect may start over with a new request.
+
+    Only the client's event loop changes a call. The thread that creates it may still read it after a takeover.
+
+    Attributes:
+        deadline: Set when the call reaches the event loop, whose clock it uses.
+        request: The request that the attempts send.
+        session: The session in which the request runs a command; None for all other requests.
+        attempts: How many attempts of the request may have reached the log, including one in flight.
+    """
+
+    deadline: Deadline
+    request: Command | End
+    session: ClientSession | None
+    attempts: int
+    _backoff: Backoff | None
+    _is_session_request = False
+
+    def __init__(self, client: ClientView, method: Method, arguments: bytes, key: Key | None) -> None:
+        self._client = client
+        self.method = method
+        self.arguments = arguments
+        self.key = key
+
+    def begin(self, request: Command | End, session: ClientSession | None = None) -> None:
+        """Sets a request that has not been sent yet."""
+        self.request = request
+        self.session = session
+        self.attempts = 0
+        self._backoff = None
+
+    def session_request(self, request: Command | End) -> "Call":
+        """Returns a call that opens, fences or closes a session on behalf of this one, within the same deadline."""
+        call = Call(self._client, self.method, self.arguments, None)
+        call.deadline = self.deadline
+        call._is_session_request = True
+        call.begin(request)
+        return call
+
+    def next_attempt(self) -> bytes:
+        """Returns the encoded request. The attempt counts from now on, since it may be cancelled in flight."""
+        data = _encode(self.request)
+        self.attempts += 1
+        return data
+
+    def on_outcome(self, outcome: bytes | CallError) -> Step:
+        """Returns the next step after an attempt has got an encoded response, or an error."""
+        try:
+            if isinstance(outcome, CallError):
+                return self._after_error(outcome)
+            response = decode_response(outcome)
+        except Exception as error:  # The response is malformed, or a node rejects all forms of the arguments.
+            return self.give_up(error)
+        if self.session is None:
+            return Done(response)
+        assert isinstance(self.request, Command)
+        self.session.confirm(self.request.confirmed)
+        if is_final(response):
+            return Done(response)
+        self.session.has_expired = True
+        if self.attempts > 1:  # The nodes no longer know whether a previous attempt has run.
+            return Failed(OutcomeUnknownError(f"{self.method.name} may have taken effect: its session has expired"))
+        return NeedsSession()
+
+    def _after_error(self, error: CallError) -> Retry | Failed:
+        code, details = error.status
+        if error.had_no_effect:
+            self.attempts -= 1
+        if code in REJECTIONS and not self._is_session_request:
+            self._fall_back(error)
+            return Retry()
+
+        if self._backoff is None:
+            self._backoff = Backoff()
+        delay = self._backoff.after(error)
+        if isinstance(error, RefusedError) and self.attempts == 0:
+            return self.give_up(TimeoutError(f"the call was not sent: {details}"))
+
+        has_more_time = self.deadline.extend()
+        has_timed_out = code is grpc.StatusCode.DEADLINE_EXCEEDED
+        if has_timed_out and has_more_time:
+            return Retry()
+        if code in REJECTIONS:
+            return self.give_up(_public_error(self._client, error))
+        if self._client.is_closed:
+            return self.give_up(TimeoutError("the connection was closed"))
+        if has_timed_out or self.deadline.left < 2 * delay:  # A retry needs time for its response, too.
+            cause = self._client.cause(details)
+            return self.give_up(TimeoutError(f"no response within {self._client.time_limit:g} s: {cause}"))
+        if code in RETRIED:
+            return Retry(delay)
+        return self.give_up(_public_error(self._client, error))
+
+    def _fall_back(self, rejection: CallError) -> None:
+        """Gives the request a form that an older node may accept. Raises the caller's error if there is none."""
+        assert isinstance(self.request, Command)
+        leader = self._client.leader()
+        check_key_support(self.request, rejection, leader)
+        arguments = after_rejection(self._client, self.method, bytes(self.request.arguments), rejection, leader)
+        self.request = msgspec.structs.replace(self.request, arguments=msgspec.Raw(arguments))
+
+    def give_up(self, error: Exception) -> Failed:
+        """Fails the request with this error, or with an OutcomeUnknownError if an attempt may run its command (G3)."""
+        if not self.abandon():
+            return Failed(error)
+        unknown = OutcomeUnknownError(f"{self.method.name} may have taken effect: {error}")
+        unknown.__cause__ = error
+        return Failed(unknown)
+
+    def abandon(self) -> bool:
+        """Returns whether an attempt may run the command. In that case, the session must settle its outcome (G2)."""
+        if self.session is None or self.attempts == 0:
+            return False
+        assert isinstance(self.request, Command)
+        self.session.abandon(self.request)
+        return True
+
+    def restart_delay(self, error: Exception) -> float | None:
+        """Returns the seconds after which a failed call starts over; None if the caller gets the error.
+
+        The error may also come from a session request, or from a wait of the driver. Unlike a ``Retry``, a call that
+        starts over has released its sequence number, so it holds up no other call while it waits.
+        """
+        if isinstance(error, UpgradeNeededError):
+            if error.reason == Reason.AWAITS_VERSION and self.deadline.left >= 2 * UPGRADE_BACKOFF:
+                return UPGRADE_BACKOFF
+        elif isinstance(error, TimeoutError) and self.deadline.extend():
+            return 0.0
+        return None
+
+
+def is_final(response: ExactResponse) -> bool:
+    """Returns whether a response finishes its call. A thread passes any other outcome to the event loop."""
+    return response.error != SESSION_ENDED
+
+
+def after_rejection(client: ClientView, method: Method, arguments: bytes, error: CallError, node: str) -> bytes:
+    """Returns the arguments for another attempt of a call or watch. Raises the caller's error if none can succeed."""
+    older = client.fallback.after(method, arguments, error, node)
+    if older is None:
+        raise _public_error(client, error) from None
+    return older
+
+
+def _public_error(client: ClientView, error: CallError) -> Exception:
+    """Returns the exception that the caller gets for a status that is not retried."""
+    code, details = error.status
+    if code is grpc.StatusCode.FAILED_PRECONDITION:
+        return UpgradeNeededError(details).because(reason_of(error))
+    if code is grpc.StatusCode.INVALID_ARGUMENT:
+        return ValueError(details)
+    return RuntimeError(f"the nodes do not serve {client.kind.__name__}: {error}")
