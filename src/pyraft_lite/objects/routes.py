@@ -30,7 +30,8 @@ class Routes:
             try:
                 return await send(path, request, timeout, metadata + mark)
             except CallError as error:
-                unknown, timeout = _if_unknown(error), max(deadline - system.monotonic(), 0)
+                unknown = _if_unknown(error)
+                timeout = max(deadline - system.monotonic(), 0)
         raise unknown
 
     async def stream(self, channel: StubChannel, method: str, request: bytes) -> AsyncGenerator[bytes, None]:
@@ -49,12 +50,17 @@ class Routes:
 
     def latest(self, method: str) -> tuple[str, _Metadata]:
         """Returns the path and the metadata of a method under the name that was tried last."""
-        name = self._latest
-        return f"/{name}/{method}", () if name == self._names[0] else ((EXACT_CLASS, "1"),)
+        name = self._latest  # Read once, since a different thread may change it.
+        if name == self._names[0]:
+            return f"/{name}/{method}", ()
+        return f"/{name}/{method}", ((EXACT_CLASS, "1"),)
 
     def _paths(self, method: str) -> Iterator[tuple[str, _Metadata]]:
         """Starts with the name that worked last. Tries each name twice, since the leader may change in between."""
-        for name in (self._latest, *self._names, *self._names) if len(self._names) > 1 else self._names:
+        names = self._names
+        if len(names) > 1:
+            names = [self._latest, *names, *names]
+        for name in names:
             self._latest = name
             yield self.latest(method)
 

@@ -18,7 +18,9 @@ class _Call:
     task: asyncio.Task[Any] | None = None
 
     def __init__(self, work: Coroutine[Any, Any, Any]) -> None:
-        self.work, self.context, self.finished = work, copy_context(), threading.Lock()
+        self.work = work
+        self.context = copy_context()
+        self.finished = threading.Lock()
         self.finished.acquire()
 
     def finish(self, _: object = None) -> None:

@@ -47,7 +47,9 @@ class Deadline:
 
     def extend(self) -> bool:
         """Adds the stalls since the last time, and returns whether that leaves the call time for another attempt."""
-        added, self._stalls = STALLS.seconds - self._stalls, STALLS.seconds
+        stalls = STALLS.seconds
+        added = stalls - self._stalls
+        self._stalls = stalls
         self.at += added
         return added > 0 and self.left > 0
 
@@ -74,10 +76,16 @@ def key_for(method: Method, arguments: bytes) -> Key | None:
 
     A task inherits the block in which it was created. After that block, only the command that had its key keeps it.
     """
-    if not method.is_command or (block := IDEMPOTENCY_KEY.get()) is None:
+    if not method.is_command:
         return None
-    block.first = block.first or method
-    return Key(block.digest, method.fingerprint(arguments)) if block.is_open or method is block.first else None
+    block = IDEMPOTENCY_KEY.get()
+    if block is None:
+        return None
+    if block.first is None:
+        block.first = method
+    if not block.is_open and method is not block.first:
+        return None
+    return Key(block.digest, method.fingerprint(arguments))
 
 
 @contextmanager
@@ -123,7 +131,9 @@ def idempotency_key(key: str | int | UUID | None) -> Iterator[None]:
         raise TypeError(f"invalid idempotency key {key!r:.100}: want a string, an integer, a UUID or None")
     if key == "":
         raise ValueError("an idempotency key must not be empty: pass None for no key")
-    block = None if key is None else _Block(digest_of_key(str(key)))
+    block = None
+    if key is not None:
+        block = _Block(digest_of_key(str(key)))
     previous = IDEMPOTENCY_KEY.set(block)
     try:
         yield

@@ -39,4 +39,6 @@ class GreenletLoop(asyncio.SelectorEventLoop):
 
 def new_event_loop() -> asyncio.AbstractEventLoop:
     """Returns an event loop for a new thread."""
-    return GreenletLoop() if threads_are_greenlets() else asyncio.new_event_loop()
+    if threads_are_greenlets():
+        return GreenletLoop()
+    return asyncio.new_event_loop()

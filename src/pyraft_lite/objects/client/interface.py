@@ -98,7 +98,9 @@ class Responder(ABC):
 
                 work = partial(copy_context().run, method.result_of, self.kind, response)
                 decoding = asyncio.get_running_loop().run_in_executor(DaemonPool(1, "raft-result"), work)
-        return method.result_of(self.kind, response) if decoding is None else await decoding
+        if decoding is None:
+            return method.result_of(self.kind, response)
+        return await decoding
 
 
 class Client(Responder):

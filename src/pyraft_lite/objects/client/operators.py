@@ -26,7 +26,8 @@ def guard_operators(proxy: Any) -> None:
     """
     kind: Any = type(proxy)
     for name in _OPERANDS:
-        if isfunction(method := getattr(kind, name, None)):
+        method = getattr(kind, name, None)
+        if isfunction(method):
             vars(proxy)[name] = getattr(proxy, name)
             setattr(kind, name, _guarded(name, method))
     if hasattr(getattr(kind, "__getitem__", None), METHOD) and not hasattr(kind, "__iter__"):

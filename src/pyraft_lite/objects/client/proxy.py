@@ -55,19 +55,26 @@ class Proxy:
 
 def _call_without_default(client: Any, method: Method, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
     """Calls a query ``(key, default=None)``. The default stays here, since the trip to a node could convert it."""
-    default = args[1] if len(args) > 1 else kwargs.pop("default", None)
+    if len(args) > 1:
+        default = args[1]
+    else:
+        default = kwargs.pop("default", None)
     if len(args) in (1, 2):
         args = args[0], None
     arguments = method.encode_arguments(args, kwargs)
     if not isinstance(client, BlockingCalls):
         return _await_or_default(client, method, arguments, default)
     result = client.call(method, arguments)
-    return default if result is None else result
+    if result is None:
+        return default
+    return result
 
 
 async def _await_or_default(client: Any, method: Method, arguments: bytes, default: object) -> Any:
     result = await client.call(method, arguments)
-    return default if result is None else result
+    if result is None:
+        return default
+    return result
 
 
 class _RemoteField:
@@ -112,5 +119,6 @@ def make_proxy(kind: type, client: Any) -> Any:
 
 def _new_instance(kind: type) -> Any:
     # This skips the program's ``__new__``. A base such as ``dict`` rules out ``object.__new__``.
-    new: Any = next(vars(each)["__new__"] for each in kind.__mro__ if inspect.isbuiltin(vars(each).get("__new__")))
+    builtin_bases = (base for base in kind.__mro__ if inspect.isbuiltin(vars(base).get("__new__")))
+    new = vars(next(builtin_bases))["__new__"]
     return new(kind)

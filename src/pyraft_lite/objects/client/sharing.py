@@ -33,7 +33,9 @@ class SharedContext(Generic[T]):
     async def __aexit__(self, *_: object) -> None:
         self._users -= 1
         if not self._users:
-            context, opening = self._context, self._opening
+            # A new user may replace both attributes while this one waits.
+            context = self._context
+            opening = self._opening
             await asyncio.wait([opening])
             if not opening.exception():
                 await context.__aexit__(None, None, None)

@@ -22,15 +22,18 @@ class AsyncWatch(AsyncGenerator[Any, None]):
         return _WatchIterator(self)
 
     async def asend(self, value: None) -> Any:
-        if (step := self._next) is None:
-            step = self._next = asyncio.ensure_future(anext(self._results))
+        step = self._next
+        if step is None:
+            step = asyncio.ensure_future(anext(self._results))
+            self._next = step
             step.add_done_callback(lambda done: done.cancelled() or done.exception())  # It may have no reader.
         await asyncio.wait([step])
         self._next = None
         return step.result()
 
     async def athrow(self, *error: Any) -> Any:
-        if (step := self._next) is not None and step.cancel():
+        step = self._next
+        if step is not None and step.cancel():
             await asyncio.wait([step])
         self._next = None
         await self._results.aclose()
@@ -62,9 +65,10 @@ class _WatchIterator(AsyncGenerator[Any, None]):
 async def wait_until(results: AsyncGenerator[Any, None], condition: Callable[[Any], object]) -> Any:
     """Returns the first result that satisfies a condition. The condition runs on the caller's event loop."""
     async with aclosing(results):
-        while not condition(result := await anext(results)):
-            pass
-    return result
+        while True:
+            result = await anext(results)
+            if condition(result):
+                return result
 
 
 async def current_results(
@@ -78,8 +82,13 @@ async def current_results(
         watch: The method ``watch`` or ``responses`` of a client.
     """
     clock = asyncio.get_running_loop().time
-    deadline = None if timeout is None else clock() + timeout
-    limit, problem = deadline if timeout and timeout > 0 else None, "got no response"
+    deadline = None
+    limit = None  # The deadline for the next result.
+    if timeout is not None:
+        deadline = clock() + timeout
+        if timeout > 0:
+            limit = deadline
+    problem = "got no response"
     async with aclosing(watch(method, arguments, is_current=True)) as results:
         while True:
             try:
@@ -92,4 +101,5 @@ async def current_results(
                     raise TimeoutError(f"{method.name} {problem} within {timeout:g} s") from None
                 raise
             yield result
-            limit, problem = deadline, "did not satisfy the condition"
+            limit = deadline
+            problem = "did not satisfy the condition"

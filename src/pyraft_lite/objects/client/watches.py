@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import AsyncGenerator, Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
 from contextlib import aclosing
 from itertools import chain, cycle
 from weakref import WeakValueDictionary
@@ -64,8 +64,11 @@ class Watches:
         Args:
             is_current: The first response must include all acknowledged commands.
         """
-        after = await self._read_index() if is_current else 0
-        if after and (running := self._streams.get((method.name, arguments, after, False))) and running.has_item:
+        if not is_current:
+            return self._join(method, arguments, after=0)
+        after = await self._read_index()
+        running = self._streams.get((method.name, arguments, after, False))
+        if after and running is not None and running.has_item:
             # Its result may have read an old time. A new watch makes the leader advance the clock in that case (G5).
             async with aclosing(self._join(method, arguments, after, is_probe=True)) as probe:
                 await anext(probe, None)
@@ -79,7 +82,8 @@ class Watches:
         key = method.name, arguments, after, is_probe
         shared = self._streams.get(key)
         if shared is None or shared.has_ended:
-            shared = self._streams[key] = SharedStream(self._follow(method, arguments, after))
+            shared = SharedStream(self._follow(method, arguments, after))
+            self._streams[key] = shared
         return shared.follow()
 
     async def _follow(self, method: Method, arguments: bytes, after: int) -> AsyncGenerator[bytes, None]:
@@ -89,12 +93,17 @@ class Watches:
             after: The index of the oldest state that is wanted. With it, the first response comes from the leader,
                 which never lags. Later ones do not, since many streams would leave its connection no room for calls.
         """
-        last, sent, is_brief = b"", arguments, bool(after)
+        last = b""
+        sent = arguments
+        is_brief = after > 0  # The first stream, from the leader, closes after one response.
         has_warned = False
         clock = asyncio.get_running_loop().time
         deadline = clock() + self._time_limit()
         async with self._any_node as nodes:
-            for channel in chain([self._leader] if after else [], cycle((nodes, nodes, self._leader))):
+            channels: Iterator[LeaderChannel] = cycle((nodes, nodes, self._leader))
+            if is_brief:
+                channels = chain([self._leader], channels)
+            for channel in channels:
                 try:
                     node = await channel.wait_ready(min(NODE_TIMEOUT, deadline - clock()))
                 except CallError:
@@ -120,5 +129,9 @@ class Watches:
                         logger.warning(
                             "%s rejects a watch of %s, retrying: %s", node.address, method.name, error.details()
                         )
-                await asyncio.sleep(0 if is_brief else FIRST_PAUSE)
-                deadline, is_brief = clock() + self._time_limit(), False
+                if is_brief:
+                    await asyncio.sleep(0)
+                else:
+                    await asyncio.sleep(FIRST_PAUSE)
+                deadline = clock() + self._time_limit()
+                is_brief = False

@@ -23,4 +23,9 @@ class Withdrawals:
     def take_all(self) -> list[tuple[Method, bytes]]:
         """Removes and returns the commands, each with its arguments."""
         own = self._commands.get_or_create(dict)
-        return [command for waiter in own.copy() if (command := own.pop(waiter, None))]
+        taken = []
+        for waiter in own.copy():
+            command = own.pop(waiter, None)  # Its waiter may have removed it since the copy.
+            if command is not None:
+                taken.append(command)
+        return taken

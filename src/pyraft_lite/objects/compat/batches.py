@@ -15,4 +15,10 @@ def for_caller(outcomes: Sequence[Outcome], context: CallContext | None) -> Sequ
     """Returns the outcomes in a form that the caller decodes."""
     if knows_effects(context):
         return outcomes
-    return [(each.code, each.details) if isinstance(each, Failure) else each for each in outcomes]
+    legacy: list[Outcome | tuple[int, str]] = []
+    for outcome in outcomes:
+        if isinstance(outcome, Failure):
+            legacy.append((outcome.code, outcome.details))
+        else:
+            legacy.append(outcome)
+    return legacy

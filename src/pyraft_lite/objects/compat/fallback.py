@@ -47,7 +47,8 @@ class Fallback:
         if not is_exact(arguments) or details.startswith(_UNDECODABLE):
             return None
         self._legacy_until = system.monotonic() + MEMORY
-        if compatible := _compatible(method, arguments):
+        compatible = _compatible(method, arguments)
+        if compatible:
             return compatible
         raise _awaiting_upgrade(f"{method.name} needs", node) from None
 
@@ -64,4 +65,6 @@ def _awaiting_upgrade(need: str, node: str) -> UpgradeNeededError:
 
 
 def _compatible(method: Method, arguments: bytes) -> bytes | None:
-    return None if method.arguments.is_new else method.arguments.to_compatible(arguments)
+    if method.arguments.is_new:
+        return None
+    return method.arguments.to_compatible(arguments)

@@ -21,11 +21,16 @@ CHECK_INTERVAL = 0.5
 
 CONNECT_TIMEOUT = 2.0
 
-FIRST_BACKOFF, MAX_BACKOFF = 1.0, 60.0
+FIRST_BACKOFF = 1.0
 """Seconds until a failed connection to the same leader is replaced. A node with too many clients may have closed it."""
 
-RELEASE_INTERVAL, RELEASE_TIMEOUT = 0.005, 0.25
-"""Seconds between two checks whether a thread still holds the connection, and for which a closing client waits."""
+MAX_BACKOFF = 60.0
+
+RELEASE_INTERVAL = 0.005
+"""Seconds between two checks whether a thread still holds the connection."""
+
+RELEASE_TIMEOUT = 0.25
+"""Seconds for which a closing client waits for that thread."""
 
 
 class Link:
@@ -39,17 +44,23 @@ class Link:
         self.connection: BlockingConnection | None = None
         self._channel = channel
         self._holder: dict[None, object] = {}  # Unlike a lock, it tells an interrupted thread whether it has acquired.
-        self._calls, self._called_at = 0, 0.0
+        self._calls = 0
+        self._called_at = 0.0
         self._backoff = FIRST_BACKOFF
         self._task: asyncio.Task[None] | None = None
         self._is_closed = False
 
     def note_call(self, loop: asyncio.AbstractEventLoop) -> bool:
         """Counts a call, and returns whether there is a connection to the leader for it."""
-        previous, self._called_at = self._called_at, system.monotonic()
-        if (connection := self.connection) is not None:
+        previous = self._called_at
+        self._called_at = system.monotonic()
+        connection = self.connection  # Read once, since a different thread may clear it.
+        if connection is not None:
             return self._channel.is_serving(connection.primary)
-        self._calls = self._calls + 1 if self._called_at - previous < IDLE_TIMEOUT else 1
+        if self._called_at - previous < IDLE_TIMEOUT:
+            self._calls += 1
+        else:
+            self._calls = 1
         if self._calls >= WARM_UP and has_poll():
             self._calls = 0
             try:
@@ -61,13 +72,14 @@ class Link:
 
     def acquire(self, holder: object) -> bool:
         """Returns whether ``holder`` has the connection, which it gets if it is free."""
-        return self._holder.setdefault(None, holder) is holder
+        return self._holder.setdefault(None, holder) is holder  # An atomic test-and-set, so it must be one operation.
 
     def release(self, holder: object) -> bool:
         """Frees the connection, and disconnects if its call has failed. Returns False unless ``holder`` had it."""
         if self._holder.get(None) is not holder:
             return False
-        if (connection := self.connection) is not None and not connection.accepts_calls:
+        connection = self.connection
+        if connection is not None and not connection.accepts_calls:
             connection.abort()
             self.connection = None
         self._holder.clear()
@@ -94,7 +106,10 @@ class Link:
                 await self._lend(connection)
         if self._is_wanted(primary):
             await asyncio.wait([primary.retired], timeout=self._backoff)
-        self._backoff = min(2 * self._backoff, MAX_BACKOFF) if self._is_wanted(primary) else FIRST_BACKOFF
+        if self._is_wanted(primary):  # The wait may have changed that.
+            self._backoff = min(2 * self._backoff, MAX_BACKOFF)
+        else:
+            self._backoff = FIRST_BACKOFF
 
     def _is_wanted(self, primary: GrpcConnection) -> bool:
         return self._channel.is_serving(primary) and system.monotonic() - self._called_at < IDLE_TIMEOUT
