@@ -24,6 +24,7 @@ from pathlib import PurePosixPath
 from types import SimpleNamespace
 from xml.etree import ElementTree
 
+import attrs
 import dateutil.parser
 import dateutil.relativedelta
 import dateutil.tz
@@ -249,7 +250,15 @@ ZONES = [
     Value("datetime(2030, 1, 1, tzinfo=pendulum.fixed_timezone(3600))", ZONED),
 ]
 
+
+@attrs.define
+class JobError(Exception):
+    code: int
+    attempts: int = 0
+
+
 LIKE_PICKLE = [
+    Value("JobError(3, 2)", "v.code, v.attempts", "v.attempts = 5"),
     *ZONES,
     Value("time.gmtime(86400)", "v, v.tm_zone"),
     Value("decimal.Context(prec=6)", change="v.prec = 9"),

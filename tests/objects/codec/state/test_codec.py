@@ -204,7 +204,7 @@ def test_what_can_be_stored_can_be_restored_however_deep_it_is(wrap):
     deepest = [wrap(None)]
     while (error := error_of(deepest[-1])) is None:
         deepest.append(wrap(deepest[-1]))
-    assert "nested too deeply: use a list" in error
+    assert "nested too deeply: keep them in a list or a dict" in error
     assert len(deepest) > 40
     for value in deepest[-size(5, 50) : -1]:
         assert repr(restart(Box(value)).value) == repr(value)

@@ -6,14 +6,16 @@ import os
 import pickle
 import subprocess
 import sys
+from collections import defaultdict
+from dataclasses import dataclass
 from pathlib import Path
 from random import Random
 
 import numpy
 import pytest
-from sortedcontainers import SortedList
+from sortedcontainers import SortedDict, SortedList
 
-from pyraft_lite import Replicated
+from pyraft_lite import Replicated, command
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.codec.state.digests import compare
 from pyraft_lite.objects.codec.state.display import JsonWriter
@@ -178,3 +180,39 @@ def test_form_data_as_an_argument_is_rejected_with_a_way_out(source):
 
     with pytest.raises(TypeError, match=r"form: a \w+ can have several values per key: send dict"):
         Method(submit, is_command=True).encode_arguments([Value(source).make()], {})
+
+
+def test_one_bad_element_does_not_erase_a_container_of_a_class_without_fields():
+    class Visits(Replicated):
+        def __init__(self):
+            self.users = SortedDict()
+
+        @command
+        def visit(self) -> None:
+            self.users.update(ann=1, bob=defaultdict(lambda: 0))
+
+    with (
+        pytest.warns(RuntimeWarning, match=r"after the command visit, Visits\.users.* cannot survive a restart"),
+        pytest.raises(TypeError, match=r"^Visits\.users"),
+        Visits.in_memory() as visits,
+    ):
+        visits.visit()
+
+
+def test_a_changed_array_that_is_not_a_field_is_named(caplog):
+    @dataclass
+    class Histogram(Replicated):
+        size: int = 3
+
+        def __post_init__(self):
+            self.counts = numpy.zeros(self.size)
+            self.bounds = numpy.arange(self.size)
+
+    machine = ObjectMachine(Histogram)
+    machine.state.counts[1] += 1
+    machine.snapshot()
+    assert [each.partition(" when")[0] for each in caplog.messages] == ["Histogram.counts loses its elements"]
+
+
+def test_the_dump_of_long_doubles_is_finite():
+    assert dump(numpy.ones(1, numpy.longdouble))["$items"][0]["$items"] == "1.0"

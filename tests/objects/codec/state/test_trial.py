@@ -1,8 +1,10 @@
 """The author of a value that would not survive a restart learns of it at once."""
 
+import sys
 import threading
 from collections import defaultdict
 from dataclasses import dataclass, field
+from functools import cache
 from random import Random
 from typing import Any
 
@@ -59,6 +61,21 @@ class Registered(Counted):
         EFFECTS.append("registered")
 
 
+class RegisteredInComprehension(Counted):
+    def __setstate__(self, state):
+        self.results = [EFFECTS.append(each) for each in "ab"]
+
+
+@cache
+def shared_effects():
+    return sys.modules[__name__].EFFECTS
+
+
+class RegisteredThroughCache(Counted):
+    def __setstate__(self, state):
+        shared_effects().append("registered")
+
+
 class Numbered:
     count = 0
 
@@ -104,6 +121,8 @@ MAKERS = {
     "broken": lambda: Fragile(0),
     "counted": Counted,
     "registered": Registered,
+    "comprehension": RegisteredInComprehension,
+    "cached": RegisteredThroughCache,
     "numbered": lambda: object.__new__(Numbered),
     "hooked": lambda: SortedList([Hooked()]),
     "finalized": lambda: SortedList([(1, Finalized())]),
@@ -205,7 +224,15 @@ def test_a_node_stops_loading_a_large_state_on_trial(capsys):
 
 @pytest.mark.parametrize(
     ("name", "effects"),
-    [("hooked", ["struct"]), ("finalized", []), ("singleton", []), ("registered", []), ("numbered", [])],
+    [
+        ("hooked", ["struct"]),
+        ("finalized", []),
+        ("singleton", []),
+        ("registered", []),
+        ("comprehension", []),
+        ("cached", []),
+        ("numbered", []),
+    ],
 )
 def test_a_trial_has_no_effects(caplog, name, effects):
     log = Log(ObjectMachine(Table))

@@ -32,6 +32,8 @@ ALWAYS_TRIED_BYTES = 1024 * 1024
 SEARCH_UNITS = 100_000
 """The budget per field for finding the path of a value that has failed to load."""
 
+_MAX_SUMMARIZED_BYTES = 16 * 1024 * 1024  # A larger array that is not a field is probably a constant.
+
 
 class Encoded(NamedTuple):
     """The parts of a state, and the samples of its :class:`Encoder`."""
@@ -61,7 +63,7 @@ class StateCodec:
         self._names.add_factories(self._kind)
         self._made = self._find_made(example)
         self._initial = self._checksum_made(example)
-        self._sizes = {name: _sizes_of(value) for name, value in self._made.items() if name not in self._initial}
+        self._summaries = {name: _summarize(value) for name, value in self._made.items()}
         self._loaded: set[type] = set()  # The classes of which this process has decoded an instance.
         self._constants = self._encode_constants()
         self.filled: set[str] = set()
@@ -96,7 +98,7 @@ class StateCodec:
             raise TypeError(f"{find_unstorable(self._names, state, attributes)}: {error}") from None
         if marks:
             self.valued = valued
-        self._check_made(state, parts)
+        self._check_made(state, attributes, parts)
         return Encoded(parts, samples)
 
     def stored_attributes(self, state: Base) -> dict[str, Any]:
@@ -105,6 +107,8 @@ class StateCodec:
         for name, value in _state_of(state).items():
             if name in self._initial and name in current:
                 is_recreated = current[name] == self._initial[name]
+            elif name in self._initial and isinstance(value, Sized):  # One bad element must not erase the others.
+                is_recreated = False
             else:
                 is_recreated = self._made.get(name, self) is value
             if not is_recreated:
@@ -155,19 +159,23 @@ class StateCodec:
 
     def find_problems(self, state: Base, units: int, keys: Collection[Any] = ()) -> Iterator[Problem]:
         """Yields values that would not survive a restart; see :func:`trial.find_problems`."""
-        fields = {name: each for name, each in _state_of(state).items() if self._made.get(name, self) is not each}
+        fields = {}
+        for name, value in _state_of(state).items():
+            is_stored_container = name in self._initial and isinstance(value, Sized)
+            if is_stored_container or self._made.get(name, self) is not value:
+                fields[name] = value
         for problem in find_problems(self._names, state, fields, units, keys):
             self._loaded.clear()
             yield problem
 
-    def _check_made(self, state: Base, parts: Sequence[bytes]) -> None:
+    def _check_made(self, state: Base, stored: Collection[str], parts: Sequence[bytes]) -> None:
         """Warns if ``__post_init__`` does not restore what commands have put into an attribute. Checks that once."""
-        now = {name: _sizes_of(getattr(state, name, None)) for name in self._sizes}
-        changed = [name for name, sizes in now.items() if sizes != self._sizes[name]]
+        now = {name: _summarize(getattr(state, name, None)) for name in self._summaries if name not in stored}
+        changed = [name for name, summary in now.items() if summary != self._summaries[name]]
         restored = StateCodec(self._kind()).decode(parts) if changed else None
         for name in changed:
-            del self._sizes[name]
-            if _sizes_of(getattr(restored, name, None)) != now[name]:
+            del self._summaries[name]
+            if _summarize(getattr(restored, name, None)) != now[name]:
                 text = "%s.%s loses its elements when a node restarts: make it a field, or fill it in %s"
                 logger.warning(text, self._kind.__name__, name, info_of(self._kind).post_init_name)
 
@@ -285,9 +293,14 @@ class _WithoutOpaque(DataEncoder):
         raise TypeError("outside of the fields, a regular expression or a buffer belongs to the code, or is a cache")
 
 
-def _sizes_of(value: object) -> list[int]:
-    """Returns the sizes of an object and its attributes, as far as they have one."""
-    return [len(each) for each in (value, *getattr(value, "__dict__", {}).values()) if isinstance(each, Sized)]
+def _summarize(value: Any) -> list[int]:
+    """Returns the sizes of an object and its attributes, as far as they have one, and the checksum of an array."""
+    summary = [len(each) for each in (value, *getattr(value, "__dict__", {}).values()) if isinstance(each, Sized)]
+    with suppress(TypeError, ValueError), memoryview(value) as buffer:
+        has_pointers = "O" in buffer.format
+        if buffer.nbytes <= _MAX_SUMMARIZED_BYTES and not has_pointers:
+            summary.append(crc64.xz(buffer.tobytes()))
+    return summary
 
 
 def _state_of(state: Base) -> dict[str, Any]:

@@ -121,7 +121,10 @@ def _attributes_of(value: Any) -> dict[str, Any]:
     if isinstance(value, _SPECIAL):
         return {name: each for name, each in info.visible_attributes(value).items() if not callable(each)}
     if kind is array or (package_of(kind) == "numpy" and hasattr(kind, "tolist")):
-        return {"$items": value.tolist()}
+        items = value.tolist()
+        if type(items) is kind:  # Python has no type for a ``longdouble``.
+            items = str(value)
+        return {"$items": items}
     try:
         parts = reducer_for(kind)(value)
     except Exception:  # It is not stored: a ``__setstate__`` has created it.

@@ -35,6 +35,8 @@ def may_have_effects(hook: Any, owner: type, root: type) -> bool:
         for value in _named_by(function, owner, root):
             if not (isinstance(value, _HARMLESS) or callable(value) or hasattr(type(value), "__get__")):
                 return True
+            if hasattr(value, "cache_clear"):  # Under ``functools.cache``, a function returns a shared object.
+                return True
             if value is not owner:  # ``super()`` names it.
                 waiting += _functions_of(value)
     return False
@@ -53,7 +55,7 @@ def _functions_of(value: Any) -> list[FunctionType]:
 def _named_by(function: FunctionType, owner: type, root: type) -> Iterator[Any]:
     """Yields what each name in a function may mean: a global, or an attribute of a class or module that it uses."""
     scopes = [function.__globals__, *(vars(base) for base in owner.__mro__[:-1])]
-    for name in traits_of(function).names:
+    for _, name in traits_of(function).name_uses:
         for value in [scope[name] for scope in scopes if name in scope]:
             yield value
             if isinstance(value, ModuleType | type) and not is_library(_module_of(value), root):

@@ -219,7 +219,8 @@ class Encoder:
         if rule is None:
             rule = self._rules[kind] = self._rule_for(kind, value)
         if self._level >= _MAX_LEVELS and self._level - self._inner_levels >= _MAX_OBJECTS:
-            raise TypeError(f"objects of the class {kind.__qualname__} are nested too deeply: use a list")
+            advice = "keep them in a list or a dict, and refer to them by key"
+            raise TypeError(f"objects of the class {kind.__qualname__} are nested too deeply: {advice}")
         self._level += 1
         encoded = rule(value)
         self._level -= 1

@@ -49,7 +49,8 @@ def reducer_for(kind: Any) -> Reducer:
     author = next(base for base in kind.__mro__ if vars(base).keys() & {"__reduce__", "__reduce_ex__"})
     if author is object:
         return methodcaller("__reduce_ex__", 4)
-    if is_standard(author) and kind.__getstate__ is object.__getstate__:
+    ignores_getstate = issubclass(kind, BaseException)  # As the ``__reduce__`` of a standard exception does.
+    if is_standard(author) and (kind.__getstate__ is object.__getstate__ or ignores_getstate):
         return partial(_reduce_by_standard_base, author)
     return _reduce_by_own_method
 
