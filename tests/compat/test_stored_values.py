@@ -6,32 +6,11 @@ import subprocess
 import sys
 
 from pyraft_lite.objects.codec.state.digests import compare
-from pyraft_lite.objects.machine.machine import ObjectMachine
+from tests.compat.stored_values import CORPUS, Box, digests_of, read, snapshot_of
 from tests.compat.test_mixed_cluster import sources_of
 from tests.docs.walk_through import ROOT
-from tests.objects.codec.state.test_codec import machine_with
-from tests.objects.codec.state.test_digests import Box, slices
-from tests.objects.codec.state.test_reduction import CORPUS
-from tests.objects.codec.state.test_rollback import save
 
-PROGRAM = """
-from tests.objects.codec.state.test_reduction import *
-
-def attempt(function):
-    try:
-        return function()
-    except Exception:
-        return None
-
-def read(case, snapshot):
-    return attempt(lambda: case.read(ObjectMachine(Box).load(snapshot)[0].state.value))
-
-results = []
-for case, (snapshot, theirs) in zip(CORPUS, pickle.load(sys.stdin.buffer)):
-    own, digests = attempt(lambda: save(machine_with(Box(case.make())))), slices(Box(case.make()))[0]
-    results.append((own, digests, compare(digests, theirs, Box)[0], read(case, own), read(case, snapshot)))
-pickle.dump(results, sys.stdout.buffer)
-"""
+PROGRAM = "from tests.compat.stored_values import answer; answer()"
 
 RECOVERED = ("User(", "MultiDict(", "QueryDict(", "Former(", "after(Stock(", "[after(Priced(", "after(Summed(")
 """The values that 0.13.0 wrote in full, but could not load."""
@@ -39,7 +18,7 @@ RECOVERED = ("User(", "MultiDict(", "QueryDict(", "Former(", "after(Stock(", "[a
 
 def test_the_releases_share_snapshots_and_report_no_divergence(tmp_path):
     path = os.pathsep.join(map(str, (sources_of("3dd708b", tmp_path), ROOT)))
-    ours = [(save(machine_with(Box(case.make()))), slices(Box(case.make()))[0]) for case in CORPUS]
+    ours = [(snapshot_of(case), digests_of(case)) for case in CORPUS]
     environment = os.environ | {"PYTHONPATH": path}
     output = subprocess.check_output([sys.executable, "-c", PROGRAM], input=pickle.dumps(ours), env=environment)
     for case, (_, digests), result in zip(CORPUS, ours, pickle.loads(output), strict=True):
@@ -51,4 +30,4 @@ def test_the_releases_share_snapshots_and_report_no_divergence(tmp_path):
         if case.source.startswith(RECOVERED):
             assert after_restart != expected, case
         if after_restart == expected or case.source.startswith(RECOVERED):
-            assert case.read(ObjectMachine(Box).load(snapshot)[0].state.value) == expected, case
+            assert read(case, snapshot) == expected, case
