@@ -283,7 +283,8 @@ class EmbeddedNode:
             self._roster.board.acknowledge(index, writer)
         hosted = self._hosted.get()
         if hosted is not None:
-            hosted.note_command(index, timeout, writer)
+            # One long ``call_timeout`` must not make all later local queries wait as long.
+            hosted.note_command(index, min(timeout, self._timeout), writer)
 
     def after_direct_command(self, index: int) -> None:
         """The same as :meth:`after_command`, for the one thread that sends commands without the node's event loop."""

@@ -4,6 +4,7 @@ import asyncio
 import logging
 import shutil
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
@@ -358,3 +359,10 @@ def test_the_host_of_a_follower_uses_a_lane_and_sees_those_commands(lone_followe
         assert peek.result() == total + 1
     with lone_follower.client.node.hosted.replica.machine.lock:  # As in a signal handler during a local query.
         assert not is_direct(tally.add)
+
+
+def test_a_long_call_timeout_does_not_prolong_the_wait_of_local_queries(lone_follower):
+    with call_timeout(10 * WAIT_TIMEOUT):
+        lone_follower.tally.add()
+    node = lone_follower.client.node
+    assert node.hosted._catch_up_deadline <= time.monotonic() + node._timeout
