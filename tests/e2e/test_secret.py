@@ -225,6 +225,14 @@ def test_an_empty_path_or_a_misplaced_secret_is_rejected(tmp_path, monkeypatch):
     with pytest.raises(ValueError, match="PEM") as raised:
         Tls(text, text, text)
     assert text.splitlines()[1] not in str(raised.value)
+    with pytest.raises(TypeError, match="pass the path of a secret as tls_secret_file"):
+        Store.connect("localhost:1", tls=tmp_path / "secret").open()
+    monkeypatch.setenv("RAFT_TLS_SECRET_FILE", str(tmp_path / "secret"))
+    with pytest.raises(ValueError, match="tls_secret_file is empty"):
+        read_arguments(Store, "localhost:1", data=tmp_path, tls_secret_file="")
+    with pytest.raises(ValueError, match="tls_secret_file is empty"):
+        Store.connect("localhost:1", tls_secret_file="").open()
+    assert "tls_secret_file is empty" in run_program("raftadmin", "--tls_secret_file=", "localhost:1", "status").stderr
     monkeypatch.setenv("RAFT_TLS_SECRET_FILE", "")
     with pytest.raises(ValueError, match="RAFT_TLS_SECRET_FILE is empty"):
         read_arguments(Store, "localhost:1", data=tmp_path)

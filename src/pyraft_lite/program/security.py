@@ -94,13 +94,20 @@ PLAINTEXT = Security()
 
 
 def read_tls(
-    certificate: Path | None, key: Path | None, authority: Path | None, *, server_name: str = "", secret_file: str = ""
+    certificate: Path | None,
+    key: Path | None,
+    authority: Path | None,
+    *,
+    server_name: str = "",
+    secret_file: str | None = None,
 ) -> Tls | None:
     """Returns the TLS that the files or RAFT_TLS_SECRET describe; None if none is given.
 
     Raises:
         ValueError: The settings are incomplete or contradict each other, or one cannot be used.
     """
+    if secret_file == "":  # A failed substitution must not turn TLS off.
+        raise ValueError("tls_secret_file is empty: give the path of the secret, or omit it for plaintext")
     if secret_file or _variable(VARIABLE):
         if certificate or key or authority or server_name:
             raise ValueError(
@@ -116,7 +123,7 @@ def read_tls(
     if certificate or key or authority:
         raise ValueError("TLS needs three files: --tls_cert, --tls_key and --tls_ca")
     for name in (VARIABLE, _SECRET_FILE):
-        if name in os.environ and not _variable(name):  # A failed substitution must not turn TLS off.
+        if name in os.environ and not _variable(name):
             raise ValueError(f"{name} is empty: give it a value, or unset it for plaintext")
     return None
 
@@ -128,7 +135,9 @@ def _variable(name: str) -> str:
 def tls_from_environment(secret_file: str | os.PathLike[str] | None = None) -> Tls | None:
     """Returns the TLS that ``secret_file`` and the RAFT_TLS_* variables describe; see :func:`read_tls`."""
     paths = [Path(os.path.expanduser(path)) if path else None for path in map(_variable, _FILES)]
-    return read_tls(*paths, secret_file=os.fsdecode(secret_file or _variable(_SECRET_FILE)))
+    if secret_file is None:
+        return read_tls(*paths, secret_file=_variable(_SECRET_FILE) or None)
+    return read_tls(*paths, secret_file=os.fsdecode(secret_file))
 
 
 def flags_for(tls: Tls | None) -> list[str]:
@@ -157,7 +166,7 @@ def tls_flags(command: Callable[..., Any]) -> Callable[..., Any]:
         tls_key: Path | None,
         tls_ca: Path | None,
         tls_server_name: str,
-        tls_secret_file: str = "",
+        tls_secret_file: str | None = None,
         **others: Any,
     ) -> Any:
         try:
@@ -170,8 +179,6 @@ def tls_flags(command: Callable[..., Any]) -> Callable[..., Any]:
         main,
         click.option(  # Not a UserPath, whose errors would quote a secret that was given in place of its path.
             "--tls_secret_file",
-            default="",
-            show_default=False,
             metavar="PATH",
             envvar=_SECRET_FILE,
             help="The cluster's secret; enables TLS.",

@@ -40,7 +40,9 @@ def read_arguments(kind: type[Base], address: str, /, version: str | None = None
     if keywords.get("history") is False:  # For other keywords, it means the default.
         keywords["history"] = 0
     for name, value in keywords.items():
-        if value is False or value in (None, "", ()):
+        is_omitted = value is False or value in (None, "", ())
+        is_empty_secret = name == "tls_secret_file" and value == ""  # The flag rejects it.
+        if is_omitted and not is_empty_secret:
             continue
         if name not in flags:
             known = sorted([*flags, "on_leader", "timeout", "version"])
