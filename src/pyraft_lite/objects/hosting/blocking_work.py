@@ -56,7 +56,9 @@ class _WorkClient(Client):
     """Forwards the calls of one run to the node's client, which it neither opens nor closes."""
 
     def __init__(self, calls: Client) -> None:
-        self.kind, self.nodes, self.withdrawals = calls.kind, calls.nodes, calls.withdrawals
+        self.kind = calls.kind
+        self.nodes = calls.nodes
+        self.withdrawals = calls.withdrawals
         self.stop_event = threading.Event()
         self._calls = calls
         self._stopped = asyncio.get_running_loop().create_future()

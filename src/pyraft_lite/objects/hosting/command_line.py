@@ -65,8 +65,12 @@ def read_arguments(kind: type[Base], address: str, /, version: str | None = None
 def _as_text(value: object, flag: click.Option) -> str:
     """Returns a value as it would be typed after the flag."""
     if isinstance(flag.type, Duration) and isinstance(value, int | float | timedelta) and value is not True:
-        return f"{value.total_seconds() if isinstance(value, timedelta) else value:f}s"
-    return ",".join(map(str, value)) if isinstance(value, Iterable) and not isinstance(value, str) else str(value)
+        if isinstance(value, timedelta):
+            value = value.total_seconds()
+        return f"{value:f}s"
+    if isinstance(value, Iterable) and not isinstance(value, str):
+        return ",".join(map(str, value))
+    return str(value)
 
 
 def _check_positive(context: click.Context, flag: click.Parameter, seconds: float) -> float:

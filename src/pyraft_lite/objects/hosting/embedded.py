@@ -54,8 +54,11 @@ RESOLVE_INTERVAL = 0.5
 RELOADER_INTERVAL = 0.5
 """Seconds between two checks whether the host has turned out to be the parent process of a reloader."""
 
-FIRST_BACKOFF, MAX_BACKOFF = 0.5, 16.0
+FIRST_BACKOFF = 0.5
 """Seconds after which a worker retries a takeover that has failed."""
+
+MAX_BACKOFF = 16.0
+"""The backoff doubles up to so many seconds."""
 
 logger = logging.getLogger("node")
 
@@ -90,8 +93,10 @@ class EmbeddedNode:
         self._roster = roster
         self._has_local_queries = any(each.is_local for each in methods_of(kind).values())
         self.recent: RecentResponses | None = None
-        if roster is not None and (reusable := pure_local_queries(kind)):
-            self.recent = RecentResponses(roster.board, reusable)
+        if roster is not None:
+            reusable = pure_local_queries(kind)
+            if reusable:
+                self.recent = RecentResponses(roster.board, reusable)
         self._hosted = PerProcess[HostedNode]()  # A fork's copy of the state is not updated.
         self._hosting = AsyncExitStack()
         self._has_resigned = False
@@ -161,8 +166,10 @@ class EmbeddedNode:
         await turn
 
     async def _start_node(self, stack: AsyncExitStack) -> None:
-        acknowledged = self._roster.board.acknowledged if self._roster else lambda: 0
-        hosted = HostedNode(self._kind, acknowledged)
+        if self._roster is None:
+            hosted = HostedNode(self._kind, acknowledged=lambda: 0)
+        else:
+            hosted = HostedNode(self._kind, self._roster.board.acknowledged)
         await hosted.start(self._options, self._state_loop, stack)
         self.id = hosted.raft.id
         self._hosted.set(hosted)
@@ -254,9 +261,12 @@ class EmbeddedNode:
         hosted = self._hosted.get()
         if hosted is not None:
             return hosted.local_queries.run(method, arguments)
-        if self.recent is not None and (response := self.recent.find(method, arguments)):
-            return (method.result_of(self._kind, response),)
-        return None
+        if self.recent is None:
+            return None
+        response = self.recent.find(method, arguments)
+        if response is None:
+            return None
+        return (method.result_of(self._kind, response),)
 
     async def query(self, method: Method, arguments: bytes) -> bytes | None:
         """Returns the response to a local query; None if a different process must answer."""
@@ -308,7 +318,9 @@ class EmbeddedNode:
     def explain(self, cause: str) -> str:
         """Adds the node's failure, if it has one, to the cause of a timeout."""
         cause = "; ".join([cause, *self._uwsgi.problems])
-        failure = self._roster.failure if self._roster else ""
+        if self._roster is None:
+            return cause
+        failure = self._roster.failure
         if failure:
             return f"{cause}; no worker can run the node: {failure}"
         return cause
@@ -328,9 +340,11 @@ class EmbeddedNode:
 def new_worker(kind: type[Base], options: NodeOptions, timeout: Duration, work: LeaderWork | None) -> ObjectClient:
     """Returns the client for :meth:`Replicated.node`. The caller must enter it."""
     _check_gevent()
-    me, seconds = options.raft, to_seconds(timeout)
-    named = "" if me.local_id == me.local_address else f" with the id {me.local_id}"
-    node, *predecessors = (f"{name} at {me.local_address}{named}" for name in service_names(kind))
+    seconds = to_seconds(timeout)
+    place = options.raft.local_address
+    if options.raft.local_id != place:
+        place += f" with the id {options.raft.local_id}"
+    node, *predecessors = (f"{name} at {place}" for name in service_names(kind))
     try:
         roster = Roster(options.directory, node, predecessors)
     except OSError as error:  # A node can start on a full disk. It explains any other fault of its directory.

@@ -59,7 +59,9 @@ class LeaderWork:
 
     def start(self, raft: Raft, leadership: Leadership, connected: object) -> None:
         """Runs the work in each term that this node leads. ``connected`` is its first argument."""
-        self._raft, self._leadership, self._connected = raft, leadership, connected
+        self._raft = raft
+        self._leadership = leadership
+        self._connected = connected
         if raft.application is not None:
             raft.application.calls["on_leader()"] = self._runs
             self._failures = raft.application.failures
@@ -72,7 +74,8 @@ class LeaderWork:
         if self._is_stopped:
             return
         self._unobserve()
-        self._is_stopped, self._term = True, 0
+        self._is_stopped = True
+        self._term = 0
         self._changed.set()
         deadline = asyncio.get_running_loop().time() + GRACE_PERIOD
         with suppress(TimeoutError):
@@ -86,7 +89,9 @@ class LeaderWork:
 
     def _role_changed(self, change: RoleChanged) -> None:
         """Only takes note: the node must not wait for the log while it announces a role."""
-        term = change.term if change.state is State.LEADER else 0
+        term = 0
+        if change.state is State.LEADER:
+            term = change.term
         if term != self._term:
             self._term = term
             self._changed.set()
@@ -109,7 +114,8 @@ class LeaderWork:
             except RaftError as error:
                 logger.warning("on_leader cannot start yet: %s", error)
             else:
-                run = self._run = asyncio.wrap_future(self._thread.submit(self._call(term, self._raft.term_start)))
+                run = asyncio.wrap_future(self._thread.submit(self._call(term, self._raft.term_start)))
+                self._run = run
                 await asyncio.wait([run])
                 if not run.cancelled() and not run.exception() and run.result():
                     logger.info("on_leader has returned; it runs again in the next term")
@@ -120,7 +126,8 @@ class LeaderWork:
         """Cancels the run once per grace period, until it has finished."""
         while self._run is not None and not self._run.done():
             self._thread.submit(self._cancel())
-            if not (await asyncio.wait([self._run], timeout=GRACE_PERIOD))[0]:
+            finished, _ = await asyncio.wait([self._run], timeout=GRACE_PERIOD)
+            if not finished:
                 logger.error("on_leader is still running after its term: %s", self._advice)
 
     # -- on the event loop of the work --------------------------------------------------------------------------------

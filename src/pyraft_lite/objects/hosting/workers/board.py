@@ -103,7 +103,9 @@ class Board:
         """Returns the highest index that any worker has recorded. Any thread may call this."""
         first_unused, unpack = self._reader
         if self._map[first_unused]:
-            first_unused, unpack = self._reader = _reader_of(self._map.find(b"\0", _USED) - _USED)
+            used_slots = self._map.find(b"\0", _USED) - _USED
+            first_unused, unpack = _reader_of(used_slots)
+            self._reader = first_unused, unpack
         return max(unpack(self._map, _FIRST_SLOT))
 
     def revision(self) -> Revision | None:
@@ -117,7 +119,10 @@ class Board:
         """Records the index of a command before its caller gets the result."""
         if index > self.acknowledged() and self._descriptor >= 0:
             owner = os.getpid(), writer
-            slot = self._slots[owner] = self._slots.get(owner) or self._claim_slot(writer)
+            slot = self._slots.get(owner)
+            if slot is None:
+                slot = self._claim_slot(writer)
+                self._slots[owner] = slot
             self[slot] = max(index, self[slot])
 
     def lower_to(self, index: int) -> None:

@@ -44,7 +44,8 @@ class LocalReader:
 
     def __init__(self, routes: Routes, host: LeaderChannel, leader: LeaderChannel, board: Board) -> None:
         self._routes = routes
-        self._host, self._leader = host, leader
+        self._host = host
+        self._leader = leader
         self._board = board
         self._opening: asyncio.Task[None] | None = None
         self._is_closed = False
@@ -83,7 +84,8 @@ class LocalReader:
             if error.code() is not grpc.StatusCode.FAILED_PRECONDITION:  # A leader of 0.11 lacks this query.
                 raise
         else:
-            if (index := READ_INDEX.decode_result(decode_response(response))) < acknowledged:
+            index = READ_INDEX.decode_result(decode_response(response))
+            if index < acknowledged:
                 self._board.lower_to(index)
         return await self._routes.call(leader, name, request, max(deadline - clock(), 0))
 

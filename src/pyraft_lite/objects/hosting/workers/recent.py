@@ -19,8 +19,11 @@ from pyraft_lite.runtime import Raft
 MAX_AGE = 0.1
 """Seconds after which the node is asked anyway. A host that is dead or stuck publishes nothing."""
 
-MAX_RESPONSES, MAX_BYTES = 1024, 16 * 1024
-"""How many responses are kept, and the largest size of one with its arguments."""
+MAX_RESPONSES = 1024
+"""How many responses are kept."""
+
+MAX_BYTES = 16 * 1024
+"""The largest size of a kept response with its arguments."""
 
 
 def publish_revisions(board: Board, raft: Raft, machine: ObjectMachine) -> None:
@@ -73,7 +76,10 @@ class RecentResponses:
 
     def expect(self, method: Method, arguments: bytes) -> Callable[[ExactResponse], None] | None:
         """Returns a function that keeps the response to a query that is about to be sent, if it can be reused."""
-        if method not in self._methods or (revision := self._board.revision()) is None:
+        if method not in self._methods:
+            return None
+        revision = self._board.revision()
+        if revision is None:
             return None
         expires_at = system.monotonic() + MAX_AGE
 
@@ -92,15 +98,18 @@ class RecentResponses:
         """Sends a call, and keeps its response. The tasks that miss a response at one revision share a single query."""
         if method not in self._methods or self._board[Field.IS_SERVING] != PUBLISHING:
             return await send()
-        keep, loop = self.expect(method, arguments), asyncio.get_running_loop()
+        keep = self.expect(method, arguments)
+        loop = asyncio.get_running_loop()
         # While the node lacks a worker's command, there is no revision, and the query waits for that command.
         key = loop, method, arguments, self._board.revision(), self._board.acknowledged()
-        if pending := self._pending.get(key):
+        pending = self._pending.get(key)
+        if pending is not None:
             await asyncio.wait([pending], timeout=MAX_AGE)
             if pending.done() and not pending.cancelled():
                 return pending.result()
             return await send()
-        pending = self._pending[key] = loop.create_future()
+        pending = loop.create_future()
+        self._pending[key] = pending
         try:
             await asyncio.sleep(0)  # If the other thread is quick, ``send`` returns without a turn of the event loop.
             response = await send()

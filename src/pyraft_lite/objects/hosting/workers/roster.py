@@ -50,16 +50,18 @@ class Roster:
                 self.board.clear_fields()
                 _write(description, node)
                 _write(successor, "")
-            elif (theirs := _read(description)) != node:
-                latest = _read(successor) or theirs
+            elif _read(description) != node:
+                latest = _read(successor) or _read(description)
                 if latest != node and latest not in predecessors:
                     raise StorageError(f"{directory} is in use by a node of {latest}, not of {node}; {HOW_TO_SHARE}")
                 _write(successor, node)
             fcntl.flock(self._candidates, fcntl.LOCK_SH)
-            self._arrival = self.board[Field.ARRIVALS] = self.board[Field.ARRIVALS] + 1
+            self._arrival = self.board[Field.ARRIVALS] + 1
+            self.board[Field.ARRIVALS] = self._arrival
             self._is_reloaded = any(os.environ.get(name) == "true" for name in _RELOADER_VARIABLES)
             if self._is_reloaded and not self.board[Field.HAS_RELOADER]:  # Its parent is about to stop hosting.
-                self.board[Field.HAS_RELOADER], self.board[Field.IS_SERVING] = True, False
+                self.board[Field.HAS_RELOADER] = True
+                self.board[Field.IS_SERVING] = False
             self._files = opened.pop_all()
 
     def _open(self, name: str, *, is_lock: bool = True) -> FileIO:
@@ -91,13 +93,17 @@ class Roster:
 
     def try_to_host(self) -> bool:
         """Returns whether this worker has become the host."""
-        if is_host := _try_lock(self._host, fcntl.LOCK_EX):
-            self.board[Field.IS_SERVING] = False
-        return is_host
+        if not _try_lock(self._host, fcntl.LOCK_EX):
+            return False
+        self.board[Field.IS_SERVING] = False
+        return True
 
     def announce_serving(self, *, is_publishing: bool = False) -> None:
         self.failure = ""
-        self.board[Field.IS_SERVING] = PUBLISHING if is_publishing else 1
+        if is_publishing:
+            self.board[Field.IS_SERVING] = PUBLISHING
+        else:
+            self.board[Field.IS_SERVING] = True
         self.board[Field.IS_WANTED] = False
 
     def stop_hosting(self) -> None:
@@ -111,7 +117,9 @@ class Roster:
     @property
     def failure(self) -> str:
         """Why the latest host could not run the node, or ""."""
-        return "" if self._failure.closed else _read(self._failure)
+        if self._failure.closed:
+            return ""
+        return _read(self._failure)
 
     @failure.setter
     def failure(self, text: str) -> None:
@@ -128,9 +136,10 @@ def _try_lock(file: FileIO, kind: int) -> bool:
 
 
 def _is_locked(file: FileIO, *, against: int) -> bool:
-    if is_free := _try_lock(file, against):
-        fcntl.flock(file, fcntl.LOCK_UN)
-    return not is_free
+    if not _try_lock(file, against):
+        return True
+    fcntl.flock(file, fcntl.LOCK_UN)
+    return False
 
 
 def _read(file: FileIO) -> str:

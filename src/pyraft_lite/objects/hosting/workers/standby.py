@@ -14,9 +14,12 @@ TAKEOVER_DELAY = 1.0
 """Seconds for which the lock stays free, unless a call waits for a leader. The workers of a server that shuts down exit
 within that time, so they do not load the state one after another."""
 
-HEAD_START, MAX_HEAD_START = 0.06, 0.24
-"""Seconds for which a worker leaves the lock to each newer one, and to all of them. A newer worker outlives a reload or
-a recycling of the older ones, and may have newer code."""
+HEAD_START = 0.06
+"""Seconds for which a worker leaves the lock to each newer one. A newer worker outlives a reload or a recycling of the
+older ones, and may have newer code."""
+
+MAX_HEAD_START = 0.24
+"""Seconds for which it leaves the lock to all of them together."""
 
 
 async def wait_for_host(roster: Roster, timeout: float) -> bool:

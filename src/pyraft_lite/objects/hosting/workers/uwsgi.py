@@ -36,11 +36,14 @@ class UwsgiCheck:
         """Raises RuntimeError in a worker that has inherited the node without Python's fork hooks."""
         if _NEEDS_LAZY_APPS not in self.problems:
             return
-        first_forked = 1 if self._uwsgi.masterpid() else 2  # Without a master, the parent becomes worker 1.
+        first_forked = 1
+        if not self._uwsgi.masterpid():  # The parent itself becomes worker 1.
+            first_forked = 2
         if self._uwsgi.worker_id() >= first_forked:
             raise RuntimeError("; ".join(self.problems))
 
     def _will_fork(self) -> bool:
-        if master := self._uwsgi.masterpid():
+        master = self._uwsgi.masterpid()
+        if master:
             return bool(master == os.getpid())
         return bool(self._uwsgi.worker_id() == 0 and self._uwsgi.numproc > 1)
