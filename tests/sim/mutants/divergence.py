@@ -144,7 +144,7 @@ def a_new_leader_ignores_the_majority(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(arbitration, "_find_outvote", lambda *_: None)
 
 
-@simulated("G14", "damage")
+@told("G14", succession.test_a_new_leader_that_differs_yields_to_a_single_node)
 def a_leader_that_differs_wins(patch: pytest.MonkeyPatch) -> None:
     """A node that knows that it differs overwrites the others when it is elected."""
     original = arbitration.decide
@@ -156,7 +156,6 @@ def a_leader_that_differs_wins(patch: pytest.MonkeyPatch) -> None:
         return decision
 
     patch.setattr(arbitration, "decide", decide)
-    patch.setattr(repair.Repair, "run", nothing)  # So that it still differs when it is elected.
 
 
 @told("G14", succession.test_nodes_that_are_known_to_differ_form_no_majority)
