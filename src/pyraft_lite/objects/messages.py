@@ -5,8 +5,6 @@ from typing import NamedTuple, TypeAlias, TypeVar
 
 import msgspec
 
-from grpc_lite.messages import MAX_MESSAGE_BYTES
-
 T = TypeVar("T")
 
 SESSION_TIMEOUT = 3600.0
@@ -216,14 +214,6 @@ class ExactResponse(Response, frozen=True):
 
 
 decode_response = msgspec.msgpack.Decoder(ExactResponse).decode
-
-
-def limit_response(response: bytes, kind: str) -> bytes:
-    """Returns a response, or an error if it is too large for a message."""
-    if len(response) <= MAX_MESSAGE_BYTES:
-        return response
-    text = f"the {kind} ran, but its result is too large: {len(response)} bytes, at most {MAX_MESSAGE_BYTES}"
-    return msgspec.msgpack.encode(Response(error="CommandError", details=(text,)))
 
 
 def decode_request(request: bytes, decoder: "msgspec.msgpack.Decoder[T]") -> T:

@@ -5,6 +5,7 @@ from typing import Any
 
 import msgspec
 
+from grpc_lite.messages import MAX_MESSAGE_BYTES
 from pyraft_lite.objects.codec.exceptions import describe, format_frames, pack_exception
 from pyraft_lite.objects.messages import ExactResponse, Response
 from pyraft_lite.objects.methods import Method
@@ -35,6 +36,14 @@ EXACT = ResponseFormat()
 def encode_brief_error(kind: type, error: BaseException) -> bytes:
     """Returns the response with only the name and the arguments of an exception, which every client decodes."""
     return _encode(_summarize(kind, error))
+
+
+def limit_response(response: bytes, kind: str) -> bytes:
+    """Returns a response, or an error if it is too large for a message."""
+    if len(response) <= MAX_MESSAGE_BYTES:
+        return response
+    text = f"the {kind} ran, but its result is too large: {len(response)} bytes, at most {MAX_MESSAGE_BYTES}"
+    return _encode(Response(error="CommandError", details=(text,)))
 
 
 def _summarize(kind: type, error: BaseException) -> Response:

@@ -58,9 +58,9 @@ from pyraft_lite.objects.messages import (
     Response,
     SessionCommand,
     decode_response,
-    limit_response,
 )
 from pyraft_lite.objects.methods import Method, methods_of
+from pyraft_lite.objects.responses import limit_response
 from pyraft_lite.program.logs import escape_control
 from pyraft_lite.runtime.api import Busy
 

@@ -54,7 +54,7 @@ from pyraft_lite.core.errors import NotLeaderError
 from pyraft_lite.objects.compat.formats import Format
 from pyraft_lite.objects.machine.logged_commands import History
 from pyraft_lite.objects.machine.snapshot import ObjectSnapshot
-from pyraft_lite.objects.messages import KeyedCommand, decode_request, limit_response
+from pyraft_lite.objects.messages import KeyedCommand, decode_request
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.replica.checks.guard import StateGuard
 from pyraft_lite.objects.replica.checks.peers import Fetch, Question
@@ -62,6 +62,7 @@ from pyraft_lite.objects.replica.clock import Clock
 from pyraft_lite.objects.replica.freshness import MAX_WAIT, Freshness
 from pyraft_lite.objects.replica.query_rounds import QueryRounds
 from pyraft_lite.objects.replica.versions import Versions
+from pyraft_lite.objects.responses import limit_response
 from pyraft_lite.runtime import Raft
 from pyraft_lite.runtime.fsm_runner import TURN_TIME
 

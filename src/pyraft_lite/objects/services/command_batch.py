@@ -8,7 +8,8 @@ import grpc
 from grpc_lite.messages import MAX_MESSAGE_BYTES
 from pyraft_lite.clients.reasons import Reason
 from pyraft_lite.core.errors import LeadershipLostError, RaftError
-from pyraft_lite.objects.messages import Failure, Outcome, limit_response
+from pyraft_lite.objects.messages import Failure, Outcome
+from pyraft_lite.objects.responses import limit_response
 from pyraft_lite.objects.services.rejections import to_failure
 from pyraft_lite.runtime import Applied
 

@@ -31,12 +31,12 @@ from pyraft_lite.objects.messages import (
     SessionCommand,
     Watch,
     decode_request,
-    limit_response,
 )
 from pyraft_lite.objects.methods import READ_INDEX, Method, methods_of
 from pyraft_lite.objects.replica.parking import ParkedWatches
 from pyraft_lite.objects.replica.replica import NEEDS_TICK, Read, Replica
 from pyraft_lite.objects.replica.watching import WatchedQueries
+from pyraft_lite.objects.responses import limit_response
 from pyraft_lite.objects.routes import EXACT_CLASS
 from pyraft_lite.objects.services.command_batch import BEHIND_INTERRUPTION, CommandBatch
 from pyraft_lite.objects.services.rejections import to_call_error, to_failure
