@@ -1,4 +1,4 @@
-"""Guards the assumptions in docs/fragile-assumptions.md that no other test covers."""
+"""Guards the assumptions in docs/contributing/fragile-assumptions.md that no other test covers."""
 
 import asyncio
 import socket

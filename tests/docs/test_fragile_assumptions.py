@@ -8,7 +8,7 @@ from tests.docs.walk_through import ROOT
 def test_each_assumption_names_existing_modules_and_tests() -> None:
     sources = "\n".join(path.read_text() for path in ROOT.glob("tests/**/test_*.py"))
     defined = set(re.findall(r"^(?:async )?def (test_\w+)", sources, re.MULTILINE))
-    page = (ROOT / "docs/fragile-assumptions.md").read_text()
+    page = (ROOT / "docs/contributing/fragile-assumptions.md").read_text()
     _header, *rows = re.findall(r"^\| .+ \| (.+) \| (.+) \|$", page, re.MULTILINE)
     assert rows
     for modules, tests in rows:

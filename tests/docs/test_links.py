@@ -7,7 +7,7 @@ import pytest
 
 from tests.docs.walk_through import ROOT
 
-DOCUMENTS = [*ROOT.glob("*.md"), *ROOT.glob("docs/*.md")]
+DOCUMENTS = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")]
 CODE = re.compile(r"^```.*?^```$", re.MULTILINE | re.DOTALL)
 
 
@@ -36,7 +36,7 @@ def test_named_source_files_exist(document: Path) -> None:
 
 
 def test_the_architecture_names_each_folder() -> None:
-    (tree, *_) = CODE.findall((ROOT / "docs/architecture.md").read_text())
+    (tree, *_) = CODE.findall((ROOT / "docs/contributing/architecture.md").read_text())
     folders = {path.parent.name for path in ROOT.glob("src/**/__init__.py")}
     assert [folder for folder in folders if f"{folder}/" not in tree] == []
 

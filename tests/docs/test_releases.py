@@ -7,11 +7,8 @@ import pytest
 
 from tests.docs.walk_through import ROOT
 
-INTERNALS = {"architecture", "class-internals", "fragile-assumptions", "grpc-internals", "rules", "simulation"}
 USER_PAGES = [
-    page
-    for page in [ROOT / "README.md", *sorted(ROOT.glob("docs/*.md"))]
-    if page.stem not in {"compatibility", *INTERNALS}
+    page for page in [ROOT / "README.md", *sorted(ROOT.glob("docs/*.md"))] if page.stem not in {"compatibility"}
 ]
 # A number with two parts is usually a measurement, so it counts only beside a word that marks a release.
 RELEASE = re.compile(

@@ -1,4 +1,4 @@
-"""The commands in docs/simulation.md run, with one seed each."""
+"""The commands in docs/contributing/simulation.md run, with one seed each."""
 
 import re
 import shlex
@@ -10,7 +10,7 @@ from pyraft_lite.sim import PROFILES, invariants
 from tests.sim.command_line import simulate_here
 
 ROOT = Path(__file__).resolve().parent.parent.parent
-TEXT = (ROOT / "docs" / "simulation.md").read_text()
+TEXT = (ROOT / "docs/contributing/simulation.md").read_text()
 
 
 @pytest.mark.usefixtures("short_runs")

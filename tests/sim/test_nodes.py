@@ -93,6 +93,8 @@ def test_histories_replay_under_faults_and_the_seed_repeats() -> None:
 
 
 def test_each_guarantee_has_a_known_bug() -> None:
-    guarantees = re.findall(r"^### (G\d+):", (Path(__file__).parents[2] / "docs/rules.md").read_text(), re.MULTILINE)
+    guarantees = re.findall(
+        r"^## (G\d+):", (Path(__file__).parents[2] / "docs/guarantees.md").read_text(), re.MULTILINE
+    )
     assert guarantees
     assert {rule for mutant in MUTANTS.values() for rule in mutant.rules} >= {*guarantees}

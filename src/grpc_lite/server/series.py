@@ -1,4 +1,7 @@
-"""A series: consecutive unary calls with equal headers, which share a stream. See ``docs/grpc-internals.md``."""
+"""A series: consecutive unary calls with equal headers, which share a stream.
+
+See ``docs/contributing/grpc-internals.md``.
+"""
 
 from collections.abc import Callable
 

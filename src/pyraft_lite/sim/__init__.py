@@ -4,7 +4,7 @@
 
 A simulation injects faults into nodes, disks, the network and clients, all under a virtual clock, and checks Raft's
 guarantees at every step. If one is violated, it raises ``Violation``; the same seed repeats the run. Implement
-``Workload`` to simulate your own application. See docs/simulation.md.
+``Workload`` to simulate your own application. See docs/contributing/simulation.md.
 """
 
 from pyraft_lite._compat import deprecated_names

@@ -1,4 +1,4 @@
-"""Bugs in the checks and repairs of replicas. Each breaks one of the guarantees G12 to G16 and G19 of docs/rules.md."""
+"""Bugs in the checks and repairs of replicas. Each breaks one of the guarantees G12 to G16 and G19."""
 
 from collections.abc import Callable
 from contextlib import nullcontext
