@@ -1,4 +1,4 @@
-"""User pages describe the current release. Only the compatibility page and the changelog name releases."""
+"""User pages describe the current release. Only the pages for upgraders name releases, and only one names commits."""
 
 import re
 from pathlib import Path
@@ -8,7 +8,9 @@ import pytest
 from tests.docs.walk_through import ROOT
 
 USER_PAGES = [
-    page for page in [ROOT / "README.md", *sorted(ROOT.glob("docs/*.md"))] if page.stem not in {"compatibility"}
+    page
+    for page in [ROOT / "README.md", *sorted(ROOT.glob("docs/*.md"))]
+    if page.stem not in {"compatibility", "older-releases"}
 ]
 # A number with two parts is usually a measurement, so it counts only beside a word that marks a release.
 RELEASE = re.compile(
@@ -33,4 +35,10 @@ def test_pattern_ignores_other_numbers(text: str) -> None:
 
 @pytest.mark.parametrize("page", USER_PAGES, ids=lambda path: path.name)
 def test_user_page_names_no_release(page: Path) -> None:
-    assert RELEASE.findall(page.read_text()) == [], "move the passage to docs/compatibility.md"
+    assert RELEASE.findall(page.read_text()) == [], "move the passage to docs/older-releases.md"
+
+
+def test_only_the_page_of_older_releases_names_commits() -> None:
+    pages = [ROOT / "README.md", ROOT / "CHANGELOG.md", *ROOT.glob("docs/*.md")]
+    naming = [page.name for page in pages if re.search(r"\bcommit\s+`?[0-9a-f]{7,40}\b", page.read_text())]
+    assert naming == ["older-releases.md"]
