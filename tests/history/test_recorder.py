@@ -40,11 +40,11 @@ def test_turning_it_off_deletes_it_but_no_other_file(site, off):
     with site.running() as shop:
         shop.buy("tea")
     (site.history / "notes.txt").touch()
-    for name in ("2026-03-01", "2026-03-02.old"):
+    for name in ("01-03-2026", "2026-03-02.old"):
         (site.history / name).mkdir()
     with site.running(history=off):
         assert "the node has no history" in site.back_up().stderr
-    assert sorted(each.name for each in site.history.iterdir()) == ["2026-03-01", "2026-03-02.old", "notes.txt"]
+    assert sorted(each.name for each in site.history.iterdir()) == ["01-03-2026", "2026-03-02.old", "notes.txt"]
 
 
 DAMAGE = {

@@ -19,7 +19,7 @@ FOLDER = "history"
 EXPORTED_SUFFIX = ".base"
 SNAPSHOT_FILES = ("meta.json", "state.bin")
 
-BASE_NAME = re.compile(r"[0-9]+-[0-9]+-[0-9]{4,}")  # Not a date, which a user's own folder may have as its name.
+BASE_NAME = re.compile(r"[0-9]+-[0-9]+-[0-9]{5,}")  # Not a date, which a user's own folder may have as its name.
 SEGMENT_NAME = re.compile(r"([0-9]{20})(?:-([0-9]{20}))?\.entries")
 
 BEFORE_CHANGE = "the last before a change of code"

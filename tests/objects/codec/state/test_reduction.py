@@ -216,3 +216,13 @@ def test_a_changed_array_that_is_not_a_field_is_named(caplog):
 
 def test_the_dump_of_long_doubles_is_finite():
     assert dump(numpy.ones(1, numpy.longdouble))["$items"][0]["$items"] == "1.0"
+
+
+def test_a_class_without_fields_holds_an_array_without_dimensions():
+    class Model(Replicated):
+        def __init__(self):
+            self.bias = numpy.array(0.0)
+
+    machine = ObjectMachine(Model)
+    machine.state.bias += 1
+    assert restored(machine).bias == 1

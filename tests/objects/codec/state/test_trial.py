@@ -7,9 +7,11 @@ from dataclasses import dataclass, field
 from functools import cache
 from random import Random
 from typing import Any
+from urllib.parse import urlsplit
 
 import msgspec
 import pytest
+from flask import session  # noqa: F401
 from sortedcontainers import SortedList
 from starlette.datastructures import URL
 
@@ -76,6 +78,16 @@ class RegisteredThroughCache(Counted):
         shared_effects().append("registered")
 
 
+class WithProxyName(Counted):
+    def __setstate__(self, state):
+        self.session = None  # Also the name of a global, which raises outside of a request.
+
+
+class BrokenAfterCache(Counted):
+    def __setstate__(self, state):
+        self.host = urlsplit("//example.com").hostnam
+
+
 class Numbered:
     count = 0
 
@@ -123,6 +135,8 @@ MAKERS = {
     "registered": Registered,
     "comprehension": RegisteredInComprehension,
     "cached": RegisteredThroughCache,
+    "proxy": WithProxyName,
+    "broken after cache": BrokenAfterCache,
     "numbered": lambda: object.__new__(Numbered),
     "hooked": lambda: SortedList([Hooked()]),
     "finalized": lambda: SortedList([(1, Finalized())]),
@@ -231,6 +245,7 @@ def test_a_node_stops_loading_a_large_state_on_trial(capsys):
         ("registered", []),
         ("comprehension", []),
         ("cached", []),
+        ("proxy", []),
         ("numbered", []),
     ],
 )
@@ -244,3 +259,9 @@ def test_a_trial_has_no_effects(caplog, name, effects):
     assert (EFFECTS, caplog.messages, Numbered.count) == (effects, [], 0)
     assert SINGLETON.items is items
     log.machine.state.rows.clear()  # Runs the finalizer before the next test.
+
+
+@pytest.mark.filterwarnings("ignore:after the command put")
+def test_a_cached_function_of_a_library_does_not_stop_a_trial():
+    with pytest.raises(TypeError, match="hostnam"):
+        run_in_memory("broken after cache")

@@ -295,7 +295,11 @@ class _WithoutOpaque(DataEncoder):
 
 def _summarize(value: Any) -> list[int]:
     """Returns the sizes of an object and its attributes, as far as they have one, and the checksum of an array."""
-    summary = [len(each) for each in (value, *getattr(value, "__dict__", {}).values()) if isinstance(each, Sized)]
+    summary = []
+    for each in (value, *getattr(value, "__dict__", {}).values()):
+        if isinstance(each, Sized):
+            with suppress(TypeError):  # An array without dimensions has no size.
+                summary.append(len(each))
     with suppress(TypeError, ValueError), memoryview(value) as buffer:
         has_pointers = "O" in buffer.format
         if buffer.nbytes <= _MAX_SUMMARIZED_BYTES and not has_pointers:

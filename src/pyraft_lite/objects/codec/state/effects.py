@@ -6,6 +6,7 @@ For example, a ``__setstate__`` that enters ``self`` in a global index would rep
 from collections.abc import Iterator
 from contextlib import suppress
 from enum import Enum
+from functools import cache
 from logging import Logger
 from types import FunctionType, MethodType, ModuleType
 from typing import Any
@@ -15,6 +16,8 @@ from pyraft_lite.objects.codec.libraries import is_library
 from pyraft_lite.objects.codec.standard import LEAVES, SCALARS
 
 _HARMLESS = (*SCALARS, *LEAVES, tuple, frozenset, Enum, Logger, type, ModuleType)
+
+_CACHED_FUNCTION = type(cache(len))  # It returns a shared object.
 
 
 def may_have_effects(hook: Any, owner: type, root: type) -> bool:
@@ -35,7 +38,7 @@ def may_have_effects(hook: Any, owner: type, root: type) -> bool:
         for value in _named_by(function, owner, root):
             if not (isinstance(value, _HARMLESS) or callable(value) or hasattr(type(value), "__get__")):
                 return True
-            if hasattr(value, "cache_clear"):  # Under ``functools.cache``, a function returns a shared object.
+            if type(value) is _CACHED_FUNCTION and not is_library(value.__module__ or "", root):
                 return True
             if value is not owner:  # ``super()`` names it.
                 waiting += _functions_of(value)
