@@ -1,22 +1,20 @@
-"""Who may see the state: the table in the docstring of ``replica.py``, on a real machine without a cluster."""
+"""Who may see the state: the table in the docstring of ``replica.py``, on a simulated node."""
 
 import asyncio
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
 from dataclasses import dataclass
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import patch
 
 import pytest
 
 from pyraft_lite import Replicated, command, query
 from pyraft_lite.core.errors import NotLeaderError
 from pyraft_lite.objects.codec.calls.arguments import NO_ARGUMENTS
-from pyraft_lite.objects.compat.formats import ClusterVersion
-from pyraft_lite.objects.machine.machine import ObjectMachine
+from pyraft_lite.objects.compat.formats import FORMATS
 from pyraft_lite.objects.messages import KeyedCommand, Overrule
-from pyraft_lite.objects.replica.checks.comparison import Comparison
 from pyraft_lite.objects.replica.local_queries import LocalQueries
-from pyraft_lite.objects.replica.replica import Read, Replica
+from pyraft_lite.objects.replica.replica import POLL_INTERVAL, Read, Replica
+from pyraft_lite.testing.simulation import play
+from tests.support.sim.depot_harness import program
 
 INTERRUPTED_AT = 5
 KEYED = KeyedCommand(0, 0, 0, "add", NO_ARGUMENTS, key=bytes(16))
@@ -36,38 +34,24 @@ class Counter(Replicated):
 
 
 class Node:
-    """A replica in one of the conditions, with a Raft that confirms every read."""
+    """The replica of a simulated leader, which is put into one of the conditions."""
 
-    def __init__(self, condition: str) -> None:
-        if condition == "interrupted":
-            machine = ObjectMachine(Counter, ClusterVersion.EXACT_STATE)
-        else:
-            machine = ObjectMachine(Counter)
+    def __init__(self, leader, condition: str) -> None:
+        self.raft = leader.raft
+        self.replica = Replica(leader.raft, leader.raft.guard)
+        machine, comparison = leader.fsm, leader.raft.guard.comparison
+        self.peek = machine.methods["peek"]
         machine.run_keyed(KEYED, 1, machine.time)
-        if condition == "diverged, only reported":
-            comparison = Comparison(machine, "report", lambda: 0)
-        else:
-            comparison = Comparison(machine, "repair", lambda: 0)
+        if condition == "interrupted":
+            machine.format = FORMATS[1]  # The newest one without repairs.
         if condition.startswith("diverged"):
             comparison.diverge(["count"], 1, "")
         elif condition != "intact":
-            if condition != "refusing":
-                machine.interruptions.led_terms.add(1)
-            machine.interruptions.add(Overrule(INTERRUPTED_AT, "add"), 1, is_repairable=machine.format.can_repair)
+            term = self.raft.term
+            if condition == "refusing":
+                term -= 1  # This node has not led that term.
+            machine.interruptions.add(Overrule(INTERRUPTED_AT, "add"), term, is_repairable=machine.format.can_repair)
             comparison.note_interruption(INTERRUPTED_AT, "add")
-        self.raft = Mock(term_start=1, commit_index=9, applied_index=9, removed=asyncio.Event())
-        self.raft.confirm_reads = lambda _, on_done: on_done(9)
-        self.raft.read_index = AsyncMock()
-        self.replica = Replica(self.raft, Mock(comparison=comparison, leadership=AsyncMock()))
-        self.peek = machine.methods["peek"]
-
-
-@contextmanager
-def running(condition: str) -> Iterator[Node]:
-    node = Node(condition)
-    with closing(node.replica.thread) as thread:
-        thread.start()
-        yield node
 
 
 class AsksAgainError(Exception):
@@ -75,8 +59,8 @@ class AsksAgainError(Exception):
 
 
 async def wait_to_read(node: Node, read: Read) -> bool:
-    node.raft.read_index.side_effect = AsksAgainError
-    await node.replica.wait_to_read(read, is_confirmed=True)
+    with patch.object(node.replica.leadership, "admit_query", side_effect=AsksAgainError):
+        await node.replica.wait_to_read(read, is_confirmed=True)
     return True
 
 
@@ -106,7 +90,8 @@ async def first_result_of_a_watch(node: Node) -> object:
 
 
 async def stored_response(node: Node) -> object:
-    return await node.replica.stored_response(KEYED)
+    with patch.object(node.replica.leadership, "admit_query"):  # As on a leader that has stepped down meanwhile.
+        return await node.replica.stored_response(KEYED)
 
 
 async def result_of_the_interrupted_command(node: Node) -> object:
@@ -126,33 +111,62 @@ TABLE = {
     local_query_in_the_host:           "served  served    declined  declined  served    served",
     on_the_callers_thread:             "served  declined  declined  declined  served    served",
     first_result_of_a_watch:           "served  served    fails     explains  served    served",
-    stored_response:                   "served  served    declined  declined  served    served",
+    stored_response:                   "served  served    declined  declined  declined  served",
     result_of_the_interrupted_command: "served  served    served    served    served    served",
     result_of_a_later_command:         "served  served    declined  declined  served    served",
 }  # fmt: skip
 
 
-async def outcome_of(read, condition: str) -> str:
-    with running(condition) as node:
-        try:
-            if await read(node):
-                return "served"
-        except AsksAgainError:
-            return "waits"
-        except NotLeaderError as error:
-            if "has interrupted add" in str(error):
-                return "explains"
-            return "fails"
-        return "declined"
+async def attempt(read, node: Node) -> str:
+    try:
+        if await read(node):
+            return "served"
+    except AsksAgainError:
+        return "waits"
+    except NotLeaderError as error:
+        if "has interrupted add" in str(error):
+            return "explains"
+        return "fails"
+    return "declined"
+
+
+def outcome_of(read, condition: str, may_serve=Replica.may_serve) -> str:
+    outcomes = []
+
+    async def tell(world):
+        await world.form()
+        async with Counter.connect(world.target) as counter:
+            await counter.add()
+        await world.wait_for(lambda: world.leader.raft.guard.leadership.is_confirmed)
+        with patch.object(Replica, "may_serve", may_serve):
+            outcomes.append(await attempt(read, Node(world.leader, condition)))
+
+    state_checks = "report" if condition == "diverged, only reported" else "repair"
+    play(tell, [program(Counter, state_checks=state_checks)], 1)
+    (outcome,) = outcomes
+    return outcome
 
 
 @pytest.mark.parametrize("read", TABLE)
-async def test_each_kind_of_read_sees_only_the_states_that_it_may(read):
-    outcomes = {condition: await outcome_of(read, condition) for condition in CONDITIONS}
+def test_each_kind_of_read_sees_only_the_states_that_it_may(read):
+    outcomes = {condition: outcome_of(read, condition) for condition in CONDITIONS}
     assert outcomes == dict(zip(CONDITIONS, TABLE[read].split(), strict=True))
 
 
 @pytest.mark.parametrize("read", [each for each in TABLE if not each.__name__.startswith("result_of")])
-async def test_a_new_condition_in_the_rule_stops_every_kind_of_read(read, monkeypatch):
-    monkeypatch.setattr(Replica, "may_serve", lambda *_: False)
-    assert await outcome_of(read, "intact") != "served"
+def test_a_new_condition_in_the_rule_stops_every_kind_of_read(read):
+    assert outcome_of(read, "intact", may_serve=lambda *_: False) != "served"
+
+
+def test_a_query_that_a_new_condition_holds_does_not_spin():
+    async def tell(world):
+        await world.form()
+        async with Counter.connect(world.target) as counter:
+            await counter.add()
+            clock = asyncio.get_running_loop().time
+            end = clock() + 1
+            with patch.object(Replica, "may_serve", side_effect=lambda _: clock() > end) as rule:
+                assert await counter.peek() == 1
+        assert 1 < rule.call_count < 2 / POLL_INTERVAL
+
+    play(tell, [program(Counter)], 3)

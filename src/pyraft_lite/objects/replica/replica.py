@@ -25,7 +25,7 @@ local query in the host  query_in_host    served           sent as an RPC     se
 on the caller's thread   may_serve        to state thread  to state thread    to state thread    served
 first result of a watch  check_watchable  served           fails              fails, with reason served
 later results of a watch may_serve        served           held back          held back          served
-stored response of a key stored_response  served           goes through log   goes through log   served
+stored response of a key stored_response  served           goes through log   goes through log   goes through log
 result of a command      is_final         served           unknown, if behind unknown, if behind served
 ======================== ================ ================ ================== ================== ================
 
@@ -67,10 +67,13 @@ from pyraft_lite.runtime import Raft
 from pyraft_lite.runtime.fsm_runner import TURN_TIME
 
 Read: TypeAlias = Literal["linearizable", "local", "direct"]
-"""A *direct* read is a local one that runs on its caller's thread. Watches and stored responses count as local."""
+"""A *direct* read is a local one that runs on its caller's thread. Watches count as local."""
 
 NEEDS_TICK = b""
 """Replaces the response of a linearizable query that has read a time that lags behind (G5)."""
+
+POLL_INTERVAL = 0.01
+"""Seconds between the attempts of a query that the rule keeps waiting on a confirmed leader."""
 
 
 class Replica:
@@ -143,6 +146,7 @@ class Replica:
         Raises:
             RaftError: The caller must try a different node.
         """
+        has_asked_again = False
         while True:
             if read == "linearizable" and not is_confirmed:
                 await self.leadership.admit_query()
@@ -154,6 +158,9 @@ class Replica:
             if self.may_serve(read):
                 return
             self._interruptions.check_refusal()
+            if has_asked_again:  # The leadership does not wait for this condition.
+                await asyncio.sleep(POLL_INTERVAL)
+            has_asked_again = True
             # A different node's state may win. Only a leader can find out, so even a local query needs one now.
             read = "linearizable"
             is_confirmed = False
@@ -198,7 +205,7 @@ class Replica:
         """Returns what the state holds for a command's idempotency key; None if the command must go through the log."""
         await self.leadership.admit_query()
         await self.thread.wait_turn()
-        if not self.may_serve("local"):
+        if not self.may_serve("linearizable"):  # A leader that differs may have stepped down by now.
             return None
         return self.machine.keys.response_to(command, self.machine.time)
 
