@@ -86,6 +86,17 @@ class Hold:
         OutcomeUnknownError: On entering the block, if the first request for the lock got no response.
         RuntimeError: On entering the block, if the connection is closed during the wait.
         LockLostError: The lock was lost while the block ran.
+
+    Notes:
+        Entering the block fails if the first request gets no response, since the addresses may be wrong. A
+        ``TimeoutError`` therefore does not prove that the lock is taken.
+
+        A waiter leaves the queue when it times out, is cancelled or gets Ctrl-C. It keeps waiting through an outage,
+        but if that outlasts its lease, it may lose its place and rejoin the queue at the end.
+
+        Closing a connection withdraws its waits, but releases no lock whose block has started. A place in the queue
+        lasts for its lease if the nodes do not respond within a second, or if the process exits while a daemon thread
+        waits.
     """
 
     def __init__(self, locks: Any, name: str, seconds: Duration = 30, timeout: Duration | None = None) -> None:
@@ -296,6 +307,8 @@ class Locks(Replicated):
 
         with Locks.connect(nodes) as locks, locks.hold("report") as token:
             write_report(token)
+
+    A command of a subclass must pass ``seconds`` as a number, not a ``timedelta``.
     """
 
     holders: dict[str, Holder] = field(default_factory=dict)
@@ -368,7 +381,7 @@ class Locks(Replicated):
 
         Args:
             name: The name of the lock.
-            seconds: The length of the lease.
+            seconds: The length of the lease. With 0 or less, the lease expires at once.
         """
         holder = self.holders.get(name)
         if holder is not None and (holder.until > self.log.time or name in self.queues):

@@ -37,6 +37,16 @@ class Store(Replicated):
 
     Keys are strings. Values are booleans, numbers, strings, bytes, and lists and dictionaries of these. None stands
     for a missing key, and an expired key is missing.
+
+    Notes:
+        Nothing checks the keys that a subclass's commands pass to ``self.set``. Clients can neither get nor list a key
+        that is not a string, so write ``str(user_id)``. Keys that are neither strings nor numbers must be comparable
+        with each other.
+
+        ``watch`` and ``wait`` send the ``default`` of :meth:`get` to the node, so there it must be a valid value.
+
+        :meth:`get_local` does not call :meth:`get`, so a subclass that overrides one should override both. If another
+        base has its own ``get_local``, that one wins.
     """
 
     # The prefix avoids conflicts with the fields of other bases.

@@ -30,6 +30,27 @@ class Connection(Generic[S]):
     - With :meth:`open`, they are blocking calls too, and the connection lasts until :meth:`close`.
 
     Entering a connection that is already open raises ``RuntimeError``. Share the proxy instead.
+
+    Notes:
+        A proxy has no fields. Reading one warns and returns its default. Assigning one, or reading one with a default
+        factory, raises ``AttributeError``. Class variables, helper methods and queries under ``@property`` work.
+        :meth:`close` and :meth:`wait_ready` belong to the connection, not the proxy.
+
+        An asynchronous proxy is bound to its asyncio event loop. In a forked process, it reconnects: call it on a new
+        event loop, from one thread at a time. An operator that cannot be awaited raises ``TypeError``, so write
+        ``await proxy.__contains__(key)`` for ``key in proxy``.
+
+        Only a synchronous proxy can be pickled, and not that of ``in_memory``. The copy is an ordinary client, even if
+        the original belongs to an embedded node. It opens its own session, and disconnects when it is dropped. It reads
+        the TLS files or the secret from the same paths or variable. If the original used plaintext, as in mode
+        ``allow``, the copy reads the TLS variables as ``connect`` does.
+
+        Nodes and clients work after the main thread exits, also in ``atexit`` handlers, if ``Replicated`` was imported
+        before. On Python 3.12.0 to 3.12.2, which cannot start threads during shutdown, also start the node and make the
+        first call before.
+
+        Under freezegun, nodes and timeouts use real time. Connecting or holding a lock switches a frozen event loop to
+        the real clock, like ``real_asyncio=True``.
     """
 
     def __init__(
@@ -109,6 +130,10 @@ class Connection(Generic[S]):
         If you drop the connection and its proxy without closing it, the client disconnects with a ``ResourceWarning``
         after its last call, watch and hold. An embedded node keeps running.
 
+        An embedded node replays its log at once, so first set up everything that commands use. This method rejects a
+        command whose global variable is assigned further down. It cannot detect other late setup, such as a registry
+        that is filled later. The replay then loses the effects of those commands.
+
         Returns:
             A proxy whose commands and queries are blocking calls.
         """
@@ -146,6 +171,7 @@ class Connection(Generic[S]):
         """Waits until the cluster has a leader. Call it inside the ``async with`` block.
 
         While the leader replays its log, this keeps waiting until the timeout, and then returns without an error.
+        Calls that time out afterwards report the replay's progress.
 
         Args:
             timeout: How long to wait, in seconds or as a ``timedelta``.
@@ -160,6 +186,7 @@ class Connection(Generic[S]):
         """Blocks until the cluster has a leader. Call it inside the ``with`` block, or after :meth:`open`.
 
         While the leader replays its log, this keeps waiting until the timeout, and then returns without an error.
+        Calls that time out afterwards report the replay's progress.
 
         Args:
             timeout: How long to wait, in seconds or as a ``timedelta``.

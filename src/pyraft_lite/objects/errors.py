@@ -16,6 +16,9 @@ class OutcomeUnknownError(Exception):
     Before you call the command again, check whether it ran, using a query on the same connection without
     ``local=True``. A command with an :func:`~pyraft_lite.idempotency_key` is always safe to retry while the nodes
     remember the key.
+
+    The client's next query writes a log entry, so that the command cannot run later. That query therefore fails while
+    the disks are full.
     """
 
 

@@ -26,6 +26,17 @@ def serve(kind: type[S], *others: Never, on_leader: Work[S] | None = None, versi
     Raises:
         TypeError: More than one class was passed, or ``on_leader`` or ``version`` has the wrong type.
         ValueError: ``version`` is too long or not printable.
+
+    Notes:
+        ``on_leader`` has the same life cycle here and in an embedded node:
+
+        - It starts once the entries of previous terms are applied. After an exception, it restarts with a backoff of
+          0.1 to 2 seconds.
+        - Once cancelled, it can still make calls. A node that shuts down waits up to 2 seconds for it before it
+          transfers leadership.
+        - If it still runs 2 seconds after its cancellation, it is logged and cancelled again every 2 seconds. No second
+          run starts meanwhile.
+        - On your event loop, its ``sys.exit`` exits the program. On its own thread, that counts as any other exception.
     """
     if others or isinstance(kind, list | tuple):
         kinds = [*kind, *others] if isinstance(kind, list | tuple) else [kind, *others]

@@ -79,6 +79,10 @@ def simulate(kind: type[T], client: Client[T], seed: int, earlier: type[Replicat
         ValueError: The name of ``earlier`` is not that of ``kind``, of one of its bases, or of an alias.
         RuntimeError: The caller is inside a running event loop. The simulation needs its own.
         Exception: Any exception that ``client`` raised.
+
+    Notes:
+        The nodes repair nothing, since a repair would hide a bug. They also ignore ``--max_command_time``: to simulate
+        that limit, raise :class:`~pyraft_lite.CallInterrupted`. Each run keeps megabytes of memory.
     """
     run = run_object(kind, client, seed, earlier=earlier)
     try:

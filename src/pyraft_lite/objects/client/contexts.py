@@ -126,6 +126,16 @@ def idempotency_key(key: str | int | UUID | None) -> Iterator[None]:
     Raises:
         TypeError: The key is not a string, an integer, a UUID or None.
         ValueError: The key is an empty string.
+
+    Notes:
+        A retry needs arguments with the same values and classes. The order of a ``dict`` or ``set`` is ignored, as are
+        new parameters and fields with constant defaults.
+
+        A task that is created inside the block inherits the key. After the block exits, the key applies only to the
+        method that was first called with it.
+
+        A synchronous FastAPI dependency has its own context. A block there has no effect, and raises ``ValueError``
+        when it exits.
     """
     if not isinstance(key, str | int | UUID | None):
         raise TypeError(f"invalid idempotency key {key!r:.100}: want a string, an integer, a UUID or None")

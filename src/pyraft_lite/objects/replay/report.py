@@ -75,6 +75,17 @@ class ReplayReport:
         matched: The last entry at which a check found the state equal to the cluster's, or 0.
         not_compared: The fields that could not be compared, each with the reason.
         load_error: Why the class cannot load the cluster's newest snapshot, or "".
+
+    Notes:
+        The recorded outcomes are those of the node that wrote the history. In a rolling upgrade, the leader may have
+        told its callers something else. A node records none for responses over 64 KiB, for the second before a crash,
+        and for calls that it skipped in a repair or ran without a history.
+
+        Outcomes are compared as ``raftadmin dump`` shows them, so a changed ``SecretStr`` goes unnoticed. A result with
+        a ``set`` of strings can count as changed if its command has no return annotation.
+
+        A difference of the state is located to a range of entries, usually those of one second. A long replay skips
+        checks, which widens that range.
     """
 
     first: int = 0
