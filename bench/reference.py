@@ -1,12 +1,14 @@
 """Makes a run the reference: ``python -m bench.reference [DIRECTORY]`` copies its results, and rewrites the docs.
 
 A table in the docs follows a line ``<!-- bench: NAME -->``, which names its workload, or one of ``SUMMARIES``.
+``FULL_TABLES`` is the page with the table of each workload.
 """
 
 import json
 import re
 import shutil
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 
 import click
@@ -15,7 +17,8 @@ from bench.clusters import ROOT
 from bench.results import Cases, markdown, shown, table
 
 REFERENCE = Path("bench/results/reference")
-PAGES = ("README.md", "docs/pysyncobj.md", "docs/performance.md")
+FULL_TABLES = "docs/benchmarks.md"
+PAGES = ("README.md", "docs/pysyncobj.md", "docs/performance.md", FULL_TABLES)
 
 TABLE = re.compile(r"^(<!-- bench: (.+) -->\n)(?:\n(?:\|.*\n)+)?", re.MULTILINE)
 
@@ -71,11 +74,25 @@ def _beside_hashicorp(results: dict[str, Cases]) -> str:
     return markdown(["", *systems], rows)
 
 
+def _one_metric(workload: str, metric: str, results: dict[str, Cases]) -> str:
+    """Returns a table of one metric, with a row for each case and a column for each system."""
+    cases = results[workload]
+    columns = dict.fromkeys(system for systems in cases.values() for system in systems)
+    rows = [
+        [case, *(shown(systems[system][metric][0]) if system in systems else "" for system in columns)]
+        for case, systems in cases.items()
+    ]
+    return markdown([metric, *columns], rows)
+
+
 def _rounded(value: float) -> str:
     return shown(float(f"{value:.2g}"))
 
 
-SUMMARIES = {
+SUMMARIES: dict[str, Callable[[dict[str, Cases]], str]] = {
+    "web, requests/s": partial(_one_metric, "web", "requests/s"),
+    "workers, calls/s": partial(_one_metric, "workers", "calls/s"),
+    "failover, ms without a write": partial(_one_metric, "failover", "ms without a write"),
     "beside PySyncObj": _beside_pysyncobj,
     "beside other stores": _beside_other_stores,
     "beside hashicorp/raft": _beside_hashicorp,

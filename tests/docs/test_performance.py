@@ -6,7 +6,7 @@ import shutil
 import click
 import pytest
 
-from bench.reference import PAGES, REFERENCE, TABLE, adopt, adopt_workloads, rewritten
+from bench.reference import FULL_TABLES, PAGES, REFERENCE, TABLE, adopt, adopt_workloads, rewritten
 from bench.results import table
 from tests.docs.walk_through import ROOT
 
@@ -28,8 +28,8 @@ def test_each_table_names_its_client(name):
 
 
 def test_every_workload_of_the_reference_run_has_a_table():
-    pages = "".join((ROOT / name).read_text() for name in PAGES)
-    assert [name for name in KEPT if name != "run" and table(KEPT[name]) not in pages] == []
+    page = (ROOT / FULL_TABLES).read_text()
+    assert [name for name in KEPT if name != "run" and table(KEPT[name]) not in page] == []
 
 
 def test_the_chart_names_the_versions_and_the_shared_cores(tmp_path):
@@ -84,9 +84,10 @@ def test_adopting_a_run_replaces_the_figures_and_keeps_the_text(tmp_path, reposi
 
     pages = {name: (repository / name).read_text() for name in PAGES}
     assert "| get, 1 worker | 120 | 2 | 3 | 46,000 |" in pages["README.md"]
+    assert "| get, 1 worker | 123 | 2 | 3 | 45,678 |" in pages["docs/performance.md"]
     assert "| --- | --- | --- |\n| in both | 11 | 22 |\n\n" in pages["docs/pysyncobj.md"]
     assert "| kill -9 | Replicated | -1,234 |\n\n" in pages["docs/pysyncobj.md"]
-    assert f"-->\n\n{table(classes)}\n\n" in pages["docs/performance.md"]
+    assert f"-->\n\n{table(classes)}\n\n" in pages[FULL_TABLES]
     assert json.loads((repository / REFERENCE / "results.json").read_text()) == results
     for name, page in pages.items():
         assert rewritten(page, results) == page
@@ -105,7 +106,7 @@ def test_adopting_one_workload_keeps_the_others(tmp_path, repository):
     assert saved["run"]["commit"] == KEPT["run"]["commit"]
     assert saved["run"]["measured separately"]["network"] == {"commit": "abc"}
     assert saved == KEPT | {"run": saved["run"], "network": network}
-    assert "| 30 ms | raft-example | 1.03 |\n\n" in (repository / "docs/performance.md").read_text()
+    assert "| 30 ms | raft-example | 1.03 |\n\n" in (repository / FULL_TABLES).read_text()
 
 
 def test_a_partial_run_is_rejected_and_changes_nothing(tmp_path, repository):
