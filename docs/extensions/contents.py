@@ -1,4 +1,4 @@
-"""Builds the site's navigation from the lists in ``docs/index.md``, which stays plain Markdown."""
+"""Builds the navigation from the lists in ``docs/index.md`` and ``CONTRIBUTING.md``, which stay plain Markdown."""
 
 import re
 
@@ -8,12 +8,19 @@ SECTION = re.compile(r"^## (.+)\n((?:(?!## ).*\n)*)", re.MULTILINE)
 PAGE = re.compile(r"^- \[(.+?)\]\((.+?)\.md\)", re.MULTILINE)
 
 
+def toctree(text: str, caption: str = "") -> str:
+    """Returns a hidden table of contents with the pages that the text lists."""
+    entries = "".join(f"{title} <{page}>\n" for title, page in PAGE.findall(text))
+    options = f":hidden:\n:caption: {caption}" if caption else ":hidden:"
+    return f"\n```{{toctree}}\n{options}\n\n{entries}```\n"
+
+
 def add_toctrees(app: Sphinx, docname: str, source: list[str]) -> None:
-    """Appends a hidden table of contents for each section of the index."""
+    """Adds each section of the manual's index to the navigation, and the contributors' pages below their guide."""
     if docname == app.config.root_doc:
-        for caption, text in SECTION.findall(source[0]):
-            entries = "".join(f"{title} <{page}>\n" for title, page in PAGE.findall(text))
-            source[0] += f"\n```{{toctree}}\n:hidden:\n:caption: {caption}\n\n{entries}```\n"
+        source[0] += "".join(toctree(text, caption) for caption, text in SECTION.findall(source[0]))
+    elif docname == "CONTRIBUTING":
+        source[0] += toctree(source[0])
 
 
 def add_front_page(app: Sphinx, _error: Exception | None) -> None:

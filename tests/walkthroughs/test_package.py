@@ -78,12 +78,32 @@ def test_manual_lists_what_the_wheel_installs(distributions: Distributions) -> N
     assert {kind: set(re.findall(r"`(.+?)`", names)) for kind, names in rows} == installed
 
 
-def test_wheel_has_the_runbooks_and_each_page_that_they_link_to(distributions: Distributions) -> None:
-    with zipfile.ZipFile(distributions.wheel) as wheel:
-        (runbooks,) = (zipfile.Path(wheel, name) for name in wheel.namelist() if name.endswith("/runbooks.md"))
-        pages = set(re.findall(r"\]\(([\w-]+\.md)", runbooks.read_text()))
-        assert pages
-        assert pages <= {each.name for each in runbooks.parent.iterdir()}
+def unpack_manual(wheel: Path, directory: Path) -> Path:
+    """Unpacks the wheel, and returns its ``share/pyraft-lite``."""
+    shutil.unpack_archive(wheel, directory, "zip")
+    (share,) = directory.glob("*.data/data/share/pyraft-lite")
+    return share
+
+
+@pytest.mark.parametrize("built", ["distributions", "with_url"])
+def test_installed_manual_has_no_broken_links(built: str, request: pytest.FixtureRequest, tmp_path: Path) -> None:
+    share = unpack_manual(request.getfixturevalue(built).wheel, tmp_path)
+    assert {page.name for page in share.glob("docs/*.md")} == {page.name for page in ROOT.glob("docs/*.md")}
+    assert not (share / "docs/contributing").exists()
+    broken = []
+    for page in share.rglob("*.md"):
+        links = re.findall(r' (?:href|src)="(?!https?:)([^"#]+)', MarkdownIt().render(page.read_text()))
+        broken += [f"{page.name}: {link}" for link in links if not (page.parent / link).exists()]
+    assert broken == []
+
+
+def test_installed_manual_says_where_the_contributors_guide_is(
+    distributions: Distributions, with_url: Distributions, tmp_path: Path
+) -> None:
+    plain = unpack_manual(distributions.wheel, tmp_path / "plain") / "docs/index.md"
+    assert "Contributors' guide (`CONTRIBUTING.md` in the repository)" in plain.read_text()
+    linked = unpack_manual(with_url.wheel, tmp_path / "linked") / "docs/index.md"
+    assert f"]({URL}/blob/v{read_info(with_url.wheel).version}/CONTRIBUTING.md)" in linked.read_text()
 
 
 def test_repository_url_makes_each_link_and_image_absolute(with_url: Distributions) -> None:
