@@ -86,7 +86,7 @@ def test_adopting_a_run_replaces_the_figures_and_keeps_the_text(tmp_path, reposi
     assert "| get, 1 worker | 120 | 2 | 3 | 46,000 |" in pages["README.md"]
     assert "| get, 1 worker | 123 | 2 | 3 | 45,678 |" in pages["docs/performance.md"]
     assert "| --- | --- | --- |\n| in both | 11 | 22 |\n\n" in pages["docs/pysyncobj.md"]
-    assert "| kill -9 | Replicated | -1,234 |\n\n" in pages["docs/pysyncobj.md"]
+    assert "| kill -9 | Replicated | -1,234 |\n\n" in pages[FULL_TABLES]
     assert f"-->\n\n{table(classes)}\n\n" in pages[FULL_TABLES]
     assert json.loads((repository / REFERENCE / "results.json").read_text()) == results
     for name, page in pages.items():
