@@ -1,9 +1,10 @@
-"""The metrics of a node for Prometheus. ``docs/metrics.md`` lists them."""
+"""The metrics of a node for Prometheus. ``scripts/generate`` copies their definitions to ``docs/metrics.md``."""
 
 import asyncio
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from itertools import accumulate
-from typing import Any
+from typing import Any, Generic, TypeVar
 
 from prometheus_client import CollectorRegistry, PlatformCollector, ProcessCollector
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
@@ -14,6 +15,7 @@ from grpc_lite.server.interface import GrpcServer
 from pyraft_lite.core.effects import LinkFault, RoleChanged
 from pyraft_lite.node.services.cluster_status import findings_of
 from pyraft_lite.node.services.verdict import LONGEST_SILENCE, is_rewrite
+from pyraft_lite.pb.raft_status_pb2 import Findings
 from pyraft_lite.runtime import Raft, State
 from pyraft_lite.runtime.api import BUCKETS, Application
 from pyraft_lite.runtime.guard import Outcome
@@ -21,19 +23,53 @@ from pyraft_lite.runtime.guard import Outcome
 _INTERVAL = 0.5
 """Seconds between two measurements of the event loop and of the peers' progress."""
 
-_Family = type[GaugeMetricFamily | CounterMetricFamily]
+Source = TypeVar("Source")
+_Rows = Iterable[Sequence[Any]]
+
+
+@dataclass(frozen=True)
+class Definition(Generic[Source]):
+    """A gauge, or a counter if its name ends with ``_total``.
+
+    Attributes:
+        read: Returns the value, or None to omit it. With labels, returns a row for each series: a value for each
+            label, followed by the number.
+    """
+
+    name: str
+    help: str
+    read: Callable[[Source], Any]
+    labels: Sequence[str] = ()
+
+    def collect(self, source: Source) -> Metric:
+        family = CounterMetricFamily if self.name.endswith("_total") else GaugeMetricFamily
+        if not self.labels:
+            return family(self.name, self.help, self.read(source))
+        metric = family(self.name, self.help, labels=self.labels)
+        for *values, number in self.read(source):
+            metric.add_metric(values, number)
+        return metric
+
+
+class Histogram(Definition[Source]):
+    """A histogram, whose ``read`` returns a :class:`~pyraft_lite.runtime.api.Timing`."""
+
+    def collect(self, source: Source) -> Metric:
+        timing = self.read(source)
+        buckets = list(zip((*map(str, BUCKETS), "+Inf"), accumulate(timing.counts), strict=True))
+        return HistogramMetricFamily(self.name, self.help, buckets, timing.total)
 
 
 class NodeMetrics(Collector):
     """Reads the metrics when Prometheus asks for them, so they cost next to nothing otherwise."""
 
     def __init__(self, raft: Raft, server: GrpcServer) -> None:
-        self._raft = raft
-        self._server = server
-        self._lag = 0.0
+        self.raft = raft
+        self.server = server
+        self.lag = 0.0
         self._progress: dict[str, tuple[int, float]] = {}  # The last durable index of writing peers, and since when.
         self._leader = raft.leader.id
-        self._leader_changes = 0
+        self.leader_changes = 0
         self._stop_observing = raft.observe(self._count_leader_change)
         self._measure(system.monotonic())
 
@@ -50,90 +86,21 @@ class NodeMetrics(Collector):
         self._stop_observing()
 
     def collect(self) -> Iterator[Metric]:
-        raft, tls = self._raft, self._server.tls
-        valid_from, expires_at = (tls.valid_from, tls.expires_at) if tls else (None, None)
-        for name, text, value in (
-            ("raft_term", "The term.", raft.term),
-            ("raft_last_index", "The last entry of the log.", raft.last_index),
-            ("raft_commit_index", "The last committed entry.", raft.commit_index),
-            ("raft_applied_index", "The last entry that the state machine has applied.", raft.applied_index),
-            ("raft_tolerated_failures", "On the leader: how many more voters may fail.", self._tolerated_failures()),
-            ("raft_disk_full", "1 while the disk is too full for commands.", raft.disk_full),
-            ("raft_disk_hangs", "1 while a write to the disk is unfinished for seconds.", raft.disk_hangs),
-            ("raft_snapshot_timestamp_seconds", "When the node stored its latest snapshot.", raft.snapshot_time),
-            ("raft_snapshot_failed", "1 from a failed snapshot until the next success.", bool(raft.snapshot_error)),
-            ("tls_certificate_start_timestamp_seconds", "When the node's certificate became valid.", valid_from),
-            ("tls_certificate_expiry_timestamp_seconds", "When the node's certificate expires.", expires_at),
-            ("event_loop_lag_seconds", "How late the event loop ran a callback.", self._lag),
-        ):
-            yield GaugeMetricFamily(name, text, value)
-        failures = "Failed TLS handshakes of clients."
-        yield CounterMetricFamily("tls_failed_handshakes", failures, tls.failures.count if tls else 0)
-        yield CounterMetricFamily("grpc_refused_clients", "Rejected clients.", self._server.refusals)
-
-        for name, text, timing in (
-            ("raft_commit_seconds", "On the leader: from the proposal of a command to its commit.", raft.commits),
-            ("raft_write_seconds", "Writes of the log to the disk.", raft.writes),
-            ("raft_apply_seconds", "Batches of entries in the state machine.", raft.applies),
-        ):
-            buckets = list(zip((*map(str, BUCKETS), "+Inf"), accumulate(timing.counts), strict=True))
-            yield HistogramMetricFamily(name, text, buckets, timing.total)
-
-        states = {state.name.lower(): state is raft.state for state in State}
-        # With a 0 for each peer, since Prometheus shows an increase only after it has seen a first value.
-        snapshots = dict.fromkeys(raft.lags, 0) | raft.snapshots_sent
-        failed = {name: name in raft.snapshot_transfer_errors for name in raft.lags}
-        gauge, counter, limits = GaugeMetricFamily, CounterMetricFamily, raft.limits
-        for family, name, text, label, values in (
-            (gauge, "raft_state", "1 for the role of this node, 0 for the others.", "state", states),
-            (counter, "raft_elections_won", "Elections that this node has won.", "cause", raft.elections),
-            (gauge, "raft_peer_silence_seconds", "Time since a peer answered.", "peer", raft.silences),
-            (gauge, "raft_peer_lag_entries", "Entries that a peer lacks.", "peer", raft.lags),
-            (counter, "raft_snapshots_sent", "Snapshots sent to a peer.", "peer", snapshots),
-            (gauge, "raft_snapshot_transfer_failed", "1 until a peer has received a snapshot.", "peer", failed),
-            (counter, "raft_reads", "Linearizable reads.", "kind", raft.reads),
-            (gauge, "raft_operations", "Operations in flight.", "kind", {x.what: x.count for x in limits}),
-            (gauge, "raft_operations_limit", "Limit of operations.", "kind", {x.what: x.most for x in limits}),
-            (counter, "raft_refused_operations", "Rejected operations.", "kind", {x.what: x.refused for x in limits}),
-        ):
-            yield _labelled(family, name, text, [label], values.items())
-        yield _labelled(counter, "grpc_calls", "Finished calls.", ["method", "code"], self._server.outcomes())
-        others = [member.id for member in raft.configuration if member.id != raft.id]
-        faults = ((peer, kind.value, raft.link_faults[peer, kind]) for peer in others for kind in LinkFault)
-        yield _labelled(counter, "raft_link_faults", "Lasting failures despite heartbeats.", ["peer", "kind"], faults)
-        if raft.application is not None:
-            yield from _application_metrics(raft.application)
-        yield from self._state_checks()
-        text = "Deprecated: use raft_elections_won_total."  # Since 0.2.0.
-        yield CounterMetricFamily("raft_leader_changes", text, self._leader_changes)
+        yield from (each.collect(self) for each in NODE_METRICS)
+        if (application := self.raft.application) is not None:
+            yield from (each.collect(application) for each in APPLICATION_METRICS)
+        if (findings := findings_of(self.raft)) is not None:
+            checks = _Checks(self.raft, findings)
+            yield from (each.collect(checks) for each in STATE_CHECK_METRICS)
 
     def _count_leader_change(self, change: RoleChanged) -> None:
         if change.leader.id not in ("", self._leader):
             self._leader = change.leader.id
-            self._leader_changes += 1
+            self.leader_changes += 1
 
-    def _state_checks(self) -> Iterator[Metric]:
-        if (findings := findings_of(self._raft)) is None:
-            return
-        is_alone = findings.outcome == Outcome.EQUAL and len(self._raft.configuration.servers) == 1
-        outcomes = ((each.value, each == (Outcome.NOT_COMPARED if is_alone else findings.outcome)) for each in Outcome)
-        yield _labelled(GaugeMetricFamily, "raft_state_check", "1 for the last check's outcome.", ["outcome"], outcomes)
-        yield CounterMetricFamily("raft_state_differences", "Differences of this node's state.", findings.count)
-        is_rewritten = any(map(is_rewrite, findings.differences))
-        yield GaugeMetricFamily("raft_state_rewritten", "1 if a replay has changed acknowledged data.", is_rewritten)
-        text = "Time since the latest difference was found; 0 while it lasts."
-        labels = ["member", "fields", "entries", "commands", "rollout"]
-        ages = GaugeMetricFamily("raft_state_difference_age_seconds", text, labels=labels)
-        # The latest of each kind, so that a rollout does not hide a difference from the alert.
-        for each in {each.is_rollout: each for each in findings.differences if not is_rewrite(each)}.values():
-            names = ", ".join(each.fields), f"{each.first} to {each.last}", ", ".join(each.commands)
-            lasts = findings.outcome == Outcome.DIFFERENT and each == findings.differences[-1]
-            age = 0 if lasts else max(system.unix_time() - each.time, 0)
-            ages.add_metric([self._raft.id, *names, str(each.is_rollout).lower()], age)
-        yield ages
-
-    def _tolerated_failures(self) -> int | None:
-        raft = self._raft
+    def tolerated_failures(self) -> int | None:
+        """Returns how many more voters can fail, or None unless the node leads."""
+        raft = self.raft
         if raft.state is not State.LEADER:
             return None
         now, voters = system.monotonic(), raft.configuration.voters
@@ -148,8 +115,8 @@ class NodeMetrics(Collector):
 
     def _measure(self, due: float) -> None:
         now = system.monotonic()
-        self._lag = max(now - due, 0)
-        stored = {name: (index, now) for name, index in self._raft.pending_writes.items()}
+        self.lag = max(now - due, 0)
+        stored = {name: (index, now) for name, index in self.raft.pending_writes.items()}
         for name, (index, since) in self._progress.items():
             if name in stored and stored[name][0] == index:
                 stored[name] = index, since
@@ -157,38 +124,283 @@ class NodeMetrics(Collector):
         self._measuring = asyncio.get_running_loop().call_later(_INTERVAL, self._measure, now + _INTERVAL)
 
 
-def _labelled(family: _Family, name: str, text: str, labels: Sequence[str], rows: Iterable[Sequence[Any]]) -> Metric:
-    """Returns a metric with a sample for each row. A row has a value for each label, followed by the number."""
-    metric = family(name, text, labels=labels)
-    for *values, number in rows:
-        metric.add_metric(values, number)
-    return metric
+@dataclass(frozen=True)
+class _Checks:
+    """The results of a node's state checks."""
+
+    raft: Raft
+    findings: Findings
+
+    def outcomes(self) -> _Rows:
+        last = self.findings.outcome
+        if last == Outcome.EQUAL and len(self.raft.configuration.servers) == 1:
+            last = Outcome.NOT_COMPARED
+        return [(each.value, each == last) for each in Outcome]
+
+    def ages(self) -> _Rows:
+        findings = self.findings
+        # The latest of each kind, so that a rollout does not hide a difference from the alert.
+        for each in {each.is_rollout: each for each in findings.differences if not is_rewrite(each)}.values():
+            names = ", ".join(each.fields), f"{each.first} to {each.last}", ", ".join(each.commands)
+            lasts = findings.outcome == Outcome.DIFFERENT and each == findings.differences[-1]
+            age = 0 if lasts else max(system.unix_time() - each.time, 0)
+            yield self.raft.id, *names, str(each.is_rollout).lower(), age
 
 
-def _application_metrics(application: Application) -> Iterator[Metric]:
-    info = [(application.name, application.version, 1)]
-    yield _labelled(GaugeMetricFamily, "raft_application_info", "The replicated class.", ["name", "version"], info)
-    for name, text, attribute in (
-        ("raft_method_calls", "Runs of a command or query on this node.", "count"),
-        ("raft_method_errors", "Runs that raised an exception.", "errors"),
-        ("raft_method_seconds", "Time of all runs.", "seconds"),
-    ):
-        rows = ((method, calls.kind, getattr(calls, attribute)) for method, calls in application.calls.items())
-        yield _labelled(CounterMetricFamily, name, text, ["method", "kind"], rows)
-    busy, text = application.busy(), "How long the current call has run, if at least a second; otherwise 0."
-    yield GaugeMetricFamily("raft_busy_seconds", text, busy.seconds if busy else 0)
-    failing = ((task, 1) for task in application.failures.lasting())
-    yield _labelled(
-        GaugeMetricFamily, "raft_task_failing", "1 for background work that keeps failing.", ["task"], failing
-    )
-    usage, history = application.key_usage(), application.history()
-    reach = max(system.unix_time() - history.since, 0) if history else 0
-    for name, text, value in (
-        ("raft_idempotency_keys", "Idempotency keys that the node keeps.", usage.keys),
-        ("raft_idempotency_keys_limit", "Maximum number of idempotency keys.", usage.max_keys),
-        ("raft_idempotency_bytes", "Memory of the idempotency keys and their responses.", usage.size),
-        ("raft_idempotency_limit_bytes", "Memory beyond which the oldest responses are dropped.", usage.max_size),
-        ("raft_history_seconds", "How far back the node's history reaches; 0 without one.", reach),
-        ("raft_history_bytes", "Size of the node's history on disk.", history.size if history else 0),
-    ):
-        yield GaugeMetricFamily(name, text, value)
+def _snapshots_sent(node: NodeMetrics) -> _Rows:
+    # With a 0 for each peer, since Prometheus shows an increase only after it has seen a first value.
+    return (dict.fromkeys(node.raft.lags, 0) | node.raft.snapshots_sent).items()
+
+
+def _link_faults(node: NodeMetrics) -> _Rows:
+    raft = node.raft
+    peers = [member.id for member in raft.configuration if member.id != raft.id]
+    return [(peer, kind.value, raft.link_faults[peer, kind]) for peer in peers for kind in LinkFault]
+
+
+def _busy_seconds(application: Application) -> float:
+    busy = application.busy()
+    return busy.seconds if busy else 0
+
+
+def _history_seconds(application: Application) -> float:
+    history = application.history()
+    return max(system.unix_time() - history.since, 0) if history else 0
+
+
+def _history_bytes(application: Application) -> int:
+    history = application.history()
+    return history.size if history else 0
+
+
+NODE_METRICS: Sequence[Definition[NodeMetrics]] = (
+    Definition("raft_term", "The current term.", lambda node: node.raft.term),
+    Definition("raft_last_index", "The index of the last log entry.", lambda node: node.raft.last_index),
+    Definition(
+        "raft_commit_index",
+        "The index of the last entry that the node knows to be committed.",
+        lambda node: node.raft.commit_index,
+    ),
+    Definition(
+        "raft_applied_index",
+        "The index of the last entry that the state machine has applied.",
+        lambda node: node.raft.applied_index,
+    ),
+    Definition(
+        "raft_tolerated_failures",
+        "Leader only: how many more voters can fail without losing the quorum.",
+        lambda node: node.tolerated_failures(),
+    ),
+    Definition(
+        "raft_disk_full", "1 while the disk is full and the node rejects commands.", lambda node: node.raft.disk_full
+    ),
+    Definition(
+        "raft_disk_hangs",
+        "1 while a disk write has been pending for 3 s or more. The node stores nothing until that write finishes.",
+        lambda node: node.raft.disk_hangs,
+    ),
+    Definition(
+        "raft_snapshot_timestamp_seconds",
+        "When the node stored its latest snapshot. Absent if it has none.",
+        lambda node: node.raft.snapshot_time,
+    ),
+    Definition(
+        "raft_snapshot_failed",
+        "1 after a snapshot fails, until one succeeds. The log keeps growing in the meantime.",
+        lambda node: bool(node.raft.snapshot_error),
+    ),
+    Definition(
+        "tls_certificate_start_timestamp_seconds",
+        "When the node's TLS certificate became valid.",
+        lambda node: node.server.tls.valid_from if node.server.tls else None,
+    ),
+    Definition(
+        "tls_certificate_expiry_timestamp_seconds",
+        "When the node's TLS certificate expires.",
+        lambda node: node.server.tls.expires_at if node.server.tls else None,
+    ),
+    Definition("event_loop_lag_seconds", "How late the event loop ran a scheduled callback.", lambda node: node.lag),
+    Definition(
+        "tls_failed_handshakes_total",
+        "Incoming connections that failed the TLS handshake.",
+        lambda node: node.server.tls.failures.count if node.server.tls else 0,
+    ),
+    Definition(
+        "grpc_refused_clients_total",
+        "Clients rejected because of the connection limit.",
+        lambda node: node.server.refusals,
+    ),
+    Histogram(
+        "raft_commit_seconds",
+        "Leader only: histogram of the latency from proposing a command to committing it. The leader samples one "
+        "command at a time.",
+        lambda node: node.raft.commits,
+    ),
+    Histogram(
+        "raft_write_seconds", "Histogram of the latency of log writes, including fsync.", lambda node: node.raft.writes
+    ),
+    Histogram(
+        "raft_apply_seconds",
+        "Histogram of the time that the state machine takes to apply a batch of entries.",
+        lambda node: node.raft.applies,
+    ),
+    Definition(
+        "raft_state",
+        "1 for the node's current role, and 0 for the other roles.",
+        lambda node: [(state.name.lower(), state is node.raft.state) for state in State],
+        labels=["state"],
+    ),
+    Definition(
+        "raft_elections_won_total",
+        "Elections won after a `leadership transfer`, a `heartbeat timeout`, or `leader gone` (its process exited).",
+        lambda node: node.raft.elections.items(),
+        labels=["cause"],
+    ),
+    Definition(
+        "raft_peer_silence_seconds",
+        "Leader only: the time since the peer last responded.",
+        lambda node: node.raft.silences.items(),
+        labels=["peer"],
+    ),
+    Definition(
+        "raft_peer_lag_entries",
+        "Leader only: the peer's replication lag, in log entries.",
+        lambda node: node.raft.lags.items(),
+        labels=["peer"],
+    ),
+    Definition(
+        "raft_snapshots_sent_total",
+        "Snapshots sent to the peer because the entries that it needed had been compacted.",
+        _snapshots_sent,
+        labels=["peer"],
+    ),
+    Definition(
+        "raft_snapshot_transfer_failed",
+        "Leader only: 1 after a snapshot transfer to the peer fails, until one succeeds.",
+        lambda node: [(peer, peer in node.raft.snapshot_transfer_errors) for peer in node.raft.lags],
+        labels=["peer"],
+    ),
+    Definition(
+        "raft_reads_total",
+        "Linearizable reads. The kind says how leadership was confirmed: by a `quorum` or by the leader's `lease`.",
+        lambda node: node.raft.reads.items(),
+        labels=["kind"],
+    ),
+    Definition(
+        "raft_operations",
+        "Operations in flight.",
+        lambda node: [(limit.what, limit.count) for limit in node.raft.limits],
+        labels=["kind"],
+    ),
+    Definition(
+        "raft_operations_limit",
+        "The maximum number of operations in flight.",
+        lambda node: [(limit.what, limit.most) for limit in node.raft.limits],
+        labels=["kind"],
+    ),
+    Definition(
+        "raft_refused_operations_total",
+        "Operations rejected because of `raft_operations_limit`.",
+        lambda node: [(limit.what, limit.refused) for limit in node.raft.limits],
+        labels=["kind"],
+    ),
+    Definition(
+        "grpc_calls_total",
+        "Finished gRPC calls, only with the default `--grpc_engine=asyncio`.",
+        lambda node: node.server.outcomes(),
+        labels=["method", "code"],
+    ),
+    Definition(
+        "raft_link_faults_total",
+        "Increases while a link is blocked, but heartbeats get through.",
+        _link_faults,
+        labels=["peer", "kind"],
+    ),
+    # Deprecated since 0.2.0.
+    Definition(
+        "raft_leader_changes_total",
+        "How often this node has learned of a new leader. Deprecated: use `raft_elections_won_total`.",
+        lambda node: node.leader_changes,
+    ),
+)
+
+APPLICATION_METRICS: Sequence[Definition[Application]] = (
+    Definition(
+        "raft_application_info",
+        "Always 1. The labels give the class name, and the `version=` that the program passes to `serve` or `node`.",
+        lambda app: [(app.name, app.version, 1)],
+        labels=["name", "version"],
+    ),
+    Definition(
+        "raft_method_calls_total",
+        "Executions of a `command` or `query` on this node.",
+        lambda app: [(method, calls.kind, calls.count) for method, calls in app.calls.items()],
+        labels=["method", "kind"],
+    ),
+    Definition(
+        "raft_method_errors_total",
+        "Executions that raised an exception.",
+        lambda app: [(method, calls.kind, calls.errors) for method, calls in app.calls.items()],
+        labels=["method", "kind"],
+    ),
+    Definition(
+        "raft_method_seconds_total",
+        "Total execution time. Divide it by the number of calls to get the mean.",
+        lambda app: [(method, calls.kind, calls.seconds) for method, calls in app.calls.items()],
+        labels=["method", "kind"],
+    ),
+    Definition(
+        "raft_busy_seconds", "How long the current command or query has run, or 0 below a second.", _busy_seconds
+    ),
+    Definition(
+        "raft_idempotency_keys", "The number of idempotency keys that the node holds.", lambda app: app.key_usage().keys
+    ),
+    Definition(
+        "raft_idempotency_keys_limit", "The maximum number of idempotency keys.", lambda app: app.key_usage().max_keys
+    ),
+    Definition(
+        "raft_idempotency_bytes",
+        "The memory of the idempotency keys and their responses.",
+        lambda app: app.key_usage().size,
+    ),
+    Definition(
+        "raft_idempotency_limit_bytes",
+        "The memory beyond which the node drops the oldest responses.",
+        lambda app: app.key_usage().max_size,
+    ),
+    Definition(
+        "raft_task_failing",
+        "1 while a timed command, its `when` or `on_leader` keeps failing; otherwise absent.",
+        lambda app: [(task, 1) for task in app.failures.lasting()],
+        labels=["task"],
+    ),
+    Definition(
+        "raft_history_seconds", "How far back the node's history reaches, or 0 if it has none.", _history_seconds
+    ),
+    Definition("raft_history_bytes", "The size of the node's history on disk.", _history_bytes),
+)
+
+STATE_CHECK_METRICS: Sequence[Definition[_Checks]] = (
+    Definition(
+        "raft_state_check",
+        "1 for the outcome of the last state check (`equal`, `different` or `not compared`); otherwise 0.",
+        _Checks.outcomes,
+        labels=["outcome"],
+    ),
+    Definition(
+        "raft_state_differences_total",
+        "How often the node's state has diverged, including during rolling upgrades.",
+        lambda checks: checks.findings.count,
+    ),
+    Definition(
+        "raft_state_rewritten",
+        "1 if a replay has changed acknowledged data, until an operator accepts that; otherwise 0.",
+        lambda checks: any(map(is_rewrite, checks.findings.differences)),
+    ),
+    Definition(
+        "raft_state_difference_age_seconds",
+        "The age of the latest divergence, or 0 while it persists.",
+        _Checks.ages,
+        labels=["member", "fields", "entries", "commands", "rollout"],
+    ),
+)
