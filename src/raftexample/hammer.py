@@ -139,17 +139,55 @@ async def longest_words(target: str, tls: Tls | None, timeout: float) -> str:
 
 
 @click.command(cls=Program, context_settings={"show_default": True, "help_option_names": ["-h", "--help"]})
-@client_option("--target", default=DEFAULT_TARGET, help="The nodes: host:port,host:port,…")
-@client_option("--timeout", type=Seconds(), default=60.0, help="Timeout per call, including retries.")
-@client_option("--mode", type=click.Choice(MODES), default=MODES[0], help="One call per word, or a stream of words.")
-@client_option("--concurrency", type=click.IntRange(1, 10_000), default=10, help="Calls or stream requests in flight.")
-@client_option("--duration", type=Seconds(), default=None, help="Run a benchmark for this many seconds instead.")
-@client_option("--rate", type=click.IntRange(1, 10_000_000), help="With --duration: total words per second.")
+@client_option("--target", default=DEFAULT_TARGET, help="The comma-separated addresses of the nodes.")
 @client_option(
-    "--size", type=click.IntRange(1, MAX_WORD_BYTES), help=f"With --duration: bytes per word.  [{WORD_BYTES}]"
+    "--timeout",
+    type=Seconds(),
+    default=60.0,
+    help="The timeout for each call in seconds, including retries and waiting for a leader.",
 )
-@client_option("--json", "as_json", is_flag=True, help="With --duration: print the figures as a JSON object.")
-@client_option("--report", type=UserPath(), help="Write an HTML report with charts to this file.")
+@client_option(
+    "--mode",
+    type=click.Choice(MODES),
+    default=MODES[0],
+    help=f"One AddWord call per word, or an AddWords stream with up to {REQUEST_WORDS} words per request.",
+)
+@client_option(
+    "--concurrency",
+    type=click.IntRange(1, 10_000),
+    default=10,
+    help="The number of calls, or stream requests, in flight.",
+)
+@client_option(
+    "--duration",
+    type=Seconds(),
+    default=None,
+    help="Run a benchmark for this many seconds. The run takes at most this plus --timeout.",
+)
+@client_option(
+    "--rate",
+    type=click.IntRange(1, 10_000_000),
+    show_default="unlimited",
+    help="With --duration: total words per second. Latency counts from each word's scheduled time, which avoids "
+    "coordinated omission.",
+)
+@client_option(
+    "--size",
+    type=click.IntRange(1, MAX_WORD_BYTES),
+    show_default=str(WORD_BYTES),
+    help=f"With --duration: bytes per word, up to {MAX_WORD_BYTES // 2**20} MiB.",
+)
+@client_option(
+    "--json",
+    "as_json",
+    is_flag=True,
+    help="With --duration: print the results as a JSON object, including the first error.",
+)
+@client_option(
+    "--report",
+    type=UserPath(),
+    help="Write a self-contained HTML report to this file, with throughput and latency over time, and leader changes.",
+)
 @tls_flags
 def main(
     target: str,

@@ -60,31 +60,99 @@ def _seconds(value: float) -> str:
 
 
 _list_option = partial(click.option, default=(), metavar="HOST:PORT,…")
+_duration_option = partial(click.option, type=Duration())
 
-_FLAGS = (
-    _list_option("--peers", type=_parse_peers, help="All nodes: form a cluster with them, or join their cluster."),
-    _list_option("--join", type=_parse_addresses, help="Join the cluster of these nodes, and never form a new one."),
-    click.option("--nonvoter", is_flag=True, help="With --join: join as a nonvoter."),
-    click.option("--restore", type=UserPath(), help="If all --peers are empty, form a new cluster from this backup."),
-    click.option("--listen", type=Address(split_address), default=None, help="Listen here, not on the node's address."),
-    click.option("--exit_on_shutdown", is_flag=True, help="Exit when Raft is shut down or the node is removed."),
-    click.option("--heartbeat_timeout", type=Duration(), default=_seconds(_SETTINGS.heartbeat_timeout)),
-    click.option("--election_timeout", type=Duration(), default=_seconds(_SETTINGS.election_timeout)),
-    click.option("--leader_lease_timeout", type=Duration(), default=_seconds(_SETTINGS.leader_lease_timeout)),
-    click.option("--commit_timeout", type=Duration(), default=_seconds(_SETTINGS.commit_timeout)),
-    click.option("--snapshot_interval", type=Duration(), default="2m", help="How often to check if a snapshot is due."),
-    click.option("--snapshot_threshold", type=int, default=8192, help="Entries after which a snapshot is due."),
-    click.option("--trailing_logs", type=int, default=TRAILING_LOGS, help="Entries kept after a snapshot."),
-    click.option("--max_append_entries", type=int, default=MAX_APPEND_ENTRIES, help="Maximum entries per message."),
-    # "h2corn" was a third server in the first release. Now it selects the default one.
-    click.option("--grpc_engine", type=click.Choice((*ENGINES, "h2corn")), default=ENGINES[0], help="The gRPC server."),
-    click.option("--http_address", type=Address(split_address), help="Serve the status page, metrics and probes."),
+# The flags of all nodes. Each group is a table in docs/command-line.md.
+CLUSTER_FLAGS = (
+    _list_option("--peers", type=_parse_peers, help="The comma-separated addresses of all nodes."),
+    _list_option(
+        "--join",
+        type=_parse_addresses,
+        help="The addresses of some members, or a DNS name for all nodes. A new node joins their cluster, and never "
+        "bootstraps one.",
+    ),
+    click.option(
+        "--nonvoter",
+        is_flag=True,
+        help="With --join, a new node joins as a nonvoter, which does not count toward the quorum.",
+    ),
+    click.option(
+        "--restore", type=UserPath(), help="Bootstrap a new cluster from this backup, if none of the --peers has data."
+    ),
 )
-"""The flags of all nodes, besides those that name the node, its address and its directory."""
-
-_LOG_FLAGS = (
-    click.option("--log_level", type=click.Choice(LEVELS, case_sensitive=False), default="info"),
-    click.option("--log_format", type=click.Choice(FORMATS), default="text"),
+SERVER_FLAGS = (
+    click.option(
+        "--listen",
+        type=Address(split_address),
+        default=None,
+        show_default="the node's address",
+        help="The address to listen on, such as 0.0.0.0:50051 behind NAT.",
+    ),
+    click.option(
+        "--http_address", type=Address(split_address), help="The address of the status page, metrics and probes."
+    ),
+    click.option(
+        "--grpc_engine",
+        type=click.Choice((*ENGINES, "h2corn")),
+        default=ENGINES[0],
+        help="The gRPC server implementation. The legacy name h2corn selects the default.",
+    ),
+    click.option(
+        "--exit_on_shutdown",
+        is_flag=True,
+        help="Exit when raftadmin shuts the node down, or when the node is removed from the cluster.",
+    ),
+)
+LOG_FLAGS = (
+    click.option(
+        "--log_level",
+        type=click.Choice(LEVELS, case_sensitive=False),
+        default="info",
+        help="The level of the root logger.",
+    ),
+    click.option("--log_format", type=click.Choice(FORMATS), default="text", help="The format of the log on stderr."),
+)
+TUNING_FLAGS = (
+    _duration_option(
+        "--heartbeat_timeout",
+        default=_seconds(_SETTINGS.heartbeat_timeout),
+        help="How long a follower waits for a heartbeat before it starts an election.",
+    ),
+    _duration_option(
+        "--election_timeout",
+        default=_seconds(_SETTINGS.election_timeout),
+        help="How long a candidate waits before it starts a new election. At least --heartbeat_timeout.",
+    ),
+    _duration_option(
+        "--leader_lease_timeout",
+        default=_seconds(_SETTINGS.leader_lease_timeout),
+        show_default="--heartbeat_timeout",  # See Settings.quorum_timeout.
+        help="How long a leader waits to hear from a quorum before it steps down. At most --heartbeat_timeout.",
+    ),
+    _duration_option(
+        "--commit_timeout",
+        default=_seconds(_SETTINGS.commit_timeout),
+        help="The longest delay before the leader tells its followers about a new commit index.",
+    ),
+    click.option(
+        "--max_append_entries",
+        type=int,
+        default=MAX_APPEND_ENTRIES,
+        help=f"The maximum number of entries in one message to a follower, from 1 to {MAX_APPEND_ENTRIES}.",
+    ),
+    _duration_option("--snapshot_interval", default="2m", help="How often the node checks whether a snapshot is due."),
+    click.option(
+        "--snapshot_threshold",
+        type=int,
+        default=8192,
+        help="The number of new entries after which a snapshot is due. State checks and clock ticks do not count.",
+    ),
+    click.option(
+        "--trailing_logs",
+        type=int,
+        default=TRAILING_LOGS,
+        help="The number of entries to keep in the log after a snapshot. The default also has a size limit.",
+    ),
 )
 
 _STARTS = ("bootstrap", "peers", "join")
@@ -129,7 +197,7 @@ def options_flags(use: Callable[..., Any], *, apply_on_loop: bool) -> Callable[.
         options = NodeOptions(raft=config, listen=listen or address, **_pop_fields(others, NodeOptions))
         return use(options, **others)
 
-    return add_flags(security_flags(main), *_FLAGS)
+    return add_flags(security_flags(main), *CLUSTER_FLAGS, *SERVER_FLAGS, *TUNING_FLAGS)
 
 
 def _pop_fields(flags: dict[str, Any], kind: type[Settings | NodeOptions]) -> dict[str, Any]:
@@ -160,7 +228,7 @@ def node_flags(
             logging.getLogger(name).error("%s", error)
             sys.exit(1)
 
-    return add_flags(options_flags(main, apply_on_loop=apply_on_loop), *_LOG_FLAGS)
+    return add_flags(options_flags(main, apply_on_loop=apply_on_loop), *LOG_FLAGS)
 
 
 def _if_given(flag: str, value: str) -> str | None:
@@ -190,13 +258,20 @@ def node_program(
 
         return add_flags(
             main,
+            click.option("--raft_id", type=NodeId(), required=True, help="The node's permanent id."),
             click.option(
-                "--raft_id", type=NodeId(), required=True, help="The node's id in the cluster; never change it."
+                "--address",
+                type=Address(),
+                default="localhost:50051",
+                help="The address at which peers and clients reach the node.",
             ),
             click.option(
-                "--address", type=Address(), default="localhost:50051", help="Where peers and clients reach the node."
+                "--raft_data_dir",
+                type=UserPath(),
+                default=Path("data/"),
+                help="The parent of the data directory, which is named after --raft_id. "
+                "Created with mode 0700 if missing.",
             ),
-            click.option("--raft_data_dir", type=UserPath(), default=Path("data/"), help="Parent of node directories."),
             click.option(
                 "--raft_bootstrap", is_flag=True, help="Bootstrap a cluster with this node as its only voter."
             ),

@@ -181,12 +181,21 @@ def tls_flags(command: Callable[..., Any]) -> Callable[..., Any]:
             "--tls_secret_file",
             metavar="PATH",
             envvar=_SECRET_FILE,
-            help="The cluster's secret; enables TLS.",
+            help="The file with the cluster's secret. Enables TLS. Alternatively, RAFT_TLS_SECRET holds its content.",
         ),
-        click.option("--tls_cert", type=UserPath(), envvar=_FILES[0], help="PEM file: the certificate; enables TLS."),
-        click.option("--tls_key", type=UserPath(), envvar=_FILES[1], help="PEM file: the key of --tls_cert."),
-        click.option("--tls_ca", type=UserPath(), envvar=_FILES[2], help="PEM file: the certificate authority (CA)."),
-        click.option("--tls_server_name", default="", help="Expected name in server certificates.  [their host]"),
+        click.option(
+            "--tls_cert", type=UserPath(), envvar=_FILES[0], help="The certificate, in PEM format. Enables mutual TLS."
+        ),
+        click.option("--tls_key", type=UserPath(), envvar=_FILES[1], help="The key of --tls_cert, in PEM format."),
+        click.option(
+            "--tls_ca", type=UserPath(), envvar=_FILES[2], help="The certificate authority (CA), in PEM format."
+        ),
+        click.option(
+            "--tls_server_name",
+            default="",
+            show_default="the host in each address",
+            help="The name to expect in the certificates of nodes.",
+        ),
     )
 
 
@@ -220,10 +229,20 @@ def security_flags(command: Callable[..., Any]) -> Callable[..., Any]:
     return add_flags(
         tls_flags(main),
         click.option(
-            "--tls_mode", type=click.Choice(MODES), help="How TLS is used.  [require, with a secret or certificates]"
+            "--tls_mode",
+            type=click.Choice(MODES),
+            show_default="require, with a secret or certificates",
+            help="How strictly the node uses TLS.",
         ),
-        click.option("--tls_peer_names", type=_Names(), default="", help="The TLS names of all nodes."),
-        click.option("--tls_admin_names", type=_Names(), default="", help="The TLS names of administrators."),
+        click.option(
+            "--tls_peer_names", type=_Names(), default="", help="The comma-separated certificate names of the nodes."
+        ),
+        click.option(
+            "--tls_admin_names",
+            type=_Names(),
+            default="",
+            help="The comma-separated certificate names of the administrators.",
+        ),
     )
 
 

@@ -22,7 +22,7 @@ def run_program(kind: type[Base], run: Callable[..., Awaitable[None]], version: 
     async def main(options: NodeOptions) -> None:
         await run(kind, replace(options, version=version), state_loop=main_thread.loop)
 
-    _command(kind, node_flags(main, apply_on_loop=False, runner=main_thread.run))()
+    node_command(kind, node_flags(main, apply_on_loop=False, runner=main_thread.run))()
 
 
 def read_arguments(kind: type[Base], address: str, /, version: str | None = None, **keywords: object) -> NodeOptions:
@@ -31,7 +31,7 @@ def read_arguments(kind: type[Base], address: str, /, version: str | None = None
     Raises:
         ValueError: A keyword is unknown or invalid.
     """
-    command = _command(kind, options_flags(lambda options: options, apply_on_loop=False))
+    command = node_command(kind, options_flags(lambda options: options, apply_on_loop=False))
     flags = {each.opts[0][2:]: each for each in command.params if isinstance(each, click.Option) and each.expose_value}
     arguments = [str(address)]
     has_secret = keywords.get("tls_secret_file") or {"RAFT_TLS_SECRET", "RAFT_TLS_SECRET_FILE"} & os.environ.keys()
@@ -85,33 +85,32 @@ def _check_not_negative(context: click.Context, flag: click.Parameter, seconds: 
     return seconds
 
 
-def _command(kind: type[Base], main: Callable[..., Any]) -> click.Command:
+def node_command(kind: type[Base], main: Callable[..., Any]) -> click.Command:
+    """Returns the command that calls ``main``, with the flags that only a replicated class has."""
     parameters = (
         click.argument("address", type=Address(), envvar="RAFT_ADDRESS"),
-        click.option("--data", "directory", type=UserPath(), required=True, help="The directory for the node's data."),
-        click.option("--bootstrap", is_flag=True, help="Bootstrap a new cluster with this node."),
-        click.option(
-            "--id", "node_id", type=NodeId(), help="The node's id in the cluster; never change it.  [ADDRESS]"
-        ),
+        click.option("--data", "directory", type=UserPath(), required=True, help="The node's data directory."),
+        click.option("--bootstrap", is_flag=True, help="Bootstrap a cluster with this node as its only voter."),
+        click.option("--id", "node_id", type=NodeId(), show_default="ADDRESS", help="The node's permanent id."),
         click.option(
             "--state_checks",
             type=click.Choice(STATE_CHECKS),
             default=STATE_CHECKS[0],
-            help="What to do about a node whose state differs.",
+            help="What to do when a node diverges.",
         ),
         click.option(
             "--max_command_time",
             type=Duration(),
             default="60s",
             callback=_check_positive,
-            help="CPU time after which a call is interrupted.",
+            help="The CPU time after which a call is interrupted.",
         ),
         click.option(
             "--history",
             type=Duration(),
             default="24h",
             callback=_check_not_negative,
-            help="How long the node keeps calls for a replay; 0s deletes its history.",
+            help="How long the node keeps calls for a replay. A duration of 0s deletes its history.",
         ),
     )
     text = f"Runs a node of {kind.__name__} that peers and clients reach at ADDRESS."
