@@ -4,6 +4,9 @@ An entry is a list item that starts with a qualified name. It may go on to name 
 them the constructor::
 
     - `pyraft_lite.Raft`, except `__init__`, `handle`
+
+The entries are in the comments that open the page's generated sections. The site omits the signatures that
+``scripts/generate`` writes into those sections.
 """
 
 import builtins
@@ -17,6 +20,7 @@ from sphinx.application import Sphinx
 from sphinx.environment import BuildEnvironment
 
 ENTRY = re.compile(r"^- `([\w.]+)`(?:, except (.+(?:\n  .+)*))?$", re.MULTILINE)
+SECTION = re.compile(r"^<!-- generated:\n(.+?)^-->$.*?^<!-- end generated -->$", re.MULTILINE | re.DOTALL)
 LIBRARIES = ("pyraft_lite.", "grpc_lite.")
 
 hidden_members: dict[str, set[str]] = {}
@@ -55,7 +59,7 @@ def expand(entry: re.Match[str]) -> str:
 def expand_entries(_app: Sphinx, docname: str, source: list[str]) -> None:
     """Replaces the entries of the API reference."""
     if docname == "docs/api":
-        source[0] = ENTRY.sub(expand, source[0])
+        source[0] = ENTRY.sub(expand, SECTION.sub(r"\1", source[0]))
 
 
 def hide_members(_app: Sphinx, _what: str, name: str, _value: object, _options: object, lines: list[str]) -> None:

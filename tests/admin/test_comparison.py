@@ -13,7 +13,6 @@ from pyraft_lite.admin.comparison import DIFFERENT, EQUAL, NOT_COMPARED, compare
 from pyraft_lite.node.services import cluster_status
 from pyraft_lite.pb.raft_status_pb2 import Findings, Member, NodeResponse
 from pyraft_lite.runtime.guard import Outcome
-from tests.docs.walk_through import ROOT
 from tests.node.guarded_nodes import AWKWARD, TEXT, difference, guarded_nodes
 from tests.node.scripted_raft import run
 
@@ -146,8 +145,6 @@ async def test_metrics_name_the_latest_difference_of_each_kind(nodes):
     node = nodes[1]
     node.differ(difference(fields=["old"]), difference(time=1e9, commands=["b", "a"]), difference(is_rollout=True))
     found = await samples(node)
-    manual = (ROOT / "docs/metrics.md").read_text().partition("### State checks")[2]
-    assert {each.name for each in found} == set(re.findall(r"^\| `(\w+)` \|", manual, re.MULTILINE))
     *states, count, rewritten, repaired, lasting = found
     assert rewritten.value == 0
     assert {x.labels["outcome"]: x.value for x in states} == {EQUAL: 0, DIFFERENT: 1, NOT_COMPARED: 0}

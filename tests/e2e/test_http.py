@@ -1,6 +1,5 @@
 """Metrics and probes over HTTP."""
 
-import re
 import socket
 import urllib.error
 import urllib.request
@@ -9,7 +8,6 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from pyraft_lite.testing.processes import free_ports
-from tests.docs.walk_through import ROOT
 from tests.e2e.harness import STEADY, Cluster, add_word, get_words
 from tests.support.certificates import Authority
 
@@ -42,7 +40,7 @@ def get_metrics(address: str) -> dict[str, str]:
     return {name: samples for name, _, samples in metrics if not name.startswith(("process_", "python_"))}
 
 
-def test_metrics_are_documented_and_change_and_probes_follow_the_node(tmp_path: Path) -> None:
+def test_metrics_change_and_probes_follow_the_node(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     certificate, key = authority.issue("a", not_after=EXPIRY)
     tls = f"--tls_mode allow --tls_cert {certificate} --tls_key {key} --tls_ca {authority.file}".split()
@@ -53,9 +51,6 @@ def test_metrics_are_documented_and_change_and_probes_follow_the_node(tmp_path: 
         cluster.start("a", "--raft_bootstrap", "--http_address", address, *tls, *asyncio_server)
         cluster.leader()
         idle = get_metrics(address)
-        manual = (ROOT / "docs/metrics.md").read_text().partition("### Commands and queries")[0]
-        documented = re.findall(r"^\| `(\w+)` \|", manual, re.MULTILINE)
-        assert list(idle) == documented
 
         def find_waiting() -> dict[str, str] | None:
             metrics = get_metrics(address)

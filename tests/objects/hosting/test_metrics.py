@@ -12,8 +12,7 @@ from pyraft_lite import idempotency_key
 from pyraft_lite.objects.hosting.serving import NodeHost
 from pyraft_lite.runtime.api import HistoryReach
 from pyraft_lite.testing.processes import free_ports
-from tests.docs.walk_through import ROOT
-from tests.e2e.test_http import get, get_metrics
+from tests.e2e.test_http import get
 from tests.objects.client.test_waiting import Tank
 from tests.support.programs import run_program
 
@@ -46,8 +45,6 @@ def test_metrics_count_calls_errors_and_time_of_each_method(node):
     assert [samples["raft_method_errors_total", *each] for each in methods] == [0, 2, 0, 0]
     assert [samples["raft_method_seconds_total", *each] > 0 for each in methods] == [True, True, True, False]
     assert samples["raft_application_info", "Tank", '2.1 "rc"'] == samples["raft_idempotency_keys",] == 1
-    manual = (ROOT / "docs/metrics.md").read_text()
-    assert {*get_metrics(http)} == {*re.findall(r"^\| `(\w+)` \|", manual, re.MULTILINE)}
 
 
 def test_the_status_shows_the_class_and_its_version(node):

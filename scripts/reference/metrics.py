@@ -1,0 +1,19 @@
+"""The tables of docs/metrics.md."""
+
+from collections.abc import Sequence
+from typing import Any
+
+from pyraft_lite.node.metrics import APPLICATION_METRICS, NODE_METRICS, STATE_CHECK_METRICS, Definition
+from reference import code_list, table
+
+TABLES: dict[str, Sequence[Definition[Any]]] = {
+    "node": NODE_METRICS,
+    "application": APPLICATION_METRICS,
+    "state checks": STATE_CHECK_METRICS,
+}
+
+
+def render(name: str) -> str:
+    """Returns the table of a group of metrics."""
+    rows = [(f"`{metric.name}`", code_list(metric.labels), metric.help) for metric in TABLES[name]]
+    return table(("metric", "labels", "meaning"), rows)
