@@ -8,6 +8,7 @@ from pyraft_lite.admin.raftadmin import SERVICE, command_name
 from tests.admin import test_backup, test_no_effect, test_raftadmin
 from tests.advice import test_commands
 from tests.e2e import test_secret
+from tests.history import test_recorder
 from tests.stories import test_moves
 
 SOURCES = Path(__file__).parents[2] / "src"
@@ -25,6 +26,7 @@ TESTS = {
     ("start.py", "demote_voter"): test_moves.test_a_node_joins_without_a_vote_and_says_when_it_has_one,
     ("no_effect.py", "run: "): test_no_effect.test_the_remark_names_a_command_that_has_the_effect,
     ("raftadmin.py", "await {request"): test_raftadmin.test_after_a_timeout_the_outcome_can_be_asked_for,
+    ("run.py", "ADDRESS backup FILE --history --stale"): test_recorder.test_a_stale_export_takes_the_named_node,
     ("verdict.py", "add_voter {shlex"): test_commands.test_the_status_adds_an_empty_node_and_a_removed_one,
 }
 """The tests by file and part of the message."""

@@ -170,6 +170,25 @@ def test_an_export_takes_the_longest_history(tmp_path):
     assert (found, report.commands, report.unknown) == (orders, 3, 0)
 
 
+def test_a_stale_export_takes_the_named_node(tmp_path):
+    with LocalCluster(Shop, tmp_path) as cluster, Shop.connect(cluster.addresses, timeout=60) as shop:
+        orders = {"tea": shop.buy("tea")}
+        cluster.wait_until_equal()
+        shortened, intact, _ = cluster.nodes
+        cluster.stop(shortened)
+        shutil.rmtree(tmp_path / shortened / "history")
+        cluster.start(shortened)
+        cluster.wait_until_equal()
+        for name, commands in ((shortened, 0), (intact, 1)):
+            export = tmp_path / f"{name}.backup"
+            result = run_program(
+                "raftadmin", cluster.nodes[name].address, "backup", str(export), "--history", "--stale"
+            )
+            assert result.returncode == 0, result.stderr
+            found, report = replay(export)
+            assert (found, report.commands) == (orders, commands)
+
+
 def test_a_replay_starts_after_the_repairs_of_an_earlier_rolling_upgrade(tmp_path):
     cluster = LocalCluster(Shop, tmp_path)
     cluster.flags += PATIENT

@@ -218,7 +218,7 @@ def _secret_command(command: Callable[..., None]) -> Callable[..., None]:
     default=10.0,
     show_default=True,
     help="The timeout in seconds for finding the leader, for connecting, and for each call. An operation such as "
-    f"add_voter gets {OUTCOME_TIMEOUTS} times as long.",
+    f"adding a voter gets {OUTCOME_TIMEOUTS} times as long.",
 )
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED, metavar="TARGET COMMAND [ARGS]...")
 @_secret_command
