@@ -79,6 +79,8 @@ class Record:
     Attributes:
         acknowledged: The facts that clients were told.
         surviving, served: Those that some node has in the end, and those that the leader has.
+        exposed: Those that only nodes with an interrupted command had after a migration. G19 does not cover them:
+            see the limits in docs/divergence.md.
         pause: The longest call, in seconds.
         hold: The longest time for which leaders without a backlog admitted no command.
         planned, elections: The changes of leader that the steps have asked for, and all of them.
@@ -90,6 +92,7 @@ class Record:
     acknowledged: set[Fact] = field(default_factory=set)
     surviving: set[Fact] = field(default_factory=set)
     served: set[Fact] = field(default_factory=set)
+    exposed: set[Fact] = field(default_factory=set)
     pause: float = 0.0
     hold: float = 0.0
     planned: int = 0
@@ -143,6 +146,7 @@ def find_harms(plan: Plan, off: Record, repair: Record) -> list[str]:
     """Returns how the run with checks is worse than the one without."""
     promised = {x for x in repair.acknowledged if not (plan.changes_command and x[0] == "price")}
     always = {each for each in promised if each[0] in ("price", "migrated")}  # No release lacks these fields.
+    promised -= repair.exposed
     cut = {each for each in off.acknowledged - off.served if each[0] == "migrated"}
     harms = {
         "lost": (always | promised & off.surviving) - repair.surviving,
@@ -392,6 +396,15 @@ class Rollout:
         await self._sell()
         await asyncio.sleep(1)
         self._is_refusal_due = False
+        self._note_exposed()
+
+    def _note_exposed(self) -> None:
+        """Interrupted nodes are still unrepaired if the only node that has finished the command lacks a field."""
+        interrupted, finished = set(), set()
+        for each in self._world.machines:
+            facts = interrupted if each.fsm.interruptions.found else finished
+            facts.update(each.fsm.state.facts())
+        self._record.exposed |= interrupted - finished
 
     async def _restart_all(self) -> None:
         self._record.planned += 1
