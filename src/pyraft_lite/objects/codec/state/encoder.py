@@ -434,8 +434,10 @@ class Encoder:
         if build is NEW_OBJECT:
             build, tag, args = args[0], NEW, args[1:]
         self._reference(value)
-        if self._marked.get(kind, True):
-            self._unmark(kind, attributes_of(value) if fields_of(kind) else {})
+        if kind not in self._marked and not fields_of(kind):
+            self._unmark(kind, {})
+        elif self._marked.get(kind, True):
+            self._unmark(kind, attributes_of(value))
         self._temporary.append((build, args, state, lists))
         self._unfinished.add(id(value))
         was_whole, self._is_whole = self._is_whole, True  # The object may copy its arguments.
