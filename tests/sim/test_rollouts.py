@@ -44,3 +44,8 @@ def test_the_only_copy_of_a_new_field_survives_a_restart(change):
 def test_a_known_bug_is_found(mutant, steps, harm):
     with MUTANTS[mutant].put_back(), pytest.raises(Violation, match=harm):
         compare_modes(Plan("remove a field", False, 3, False, steps))
+
+
+def test_values_that_only_interrupted_nodes_hold_are_exempt():
+    steps = [Step("stop", 2, "new"), Step("migrate", 0, 2), Step("kill", 2, "old")]
+    assert compare_modes(Plan("remove a field from a model", True, 3, True, steps), 1204283397).log
