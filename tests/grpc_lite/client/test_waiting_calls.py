@@ -26,10 +26,10 @@ async def grpcio_server(streams: int) -> AsyncIterator[str]:
     """Serves EchoService on grpcio's own server, which accepts ``streams`` calls at a time; yields the address."""
     server = grpc.aio.server(options=[("grpc.max_concurrent_streams", streams)])
     add_echo_service(EchoService(), server)  # type: ignore[arg-type]
-    port = server.add_insecure_port("localhost:0")
+    port = server.add_insecure_port("127.0.0.1:0")  # For localhost, a port that is free only on IPv6 would do.
     await server.start()
     try:
-        yield f"localhost:{port}"
+        yield f"127.0.0.1:{port}"
     finally:
         await server.stop(0)
 

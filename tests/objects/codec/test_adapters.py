@@ -18,6 +18,11 @@ import pyraft_lite
 from pyraft_lite.objects.codec.records import info_of
 
 
+def without_docstrings(file: Path) -> str:
+    """Docstrings are part of the manual, which names the libraries that users bring."""
+    return re.sub(r'(?ms)^ *""".*?"""$', "", file.read_text())
+
+
 @pytest.mark.parametrize(
     ("pattern", "allowed"),
     [
@@ -32,7 +37,7 @@ from pyraft_lite.objects.codec.records import info_of
 )
 def test_a_library_is_known_only_to_its_adapter_and_validator(pattern: str, allowed: set[str]) -> None:
     files = Path(pyraft_lite.__file__).parent.rglob("*.py")
-    assert sorted(file.name for file in files if re.search(pattern, file.read_text())) == sorted(allowed)
+    assert sorted(file.name for file in files if re.search(pattern, without_docstrings(file))) == sorted(allowed)
 
 
 def test_descriptions_import_no_optional_library() -> None:
