@@ -21,7 +21,7 @@ def streamed(system: type[BenchCluster], directory: Path, seconds: float) -> Ite
 
 def reads(system: type[BenchCluster], directory: Path, seconds: float) -> Iterator[Measurement]:
     """Measures reads of the leader's local state, without a quorum."""
-    return _calls(system, directory, seconds, system.read, "caller", (1, 64))
+    return _calls(system, directory, seconds, system.read, "caller", (1, 10, 64))
 
 
 def _calls(
