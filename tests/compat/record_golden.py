@@ -19,14 +19,19 @@ RELEASE = sys.argv[1]
 HAS_TAGS, HAS_VERSION_2, HAS_VERSION_4 = (RELEASES.index(RELEASE) >= each for each in (1, 2, 3))
 HAS_CODEC_PACKAGES = HAS_FILLED = RELEASES.index(RELEASE) >= 4
 HAS_COMPAT = RELEASES.index(RELEASE) >= 5
+HAS_MACHINE_PACKAGE = RELEASES.index(RELEASE) >= 6
 
 
 def load(name):
     return import_module(f"pyraft_lite.objects.{name}")
 
 
-machines = load("server.machine" if HAS_VERSION_4 else "object_machine" if HAS_VERSION_2 else "machine")
+if HAS_MACHINE_PACKAGE:
+    machines = load("machine.machine")
+else:
+    machines = load("server.machine" if HAS_VERSION_4 else "object_machine" if HAS_VERSION_2 else "machine")
 messages = load("messages") if HAS_VERSION_2 else machines
+formats = load("compat.formats") if HAS_MACHINE_PACKAGE else messages
 legacy = load("compat.entries" if HAS_COMPAT else "server.legacy") if HAS_VERSION_4 else messages
 encode = msgspec.msgpack.encode
 
@@ -36,7 +41,7 @@ HOUR, DAY, MIB = 3600, 24 * 3600, 2**20
 
 
 def new_player():
-    first = [messages.ClusterVersion.FIRST] if HAS_VERSION_4 else [1] if HAS_VERSION_2 else []
+    first = [formats.ClusterVersion.FIRST] if HAS_VERSION_4 else [1] if HAS_VERSION_2 else []
     digests = "codec.state.digests" if HAS_CODEC_PACKAGES else "codec.digests"
     round_class = load(digests).Round if HAS_VERSION_4 else None
     return Player(machines.ObjectMachine(Ledger, *first), Entry, round_class)
