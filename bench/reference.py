@@ -64,6 +64,7 @@ def _beside_hashicorp(results: dict[str, Cases]) -> str:
     figures = {
         "writes/s, 1 caller": ("unary", "1 caller", "ops/s"),
         "writes/s, 64 callers": ("unary", "64 callers", "ops/s"),
+        "local reads/s, 10 callers": ("reads", "10 callers", "ops/s"),
         "local reads/s, 64 callers": ("reads", "64 callers", "ops/s"),
         "ms without a write after `kill -9` of the leader": ("failover", "kill -9", "ms without a write"),
     }
