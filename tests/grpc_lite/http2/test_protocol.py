@@ -1,6 +1,7 @@
 """HTTP/2 connections on asyncio transports."""
 
 import asyncio
+import socket
 
 import pytest
 
@@ -216,6 +217,30 @@ async def test_responses_to_requests_that_came_together_go_together_unless_that_
     server.protocol.data_received(request(1) + request(3) + request(5))
     assert len(server.transport.writes) == (3 if slow else 1)
     assert len(server.transport.written()) == 3
+
+
+def test_a_lost_client_gets_no_more_responses(monkeypatch, caplog):
+    """The standard event loop, unlike uvloop, would log a warning for each of those writes."""
+
+    async def serve():
+        class Prompt(Heard):
+            def headers_received(self, headers, ended):
+                client.close()
+                self.send_data(b"response")
+                protocol.flush()
+
+        protocol = Recorder(ServerConnection())
+        protocol.kind = Prompt
+        await asyncio.get_running_loop().connect_accepted_socket(lambda: protocol, accepted)
+        await protocol.closed
+        return len(protocol.streams)
+
+    monkeypatch.setattr("grpc_lite.http2.protocol._BATCH", -1.0)
+    client, accepted = socket.socketpair()
+    with client, asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner:
+        client.sendall(PREFACE + settings() + b"".join(map(request, range(1, 41, 2))))
+        assert runner.run(serve()) == 20
+    assert caplog.messages == []
 
 
 async def test_nothing_is_written_while_the_transport_takes_nothing(server: Server) -> None:
