@@ -1,8 +1,8 @@
 """``python -m tests.compat.record VERSION`` records what all later versions must keep. Run it for each release.
 
 It adds what is new to ``surface.txt``, and removes nothing. The folder ``VERSION``, such as ``v0_13_0``, gets the
-directories of killed nodes, backups, a history, and copies of the programs that use them. A commit that has no version
-of its own is recorded as ``main_COMMIT``.
+directories of killed nodes, backups, a history, a TLS secret, and copies of the programs that use them. A commit that
+has no version of its own is recorded as ``main_COMMIT``.
 """
 
 import asyncio
@@ -18,6 +18,7 @@ from tempfile import TemporaryDirectory
 
 from examples.kv_store import KeyValueStore
 from pyraft_lite import Replicated, idempotency_key
+from pyraft_lite.admin.secret import write_secret
 from pyraft_lite.locks import Locks
 from pyraft_lite.store import Store
 from pyraft_lite.testing import LocalCluster
@@ -217,6 +218,7 @@ def main(version: str) -> None:
         record_orders(cluster, release)
         pack(cluster.directory, release / "orders.tar.xz")
     record_history(release)
+    write_secret(release / "throwaway.secret")
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Stores and digests the corpus of everyday values. Both 0.13.0 and today's code run this module."""
+"""Stores and digests the corpus of everyday values. Both previous releases and today's code run this module."""
 
 import io
 import pickle

@@ -6,22 +6,42 @@ import pytest
 
 from pyraft_lite.testing import check_replay
 from tests.compat.orders import Order, Shop
-from tests.compat.record import RELEASES, export_history
+from tests.compat.record import ADDRESS, export_history, object_cluster
+from tests.compat.test_compat import at_recorded_address, releases
 from tests.compat.test_mixed_cluster import MixedCluster, sources_of
 from tests.support.archives import unpack
 
 
-@pytest.mark.parametrize("release", sorted(each.parent.name for each in RELEASES.glob("*/history.backup")))
-def test_a_stored_history_replays(release, tmp_path):
-    kind = import_module(f"tests.compat.releases.{release}.orders").Shop
-    unpack(RELEASES / release / "history.tar.xz", tmp_path)
-    for history in (RELEASES / release / "history.backup", tmp_path / "a"):
+def orders_of(file):
+    """Returns the module ``orders`` of the release that recorded ``file``."""
+    return import_module(f"tests.compat.releases.{file.parent.name}.orders")
+
+
+@releases("history.tar.xz")
+def test_a_stored_history_replays(file, tmp_path):
+    kind = orders_of(file).Shop
+    unpack(file, tmp_path)
+    for history in (file.with_name("history.backup"), tmp_path / "a"):
         report = check_replay(kind, history)
         assert (report.first, report.unknown) == (1, 0)
         assert report.matched
         assert check_replay(kind, history, since=report.last - 1).first > 1
     with kind.in_memory(replay=tmp_path / "a") as shop:
         assert [each.name for each in shop.placed()[0].values()] == ["base", "export", "directory"]
+
+
+@at_recorded_address
+@releases("history.tar.xz")
+def test_a_node_continues_a_stored_history(file, tmp_path):
+    orders, export = orders_of(file), tmp_path / "export"
+    unpack(file, tmp_path)
+    with object_cluster(orders.Shop, tmp_path) as cluster, orders.Shop.connect(ADDRESS) as shop:
+        shop.place(orders.Order(name="today"))
+        export_history(cluster, export)
+    report = check_replay(orders.Shop, export)
+    assert (report.first, report.unknown) == (1, 0)
+    with orders.Shop.in_memory(replay=export) as shop:
+        assert [each.name for each in shop.placed()[0].values()] == ["base", "export", "directory", "today"]
 
 
 def test_0_13_opens_a_directory_with_a_history_and_restores_an_export(tmp_path):

@@ -1,11 +1,14 @@
-"""0.13.0, from the repository's history, and today's code open each other's snapshots of everyday values."""
+"""Each release from 0.13.0 on and today's code open each other's snapshots of everyday values."""
 
 import os
 import pickle
 import subprocess
 import sys
 
+import pytest
+
 from pyraft_lite.objects.codec.state.digests import compare
+from tests.compat.golden import RELEASES
 from tests.compat.stored_values import CORPUS, Box, digests_of, read, snapshot_of
 from tests.compat.test_mixed_cluster import sources_of
 from tests.docs.walk_through import ROOT
@@ -16,8 +19,9 @@ RECOVERED = ("User(", "MultiDict(", "QueryDict(", "Former(", "after(Stock(", "[a
 """The values that 0.13.0 wrote in full, but could not load."""
 
 
-def test_the_releases_share_snapshots_and_report_no_divergence(tmp_path):
-    path = os.pathsep.join(map(str, (sources_of("3dd708b", tmp_path), ROOT)))
+@pytest.mark.parametrize("release", RELEASES[RELEASES.index("3dd708b") :])
+def test_the_releases_share_snapshots_and_report_no_divergence(tmp_path, release):
+    path = os.pathsep.join(map(str, (sources_of(release, tmp_path), ROOT)))
     ours = [(snapshot_of(case), digests_of(case)) for case in CORPUS]
     environment = os.environ | {"PYTHONPATH": path}
     output = subprocess.check_output([sys.executable, "-c", PROGRAM], input=pickle.dumps(ours), env=environment)
@@ -27,7 +31,7 @@ def test_the_releases_share_snapshots_and_report_no_divergence(tmp_path):
         assert compare(digests, their_digests, Box)[0] == their_verdict == [], case
         if after_restart is not None:
             assert after_rollback in (after_restart, expected), case
-        if case.source.startswith(RECOVERED):
+        if release == "3dd708b" and case.source.startswith(RECOVERED):
             assert after_restart != expected, case
         if after_restart == expected or case.source.startswith(RECOVERED):
             assert read(case, snapshot) == expected, case
