@@ -2,8 +2,6 @@
 
 from importlib import import_module
 
-import pytest
-
 from pyraft_lite.testing import check_replay
 from tests.compat.orders import Order, Shop
 from tests.compat.record import ADDRESS, export_history, object_cluster
