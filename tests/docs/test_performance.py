@@ -97,7 +97,7 @@ def test_adopting_a_run_replaces_the_figures_and_keeps_the_text(tmp_path, reposi
 def test_adopting_one_workload_keeps_the_others(tmp_path, repository):
     network = {"30 ms": {"raft-example": {"round trips": [1.034, 1, 2]}}}
     save_run(tmp_path, {"run": {"commit": "abc"}, "network": network, "reads": {}})
-    for workload, missing in ("overload", "overload"), ("reads", "64 callers"):
+    for workload, missing in ("overload", "overload"), ("reads", "10 callers"):
         with pytest.raises(click.ClickException, match=f"no results for '{missing}'"):
             adopt_workloads(tmp_path, repository, [workload])
     adopt_workloads(tmp_path, repository, ["network"])
