@@ -162,7 +162,10 @@ def test_no_booking_is_lost_or_doubled(kind, nodes, has_tls, tmp_path, monkeypat
     assert victim.hosts == [victim.process.pid] if is_preloaded else len(victim.hosts) > len(faults)
     if kind in ("uwsgi", "granian"):
         # After the kill, a different server may lead for the rest of the test.
-        assert any(each.find(r"process (\d+) cleans up") for each in servers), "no worker has closed its node at exit"
+        leaders = [each for each in servers if {*each.find(r"process (\d+) leads")} - each.killed]
+        assert leaders
+        for each in leaders:
+            assert each.find(r"process (\d+) cleans up"), "no worker has closed its node at exit"
     for each in servers:
         assert bookings.keys() >= {*each.booked}
         assert {*each.find(r"process (\d+) leads")} <= {*each.hosts}
