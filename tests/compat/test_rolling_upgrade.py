@@ -3,6 +3,7 @@
 import subprocess
 import sys
 from contextlib import ExitStack
+from functools import partial
 
 import pytest
 from click.testing import CliRunner
@@ -16,6 +17,8 @@ from tests.docs.walk_through import ROOT
 from tests.support.sizes import size
 
 WRITES_PER_STEP = size(20, 500)
+WRITES_PER_WAIT = 20
+"""Each wait has its own timeout, so a slow machine passes as long as the clients make progress."""
 
 WRITER = """
 import select, sys
@@ -46,12 +49,13 @@ def test_each_write_counts_once_through_an_upgrade_and_a_rollback(tmp_path, rele
     def wait_for_writes():
         known = len(till.cents())
 
-        def all_have_written():
+        def all_have_written(count):
             assert [each.poll() for each in writers] == [None] * len(writers)
             new = till.cents()[known:]
-            return len(new) >= WRITES_PER_STEP and len({each % len(writers) for each in new}) == len(writers)
+            return len(new) >= count and len({each % len(writers) for each in new}) == len(writers)
 
-        cluster.wait_for(all_have_written, "all clients have written")
+        for count in range(WRITES_PER_WAIT, WRITES_PER_STEP + 1, WRITES_PER_WAIT):
+            cluster.wait_for(partial(all_have_written, count), f"there are {count} new writes, from all clients")
 
     with cluster, Till.connect(cluster.addresses, 60) as till, ExitStack() as running:
         writers = [running.enter_context(start_writer(*each)) for each in enumerate(clients)]
