@@ -7,8 +7,8 @@ import pytest
 from pyraft_lite.sim import Violation
 from tests.docs.walk_through import ROOT
 from tests.sim.mutants import MUTANTS
-from tests.support.sim.releases import CHANGES
-from tests.support.sim.rollouts import Plan, Step, compare_modes, draw_plan, run_rollout
+from tests.support.sim.releases import CHANGES, releases, sources_of
+from tests.support.sim.rollouts import LAG, Plan, Rollout, Step, compare_modes, draw_plan, run_rollout
 from tests.support.sizes import size
 
 pytestmark = pytest.mark.usefixtures("quick_formation")
@@ -49,3 +49,10 @@ def test_a_known_bug_is_found(mutant, steps, harm):
 def test_values_that_only_interrupted_nodes_hold_are_exempt():
     steps = [Step("stop", 2, "new"), Step("migrate", 0, 2), Step("kill", 2, "old")]
     assert compare_modes(Plan("remove a field from a model", True, 3, True, steps), 1204283397).log
+
+
+def test_leadership_leaves_a_lagging_node_even_if_the_planned_successor_is_no_voter():
+    """Checks can make another node the leader. If it kept that role during its lag, the oracle would blame them."""
+    plan = Plan("add a field", False, 5, False, [Step("demote", 3), Step("lead", 0), Step("lag", 0, 3)])
+    with releases(**sources_of(CHANGES[plan.change], changes_command=False)) as modules:
+        assert Rollout(plan, modules, "off").play(0).pause < LAG - 1

@@ -347,6 +347,10 @@ class Rollout:
 
     async def lag(self, node: Machine, successor: Machine) -> None:
         """Leadership moves while one node applies nothing."""
+        configuration = (await self._leader()).raft.configuration
+        if not configuration.is_voter(successor.id):  # A lagging node would stay the leader, maybe in only one mode.
+            others = [each for each in self._world.machines if each is not node]
+            successor = next(each for each in others if configuration.is_voter(each.id))
         self._pause_applying(node)
         await asyncio.gather(self.lead(successor), self._sell(), asyncio.sleep(LAG))
 
