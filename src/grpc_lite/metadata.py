@@ -4,8 +4,9 @@ import base64
 import binascii
 import math
 import re
-from collections.abc import Iterable
-from typing import TypeAlias
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from typing import Any, NamedTuple, TypeAlias
 
 import grpc
 
@@ -16,6 +17,9 @@ from grpc_lite.status import CallError, printable
 
 Metadata: TypeAlias = tuple[tuple[str, str | bytes], ...]
 """Names and values; a value is ``bytes`` if its name ends with ``-bin``."""
+
+MetadataLike: TypeAlias = Iterable[tuple[str, str | bytes]] | Mapping[str, str | bytes] | grpc.aio.Metadata | None
+"""The forms in which applications give metadata."""
 
 SERIES = b"lite-series"
 """The request header of a stream that stays open for further unary calls."""
@@ -32,9 +36,16 @@ _LONGEST = 3e11
 """Seconds. Longer timeouts are sent as this one, of almost 10,000 years."""
 _TIMEOUT = re.compile(rb"([0-9]{1,8})([HMSmun])")
 
-_NOT_METADATA = frozenset((b"content-type", b"te", b"host"))
+_GRPC_HEADERS = (b"grpc-timeout", b"grpc-encoding", b"grpc-accept-encoding", b"grpc-status", b"grpc-message")
+_NOT_METADATA = frozenset((b"content-type", b"te", b"host", *_GRPC_HEADERS))
 _NOT_SENT = ("content-type", "te", "host", "content-length")
-_NOT_RESERVED = frozenset((b"grpc-trace-bin", b"grpc-tags-bin", b"grpc-previous-rpc-attempts"))
+
+
+class Metadatum(NamedTuple):
+    """One item of received metadata."""
+
+    key: str
+    value: str | bytes
 
 
 def parse_timeout(value: bytes) -> float:
@@ -60,35 +71,65 @@ def encode_timeout(seconds: float) -> bytes:
     return b"%d%b" % (-(-value // digits) * digits, unit)
 
 
-def decode_metadata(headers: Iterable[tuple[bytes, bytes]]) -> Metadata:
+def decode_metadata(headers: Iterable[tuple[bytes, bytes]]) -> tuple[Metadatum, ...]:
     """Returns the metadata among headers.
 
     Raises:
         CallError: The value of a name that ends with ``-bin`` is not base64.
     """
-    metadata: list[tuple[str, str | bytes]] = []
+    metadata: list[Metadatum] = []
     for name, value in headers:
-        if name in _NOT_METADATA or name.startswith(b":") or (name.startswith(b"grpc-") and name not in _NOT_RESERVED):
+        if name in _NOT_METADATA or name.startswith(b":"):
             continue
         try:
             key = name.decode("ascii")
             if name.endswith(b"-bin"):
-                metadata.extend((key, _decode_base64(part)) for part in value.split(b","))
+                metadata.extend(Metadatum(key, _decode_base64(part)) for part in value.split(b","))
             else:
-                metadata.append((key, _decode_text(value)))
+                metadata.append(Metadatum(key, _decode_text(value)))
         except binascii.Error as error:
             raise CallError(grpc.StatusCode.INTERNAL, f"invalid metadata {printable(name)}: {error}") from error
     return tuple(metadata)
 
 
-def encode_metadata(metadata: Iterable[tuple[str, str | bytes]]) -> Headers:
+def response_metadata(headers: Headers) -> grpc.aio.Metadata:
+    """Returns the metadata of a response. Invalid items are left out, since they must not hide the call's outcome."""
+    items: list[Metadatum] = []
+    for header in headers:
+        with suppress(CallError):
+            items += decode_metadata((header,))
+    return grpc.aio.Metadata(*items)
+
+
+def metadata_pairs(metadata: MetadataLike) -> Metadata:
+    """Returns an application's metadata as a tuple of pairs.
+
+    Raises:
+        TypeError: An item is not a pair of a name and a value.
+    """
+    if not metadata:
+        return ()
+    # Some versions of ``grpc.aio.Metadata`` are mappings, but all of them iterate over pairs.
+    if isinstance(metadata, Mapping) and not isinstance(metadata, grpc.aio.Metadata):
+        metadata = metadata.items()
+    pairs: tuple[Any, ...] = tuple(metadata)
+    for pair in pairs:
+        if isinstance(pair, str | bytes):
+            raise TypeError("an item of the metadata is a string: want pairs, as in [('name', 'value')], or a dict")
+    return pairs
+
+
+def encode_metadata(metadata: MetadataLike) -> Headers:
     """Returns metadata as headers, without those that describe an HTTP message, which programs copy from requests.
 
     Raises:
-        TypeError: A value is neither text nor bytes.
+        TypeError: An item is not a pair, or a value is neither text nor bytes.
         ValueError: A name or value is not ASCII, or HTTP/2 forbids it.
     """
-    return tuple(_encode_header(key.lower(), value) for key, value in metadata if key.lower() not in _NOT_SENT)
+    if not metadata:
+        return ()
+    pairs = metadata_pairs(metadata)
+    return tuple(_encode_header(key.lower(), value) for key, value in pairs if key.lower() not in _NOT_SENT)
 
 
 def _decode_text(value: bytes) -> str:

@@ -15,6 +15,7 @@ from grpc_lite.http2.client_rules import ClientConnection
 from grpc_lite.http2.headers import Headers
 from grpc_lite.http2.protocol import Http2Protocol
 from grpc_lite.messages import EOF, IDENTITY, MessageReader, frame, whole_message
+from grpc_lite.metadata import response_metadata
 from grpc_lite.status import CallError, Status, reason_in, status_in, status_of_reset
 
 _CANCELLED: Status = (grpc.StatusCode.CANCELLED, "cancelled by the client")
@@ -38,6 +39,7 @@ class BaseCall(ABC):
         self.is_over = False
         self._connection = connection
         self._headers = headers
+        self._response_headers: Headers = ()
         self._trailers: Headers = ()
         self._reader = MessageReader()
         self._open()
@@ -102,6 +104,8 @@ class BaseCall(ABC):
             self.end(*status)
         else:  # Some servers begin with OK, before the responses and the status.
             self._reader.encoding = dict(headers).get(b"grpc-encoding", IDENTITY)
+            self._response_headers = headers
+            self.response_started()
 
     def data_received(self, data: bytes, ended: bool) -> None:
         try:
@@ -115,6 +119,9 @@ class BaseCall(ABC):
             self.end(*error.status)
         if ended:
             self.end(*_NO_STATUS)
+
+    def response_started(self) -> None:  # noqa: B027  # Only ClientCall waits for this.
+        """Called when the headers of the response have arrived."""
 
     def drained(self) -> None:  # noqa: B027  # Only ClientCall waits for this.
         """Called when all queued requests have been written."""
@@ -207,6 +214,16 @@ class ClientCall(BaseCall):
         """Sends all requests of an iterator, in a task."""
         self._sending = asyncio.create_task(self._write_all(requests))
 
+    async def initial_metadata(self) -> grpc.aio.Metadata:
+        """Waits for the headers of the response. They are empty if the call finishes without any."""
+        while not self._response_headers and self._status is None:
+            await self._change()
+        return response_metadata(self._response_headers)
+
+    async def trailing_metadata(self) -> grpc.aio.Metadata:
+        await self._end()
+        return response_metadata(self._trailers)
+
     async def code(self) -> grpc.StatusCode:
         return (await self._end())[0]
 
@@ -220,6 +237,9 @@ class ClientCall(BaseCall):
 
     def message_received(self, message: bytes, size: int) -> None:
         self._messages.append((message, size))
+        self._changed.set()
+
+    def response_started(self) -> None:
         self._changed.set()
 
     def drained(self) -> None:
@@ -279,8 +299,7 @@ class ClientCall(BaseCall):
                 for request in requests:
                     await self.write(request)
             await self.done_writing()
-        except CallError:
-            pass  # The reader of the call gets the status.
         except Exception as error:
-            self._error = error
-            self.cancel()
+            if not self.is_over:  # Otherwise the reader of the call gets the status.
+                self._error = error
+                self.cancel()
