@@ -1,3 +1,4 @@
+from .clients.grpcio_channel import grpcio_channel as grpcio_channel
 from .clients.leader_channel import CallError as CallError
 from .clients.leader_channel import LeaderChannel as LeaderChannel
 from .clients.leader_stream import LeaderStream as LeaderStream

@@ -5,7 +5,6 @@ import asyncio
 import contextlib
 import json
 import random
-import socket
 from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable
 from functools import partial, wraps
 from ipaddress import ip_address
@@ -22,6 +21,7 @@ from grpc_lite.server.interface import CallContext, GenericHandler, HandlerRegis
 from grpc_lite.server.interface import GrpcServer as ServerEngine
 from grpc_lite.status import CallError
 from pyraft_lite.clients.backoff import Backoff
+from pyraft_lite.clients.grpcio_channel import resolve_target
 from pyraft_lite.clients.leader_channel import ATTEMPTS, FIRST_PAUSE, RAFT_LEADER, RETRIED, LeaderChannel
 from pyraft_lite.clients.leader_stream import LeaderStream
 from pyraft_lite.clients.targets import parse_target
@@ -109,23 +109,7 @@ def grpc_target(target: str) -> str:
     Raises:
         ValueError: The target is malformed, or none of its names can be resolved.
     """
-    addresses = parse_target(target)
-    if len(addresses) == 1:
-        return f"dns:///{addresses[0]}"
-    found: dict[str, None] = {}
-    for address in addresses:
-        host, port = split_address(address)
-        try:
-            # IPv4 in its mapped form, since one list holds one family.
-            places = socket.getaddrinfo(
-                host, port, socket.AF_INET6, socket.SOCK_STREAM, 0, socket.AI_V4MAPPED | socket.AI_ALL
-            )
-        except (OSError, UnicodeError):
-            continue
-        found |= {f"[{place[4][0]}]:{port}": None for place in places}
-    if not found:
-        raise ValueError(f"cannot resolve {' or '.join(addresses)}")
-    return f"ipv6:{','.join(found)}"
+    return resolve_target(parse_target(target))
 
 
 async def call_leader(method: Any, request: Any, *, timeout: float, attempts: int = ATTEMPTS) -> Any:

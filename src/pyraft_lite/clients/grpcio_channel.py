@@ -1,0 +1,198 @@
+"""A channel of grpcio that follows the leader.
+
+grpcio connects to all listed nodes, watches their health, and sends calls only to the node on which the leader's health
+service is SERVING. This module only configures that; none of its code runs during a call.
+"""
+
+import json
+import logging
+import os
+import socket
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Literal, overload
+
+import grpc
+
+from grpc_lite.addresses import split_address
+from grpc_lite.messages import MAX_MESSAGE_BYTES
+from grpc_lite.tls import Tls
+from grpc_lite.tls_secret import Secret
+from pyraft_lite.clients.leader_channel import ATTEMPTS, FIRST_PAUSE, RAFT_LEADER, RETRIED
+from pyraft_lite.clients.targets import parse_target
+from pyraft_lite.program.security import tls_from_environment
+
+logger = logging.getLogger(__name__)
+
+_MAX_ATTEMPTS = 5
+"""grpcio's limit for a retry policy."""
+
+_OPTIONS = {
+    "grpc.enable_http_proxy": 0,  # Like all other clients, ignore http_proxy and https_proxy.
+    # A restarted node may be the next leader. By default, the backoff grows to 2 minutes.
+    "grpc.initial_reconnect_backoff_ms": 100,
+    "grpc.max_reconnect_backoff_ms": 1000,
+    "grpc.min_reconnect_backoff_ms": 5000,  # Despite its name, the timeout of a connection attempt.
+    "grpc.dns_min_time_between_resolutions_ms": 1000,
+    # Notice within 2 s that the leader hangs.
+    "grpc.keepalive_time_ms": 1000,
+    "grpc.http2.ping_timeout_ms": 1000,
+    "grpc.http2.max_pings_without_data": 0,
+    # Room for the largest request and its metadata. By default, a call above 256 KiB is not retried.
+    "grpc.per_rpc_retry_buffer_size": MAX_MESSAGE_BYTES + 64 * 1024,
+}
+
+
+@overload
+def grpcio_channel(
+    target: str | Sequence[str],
+    *,
+    aio: Literal[False] = False,
+    tls: Tls | None = None,
+    tls_secret_file: str | os.PathLike[str] | None = None,
+    attempts: int = ATTEMPTS,
+    interceptors: Iterable[object] | None = None,
+    options: Mapping[str, Any] | Iterable[tuple[str, Any]] | None = None,
+) -> grpc.Channel: ...
+
+
+@overload
+def grpcio_channel(
+    target: str | Sequence[str],
+    *,
+    aio: Literal[True],
+    tls: Tls | None = None,
+    tls_secret_file: str | os.PathLike[str] | None = None,
+    attempts: int = ATTEMPTS,
+    interceptors: Iterable[object] | None = None,
+    options: Mapping[str, Any] | Iterable[tuple[str, Any]] | None = None,
+) -> grpc.aio.Channel: ...
+
+
+def grpcio_channel(
+    target: str | Sequence[str],
+    *,
+    aio: bool = False,
+    tls: Tls | None = None,
+    tls_secret_file: str | os.PathLike[str] | None = None,
+    attempts: int = ATTEMPTS,
+    interceptors: Iterable[Any] | None = None,
+    options: Mapping[str, Any] | Iterable[tuple[str, Any]] | None = None,
+) -> grpc.Channel | grpc.aio.Channel:
+    """Returns a channel of grpcio that sends each call to the leader, and follows it across failovers.
+
+    Use it for blocking programs and for client interceptors. A call waits for a leader until its timeout expires. It is
+    retried if the leader changes or is overloaded, so it may take effect more than once. A streaming call is retried
+    too, until its response headers or its first response arrive.
+
+    Args:
+        target: The addresses of all voters, as ``host:port,host:port`` or as a list. The channel discovers no other
+            members. This function resolves the names in a list once, and blocks meanwhile. A single name may cover all
+            nodes, and is resolved again when a connection is lost.
+        aio: Whether to return a ``grpc.aio.Channel`` instead of a blocking ``grpc.Channel``.
+        tls: The certificates for TLS, which are read once. If ``target`` has different hosts, their ``server_name``
+            must be a name in the certificates of all nodes. By default, the ``RAFT_TLS_*`` variables apply.
+        tls_secret_file: The file with the cluster's secret, instead of ``tls``.
+        attempts: The maximum number of attempts of each call, from 1 to 5. Use 1 for methods that are not idempotent.
+        interceptors: Client interceptors of ``grpc`` or, with ``aio``, of ``grpc.aio``. They run once for all attempts.
+        options: Channel arguments of grpcio, which override the defaults. A ``grpc.service_config`` overrides only the
+            top-level keys that it contains.
+
+    Raises:
+        ValueError: An argument or the TLS settings are invalid, or no name in a list can be resolved.
+        TypeError: ``tls`` is not a :class:`Tls`.
+    """
+    addresses = parse_target(target)
+    if not isinstance(attempts, int) or not 1 <= attempts <= _MAX_ATTEMPTS:
+        raise ValueError(f"invalid attempts {attempts!r}: want an integer from 1 to {_MAX_ATTEMPTS}")
+    if tls is not None and not isinstance(tls, Tls):
+        raise TypeError(f"tls is a {type(tls).__name__}: want a Tls, or pass the path of a secret as tls_secret_file")
+    if tls and tls_secret_file:
+        raise ValueError("tls_secret_file excludes tls: use either the secret or certificates")
+    tls = tls or tls_from_environment(tls_secret_file)
+
+    arguments = _channel_arguments(addresses, tls, attempts, dict(options or ()))
+    uri = resolve_target(addresses)
+    interceptors = list(interceptors or ())
+    if aio:
+        if tls is None:
+            return grpc.aio.insecure_channel(uri, arguments, interceptors=interceptors)
+        return grpc.aio.secure_channel(uri, _credentials(tls), arguments, interceptors=interceptors)
+    if tls is None:
+        return grpc.intercept_channel(grpc.insecure_channel(uri, arguments), *interceptors)
+    return grpc.intercept_channel(grpc.secure_channel(uri, _credentials(tls), arguments), *interceptors)
+
+
+def resolve_target(addresses: Sequence[str]) -> str:
+    """Returns a target for grpcio, which accepts one name or a list of IP addresses, but no list of names.
+
+    Raises:
+        ValueError: There are several addresses, and none can be resolved.
+    """
+    if len(addresses) == 1:
+        return f"dns:///{addresses[0]}"
+    endpoints: list[str] = []
+    unresolved = []
+    for address in addresses:
+        host, port = split_address(address)
+        try:
+            # IPv4 in its mapped form, since one list holds one family.
+            flags = socket.AI_V4MAPPED | socket.AI_ALL
+            found = socket.getaddrinfo(host, port, socket.AF_INET6, socket.SOCK_STREAM, 0, flags)
+        except (OSError, UnicodeError):
+            unresolved.append(address)
+        else:
+            endpoints += [f"[{socket_address[0]}]:{port}" for *_, socket_address in found]
+    if not endpoints:
+        raise ValueError(f"cannot resolve {' or '.join(addresses)}")
+    for address in unresolved:
+        logger.warning("cannot resolve %s: calls fail while that node leads, until you open a new channel", address)
+    return f"ipv6:{','.join(dict.fromkeys(endpoints))}"
+
+
+def _channel_arguments(
+    addresses: Sequence[str], tls: Tls | None, attempts: int, overrides: Mapping[str, Any]
+) -> list[tuple[str, Any]]:
+    arguments: dict[str, Any] = {**_OPTIONS, **overrides}
+    config = _service_config(attempts) | json.loads(overrides.get("grpc.service_config", "{}"))
+    arguments["grpc.service_config"] = json.dumps(config)
+    if "grpc.default_authority" not in overrides and "grpc.ssl_target_name_override" not in overrides:
+        arguments["grpc.default_authority"] = _authority(addresses, tls)
+    return list(arguments.items())
+
+
+def _service_config(attempts: int) -> dict[str, Any]:
+    all_methods: dict[str, Any] = {"name": [{}], "waitForReady": True}
+    if attempts > 1:
+        all_methods["retryPolicy"] = {
+            "maxAttempts": attempts,
+            "initialBackoff": f"{FIRST_PAUSE}s",
+            "maxBackoff": "1s",
+            "backoffMultiplier": 2,
+            "retryableStatusCodes": [code.name for code in RETRIED],
+        }
+    return {
+        "loadBalancingConfig": [{"round_robin": {}}],  # The default policy, pick_first, ignores the health.
+        "healthCheckConfig": {"serviceName": RAFT_LEADER},
+        "methodConfig": [all_methods],
+    }
+
+
+def _authority(addresses: Sequence[str], tls: Tls | None) -> str:
+    """Returns the HTTP/2 authority of the calls. grpcio expects its host in the certificate of every node."""
+    if tls and tls.server_name:
+        return tls.server_name
+    hosts = {split_address(address)[0] for address in addresses}
+    if tls and len(hosts) > 1:
+        raise ValueError(
+            f"grpcio verifies one TLS name for all nodes, but the target has the hosts {', '.join(sorted(hosts))}: "
+            "pass tls=Tls(..., server_name=NAME), with a name that is in the certificates of all nodes"
+        )
+    return addresses[0]
+
+
+def _credentials(tls: Tls) -> grpc.ChannelCredentials:
+    if isinstance(tls, Secret):
+        certificate, key, trusted = tls.read()
+    else:
+        certificate, key, trusted = (file.read_bytes() for file in tls.files)
+    return grpc.ssl_channel_credentials(trusted, key, certificate)
