@@ -71,6 +71,8 @@ class Tls:
     def __init__(self, certificate: Path, key: Path, authority: Path, server_name: str = "") -> None:
         if any("-----BEGIN" in str(each) for each in (certificate, key, authority)):  # Later errors quote the paths.
             raise ValueError("TLS needs the paths of three files, not PEM text; a secret belongs in RAFT_TLS_SECRET")
+        if server_name and not isinstance(server_name, str | bytes):
+            raise TypeError(f"server_name must be one name as a str, not {type(server_name).__name__}")
         self._watch([Path(each).absolute() for each in (certificate, key, authority)], server_name)
 
     def _watch(self, files: list[Path], server_name: str) -> None:

@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 
 import msgpack
 
+from pyraft_lite.core.arguments import check_type
 from pyraft_lite.core.errors import ConfigurationError
 
 N = TypeVar("N", int, float)
@@ -209,6 +210,10 @@ class Change:
     previous_index: int = 0
     has_data: bool = True
     disk_id: str = ""
+
+    def __post_init__(self) -> None:
+        check_type("server_id", self.server_id, str)
+        check_type("address", self.address, str)
 
     def replaces_disk(self, current: Configuration) -> bool:
         """Returns True if a voter of ``current`` continues with a disk that lacks its data (R23)."""

@@ -1,11 +1,16 @@
 """How to run a node."""
 
-from dataclasses import dataclass
+import logging
+from collections.abc import Collection
+from dataclasses import dataclass, fields
 from pathlib import Path
 
 from grpc_lite.server.engines import ENGINES
+from pyraft_lite.core.arguments import check_type, spells_false
 from pyraft_lite.program.security import PLAINTEXT, Security
 from pyraft_lite.runtime import Config
+
+logger = logging.getLogger("node")
 
 STATE_CHECKS = "repair", "report", "off"
 
@@ -13,6 +18,8 @@ STATE_CHECKS = "repair", "report", "off"
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeOptions:
     """The options of a :class:`Node`.
+
+    A path may also be a string, and a list of addresses may be one comma-separated string.
 
     Attributes:
         raft: The Raft configuration, including the node's id and address.
@@ -56,3 +63,46 @@ class NodeOptions:
     max_command_time: float = 60.0
     version: str = ""
     history: float = 0.0
+
+    def __post_init__(self) -> None:
+        check_type("raft", self.raft, Config)
+        check_type("security", self.security, Security)
+        check_type("listen (host:port)", self.listen, str)
+        check_type("http_address (host:port)", self.http_address or "", str)
+        if not self.directory:
+            raise ValueError(f"directory is {self.directory!r}, must be the path of the node's data directory")
+        for name in ("directory", "restore"):
+            path = getattr(self, name)
+            if path and not isinstance(path, Path):
+                object.__setattr__(self, name, Path(path))
+        for name in ("peers", "join"):
+            object.__setattr__(self, name, _addresses(name, getattr(self, name)))
+        for name in ("bootstrap", "nonvoter"):  # Otherwise each new node would form its own cluster, or never vote.
+            if spells_false(getattr(self, name)):
+                object.__setattr__(self, name, False)
+
+
+def _addresses(name: str, given: Collection[str] | None) -> Collection[str]:
+    if isinstance(given, str):
+        return tuple(given.replace(",", " ").split())
+    addresses = given if isinstance(given, Collection) else tuple(given or ())
+    for address in addresses:
+        check_type(f"each host:port in {name}", address, str)
+    return addresses
+
+
+def warn_of_options(options: NodeOptions) -> None:
+    """Warns of options with which a node runs, but probably not as intended."""
+    if options.grpc_engine not in ENGINES:
+        logger.warning("grpc_engine is %r, must be one of %s: using asyncio", options.grpc_engine, ", ".join(ENGINES))
+    if options.state_checks not in STATE_CHECKS:
+        text = "state_checks is %r, must be one of %s: using report"
+        logger.warning(text, options.state_checks, ", ".join(STATE_CHECKS))
+    if options.bootstrap and {*options.peers, *options.join} - {options.raft.local_address}:
+        logger.warning("with bootstrap, a new node forms its own cluster and ignores peers and join: use only one")
+    if options.join and (options.peers or options.restore):
+        logger.warning("with peers or restore, a new node ignores join and may form a new cluster: use only one")
+    for owner in (options, options.raft, options.raft.settings):
+        for field in fields(owner):
+            if field.type is bool and spells_false(value := getattr(owner, field.name)):
+                logger.warning("%s is the string %r, which counts as true: pass a bool", field.name, value)

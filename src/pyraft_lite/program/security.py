@@ -2,7 +2,7 @@
 
 import logging
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Set
 from dataclasses import dataclass
 from functools import wraps
 from pathlib import Path
@@ -39,7 +39,8 @@ class Security:
             call RaftAdmin and RaftBackup.
 
     Raises:
-        ValueError: The settings contradict each other.
+        ValueError: The mode is unknown, or the settings contradict each other.
+        TypeError: ``tls`` is not a :class:`Tls`.
     """
 
     tls: Tls | None = None
@@ -48,6 +49,18 @@ class Security:
     admin_names: frozenset[str] = frozenset()
 
     def __post_init__(self) -> None:
+        if self.mode not in MODES:
+            raise ValueError(
+                f"TLS mode is {self.mode!r}, must be one of {', '.join(MODES)}; a cluster that already runs with this "
+                "value acts as in allow, and accepts plaintext: set allow, then prefer, then require, each on all nodes"
+            )
+        if not isinstance(self.tls, Tls | None):
+            raise TypeError(f"tls must be a Tls(certificate, key, authority) or None, not {type(self.tls).__name__}")
+        for field in ("peer_names", "admin_names"):
+            names = getattr(self, field)
+            if not isinstance(names, Set):
+                text = names if isinstance(names, str) else ",".join(names or ())
+                object.__setattr__(self, field, _split_names(text))
         if (self.tls is None) != (self.mode == "off"):
             raise ValueError(
                 f"TLS mode {self.mode} {'needs' if self.tls is None else 'excludes'} certificates or a secret"
@@ -74,8 +87,10 @@ class Security:
         return None
 
     def warn_of_names(self) -> None:
-        """Warns of names with stray text, and if ``peer_names`` has no name of the node's own certificate."""
+        """Warns of names without TLS or with stray text, and if ``peer_names`` lacks the node's own certificate."""
         if self.tls is None:
+            if self.peer_names or self.admin_names:
+                logger.warning("TLS is off, so peer names and admin names have no effect: anyone may call this node")
             return
         warn_of_stray_text("--tls_peer_names", *self.peer_names)
         warn_of_stray_text("--tls_admin_names", *self.admin_names)
@@ -88,6 +103,11 @@ class Security:
                 ", ".join(sorted(self.peer_names)),
                 explain_mismatch(own, self.peer_names),
             )
+
+
+def _split_names(text: str) -> frozenset[str]:
+    names = (name.strip() for name in text.split(","))
+    return frozenset(name if ":" in name else name.lower() for name in names if name)
 
 
 PLAINTEXT = Security()
@@ -252,5 +272,4 @@ class _Names(click.ParamType[frozenset[str]]):
     name = "name,…"
 
     def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> frozenset[str]:
-        names = (name.strip() for name in str(value).split(","))
-        return frozenset(name if ":" in name else name.lower() for name in names if name)
+        return _split_names(str(value))

@@ -1,8 +1,10 @@
 """The configuration of one node. All times are in seconds."""
 
 from dataclasses import dataclass, field
+from numbers import Number
 
 from pyraft_lite.core import Settings
+from pyraft_lite.core.arguments import check_type
 
 MIN_SNAPSHOT_INTERVAL = 0.005
 
@@ -28,6 +30,7 @@ class Config:
 
     Raises:
         ValueError: A value is out of range.
+        TypeError: A value has the wrong type.
     """
 
     local_id: str
@@ -45,10 +48,15 @@ class Config:
             raise ValueError("local_id is empty, must be the node's name in the cluster")
         if not self.local_address:
             raise ValueError("local_address is empty, must be host:port")
+        check_type("local_id", self.local_id, str)
+        check_type("local_address", self.local_address, str)
+        check_type("settings", self.settings, Settings)
+        check_type("snapshot_interval", self.snapshot_interval, Number)
         if not self.snapshot_interval >= MIN_SNAPSHOT_INTERVAL:
             raise ValueError(
                 f"snapshot_interval is {self.snapshot_interval:g} s, must be at least {MIN_SNAPSHOT_INTERVAL:g} s"
             )
         for name in ("snapshot_threshold", "max_proposals", "max_proposal_bytes", "max_reads"):
+            check_type(name, getattr(self, name), Number)
             if getattr(self, name) < 1:
                 raise ValueError(f"{name} is {getattr(self, name)}, must be at least 1")
