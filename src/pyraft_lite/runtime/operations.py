@@ -9,6 +9,7 @@ import sys
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
+from types import CoroutineType
 from typing import Any
 
 import msgspec
@@ -17,6 +18,8 @@ from pyraft_lite.core.errors import OverloadedError
 
 MAX_QUEUED = 64
 """How many membership changes may be in flight; the same for leadership transfers and for snapshots."""
+
+_callback_tasks: set[asyncio.Task[object]] = set()  # An event loop has only weak references to its tasks.
 
 
 def resolve_future(future: asyncio.Future[Any], outcome: object) -> None:
@@ -30,12 +33,22 @@ def resolve_future(future: asyncio.Future[Any], outcome: object) -> None:
 
 
 def call_back(callback: Callable[..., object], *values: object) -> None:
-    """Calls a function of the application. Logs its error, which must not stop the node."""
+    """Calls a function of the application, as a task if it is async. Logs its error, which must not stop the node."""
     try:
-        callback(*values)
-    except Exception as error:
+        result = callback(*values)
+        if result is not None and isinstance(result, CoroutineType):
+            task = asyncio.create_task(result)
+            _callback_tasks.add(task)
+            task.add_done_callback(_callback_ended)
+    except (Exception, asyncio.CancelledError) as error:
         context = {"message": f"{callback!r} failed", "exception": error}
         asyncio.get_running_loop().call_exception_handler(context)
+
+
+def _callback_ended(task: asyncio.Task[object]) -> None:
+    _callback_tasks.remove(task)
+    if not task.cancelled():
+        call_back(task.result)  # Logs the task's exception.
 
 
 def notify(observers: Sequence[Callable[..., object]], *values: object) -> None:

@@ -9,6 +9,8 @@ from pyraft_lite.core.errors import LeadershipLostError
 from pyraft_lite.core.events import Token
 from pyraft_lite.core.log import RaftLog
 from pyraft_lite.runtime.fsm import FSM
+from pyraft_lite.runtime.fsm_checks import LAZY_TYPES, check_response, restore_snapshot
+from pyraft_lite.runtime.sink import persist
 from pyraft_lite.sim.clock import Lifetime, VirtualClock
 from pyraft_lite.sim.oracle import Oracle
 
@@ -20,7 +22,7 @@ BATCH_TIME = 0.0005
 def frozen(fsm: FSM) -> bytes:
     """Returns the state as a snapshot stores it."""
     sink = io.BytesIO()
-    fsm.snapshot().persist(sink)
+    persist(fsm.snapshot(), sink.write)
     return sink.getvalue()
 
 
@@ -91,13 +93,15 @@ class Machine:
     def _apply(self, entry: Entry) -> None:
         self._before_apply(entry)
         output = self.fsm.apply(entry) if entry.type is EntryType.COMMAND else None
+        if type(output) in LAZY_TYPES:
+            check_response(output)
         self.applied = entry.index
         self._oracle.entry_applied(entry, output)
         if entry.index in self._tokens:
             self._oracle.applied(self._tokens.pop(entry.index), entry.index, output)
 
     def load(self, index: int, state: bytes) -> None:
-        self.fsm.restore(io.BytesIO(state))
+        restore_snapshot(self.fsm, io.BytesIO(state))
         for replaced in [each for each in self._tokens if each <= index]:
             self._oracle.failed(self._tokens.pop(replaced), LeadershipLostError())
         self.applied = max(self.applied, index)

@@ -1,0 +1,100 @@
+"""Detects mistakes in a state machine that would otherwise lose its state without an error.
+
+A decorator can hide an ``async def``, or run it properly. So the results of the methods are checked too.
+"""
+
+import inspect
+import logging
+from collections.abc import Callable
+from types import AsyncGeneratorType, CoroutineType, GeneratorType
+from typing import Any, BinaryIO
+
+from pyraft_lite.runtime.fsm import FSM, FSMSnapshot
+
+logger = logging.getLogger("raft")
+
+LAZY_TYPES = frozenset({CoroutineType, GeneratorType, AsyncGeneratorType})
+"""The results of calls that have not run their function's body."""
+
+_PLAIN_DEF = "must be a plain def, without async or yield"
+
+
+def check_fsm(fsm: FSM) -> None:
+    """Raises TypeError if the state machine would lose commands.
+
+    A missing method gets only a warning: a program may need no snapshots, or use Raft only to elect a leader.
+    """
+    if isinstance(fsm, type) and _needs_instance(fsm):
+        raise TypeError(f"the state machine is the class {fsm.__name__}: pass an instance, such as {fsm.__name__}()")
+    kind = type(fsm).__name__
+    for name in ("apply", "snapshot", "restore"):
+        if not has_method(fsm, name):
+            effect = "this node rejects commands" if name == "apply" else "snapshots fail, and the log keeps growing"
+            logger.warning("the state machine %s has no %s method: %s", kind, name, effect)
+        elif _is_lazy(getattr(fsm, name)):
+            if name != "snapshot":
+                raise TypeError(f"{kind}.{name} {_PLAIN_DEF}")
+            logger.warning("%s.snapshot %s: snapshots fail, and the log keeps growing", kind, _PLAIN_DEF)
+
+
+def has_method(owner: object, name: str) -> bool:
+    """Returns whether the method exists. The empty ones that a subclass inherits from a protocol do not count."""
+    method = getattr(owner, name, None)
+    stubs = FSM.apply, FSM.snapshot, FSM.restore, FSMSnapshot.persist
+    return callable(method) and getattr(method, "__func__", None) not in stubs
+
+
+def check_finished(name: str, result: Any) -> None:
+    """Raises TypeError if the method ``name`` has returned without running its body."""
+    if type(result) in LAZY_TYPES:
+        if isinstance(result, CoroutineType):
+            result.close()  # Otherwise Python also warns that it was never awaited.
+        raise TypeError(f"{name} {_PLAIN_DEF}: the {type(result).__name__} that it returned never runs")
+
+
+def check_response(response: Any) -> None:
+    """Rejects a lazy response that is the body of ``apply``. The caller of ``Raft.apply`` may expect any other."""
+    if response.__name__ == "apply":
+        check_finished("apply", response)
+
+
+def take_snapshot(fsm: FSM) -> FSMSnapshot:
+    """Calls ``fsm.snapshot``. Raises TypeError if the result cannot replace the log."""
+    for name in ("snapshot", "restore"):
+        if not has_method(fsm, name):
+            raise TypeError(f"{type(fsm).__name__} has no {name} method")
+    frozen = fsm.snapshot()
+    check_finished("snapshot", frozen)
+    if not has_method(frozen, "persist"):
+        raise TypeError(f"snapshot returned {type(frozen).__name__}: return an object with a persist(sink) method")
+    if id(frozen) == id(fsm):
+        logger.warning(
+            "snapshot returned the state machine itself: if persist sees later commands, a restart applies them "
+            "twice; return a copy of the state"
+        )
+    return frozen
+
+
+def restore_snapshot(fsm: FSM, source: BinaryIO) -> None:
+    """Calls ``fsm.restore``. Raises TypeError if that cannot have replaced the state."""
+    if not has_method(fsm, "restore") and source.read(1):
+        raise TypeError(f"{type(fsm).__name__} has no restore method")
+    restore: Callable[[BinaryIO], object] = fsm.restore
+    result = restore(source)
+    check_finished("restore", result)
+    if result is None or result is fsm or isinstance(result, int):
+        return
+    if type(result) is type(fsm) and getattr(restore, "__self__", None) is not fsm:  # A class or static method.
+        raise TypeError(f"restore returned a new {type(fsm).__name__}: it must replace the state of self")
+    logger.warning("ignoring the %s that restore returned: it must replace the state of self", type(result).__name__)
+
+
+def _is_lazy(method: object) -> bool:
+    tests = inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction
+    return any(test(method) for test in tests)
+
+
+def _needs_instance(kind: type) -> bool:
+    """Returns whether ``apply`` takes ``self``. A class with only class or static methods is a valid state machine."""
+    apply = inspect.getattr_static(kind, "apply", None)
+    return inspect.isfunction(apply) and len(inspect.signature(apply).parameters) > 1

@@ -1,0 +1,66 @@
+"""The stream to which the application writes a snapshot."""
+
+import io
+import weakref
+from collections.abc import Callable, Sized
+from pickle import PickleBuffer
+from typing import Any
+
+from pyraft_lite.core.errors import StorageError
+from pyraft_lite.runtime.fsm import FSMSnapshot
+from pyraft_lite.runtime.fsm_checks import check_finished
+
+
+class _Sink(io.BufferedIOBase):
+    """Implements ``Sink``. Seeking or a file descriptor would bypass the snapshot's checksum."""
+
+    def __init__(self, write: Callable[[bytes], int]) -> None:
+        self._write = write
+        self._size = 0
+        self.is_cancelled = False
+        self.needs_flush = False
+
+    def writable(self) -> bool:
+        self.needs_flush = True  # The buffering wrappers of ``io`` ask this when they are created.
+        return True
+
+    def write(self, data: Any, /) -> int:
+        if isinstance(data, str):
+            raise TypeError("the sink takes bytes, not str: encode the text, or use io.TextIOWrapper(sink, 'utf-8')")
+        if isinstance(data, PickleBuffer):  # Pickle's protocol 5 passes large arrays in this form.
+            data = data.raw()
+        size = self._write(data)
+        self._size += size
+        return size
+
+    def tell(self) -> int:
+        return self._size
+
+    def flush(self) -> None:
+        self.needs_flush = False
+
+    def close(self) -> None:
+        """Leaves the stream open, since a wrapper discards its buffer if it finds the stream closed."""
+        self.flush()
+
+    def cancel(self) -> None:
+        self.is_cancelled = True
+
+
+def persist(frozen: FSMSnapshot, write: Callable[[bytes], int]) -> None:
+    """Passes the bytes of a snapshot to ``write``. The caller must discard them if this raises an exception."""
+    sink = _Sink(write)
+    method: Callable[[_Sink], object] = frozen.persist
+    result = method(sink)
+    check_finished("persist", result)
+    if sink.is_cancelled:
+        raise StorageError("persist cancelled the snapshot")
+    is_data = isinstance(result, io.BytesIO) or (isinstance(result, Sized) and len(result) > 0)
+    if is_data and sink.tell() == 0:
+        raise TypeError(f"persist returned {type(result).__name__} and wrote nothing: call sink.write(data)")
+
+    # A wrapper flushes when it is freed. One that outlives the call may still hold the end of the snapshot.
+    reference = weakref.ref(sink)
+    del sink, result
+    if (retained := reference()) is not None and retained.needs_flush:
+        raise ValueError("persist left a wrapper of the sink open: close it, for example in a with statement")

@@ -1,0 +1,99 @@
+"""A mistake in a state machine is reported, and an unusual state machine that works keeps working."""
+
+import asyncio
+from functools import wraps
+
+import pytest
+
+from pyraft_lite import FSM, RaftError
+from tests.runtime.raft_cluster import Journal
+from tests.runtime.single_node import single_node
+
+
+def journal(**members):
+    return type("Custom", (Journal,), members)()
+
+
+async def apply(self, *_):
+    return "ran"
+
+
+def generate(self, _):
+    yield "ran"
+
+
+def hidden(*arguments):
+    return apply(*arguments)
+
+
+@pytest.mark.parametrize("fsm", [Journal, journal(apply=apply), journal(apply=generate), journal(restore=apply)])
+async def test_state_machine_that_would_lose_commands_is_rejected(tmp_path, fsm):
+    with pytest.raises(TypeError, match=r"plain def|pass an instance"):
+        async with single_node(tmp_path, fsm):
+            pass
+
+
+@pytest.mark.parametrize("on_loop", [False, True])
+async def test_hidden_async_apply_acknowledges_nothing(tmp_path, on_loop):
+    async with single_node(tmp_path, journal(apply=hidden), apply_on_loop=on_loop) as raft:
+        with pytest.raises(RaftError):
+            await raft.apply(b"x")
+        assert "apply must be a plain def" in raft.failure
+
+
+async def test_decorator_may_run_an_async_apply(tmp_path):
+    blocking = wraps(apply)(lambda *arguments: asyncio.run(apply(*arguments)))
+    async with single_node(tmp_path, journal(apply=blocking)) as raft:
+        assert (await raft.apply(b"x")).response == "ran"
+
+
+async def test_coroutine_as_response_warns_once(tmp_path, caplog):
+    async with single_node(tmp_path, journal(apply=lambda *_: asyncio.sleep(0, "ran"))) as raft:
+        for _ in range(2):
+            assert await (await raft.apply(b"x")).response == "ran"
+    assert caplog.text.count("which no node runs") == 1
+
+
+@pytest.mark.parametrize("restore", [hidden, classmethod(lambda kind, _: kind()), FSM.restore])
+async def test_restore_without_effect_fails_the_start(tmp_path, restore):
+    async with single_node(tmp_path, Journal()) as raft:
+        await raft.apply(b"kept")
+        await raft.snapshot()
+    with pytest.raises(RaftError, match=r"TypeError: .*restore"):
+        async with single_node(tmp_path, journal(restore=restore)):
+            pass
+
+
+@pytest.mark.parametrize(
+    ("fsm", "message"),
+    [
+        (journal(restore=None), "no restore method"),
+        (journal(restore=FSM.restore), "no restore method"),
+        (journal(snapshot=apply), "snapshot must be a plain def"),
+        (journal(snapshot=lambda _: b"state"), "snapshot returned bytes"),
+    ],
+)
+async def test_node_runs_without_usable_snapshots(tmp_path, fsm, message):
+    async with single_node(tmp_path, fsm) as raft:
+        with pytest.raises(RaftError, match=message):
+            await raft.snapshot()
+        await raft.apply(b"next")
+
+
+async def test_node_without_apply_leads_but_rejects_commands(tmp_path, caplog):
+    async with single_node(tmp_path, object()) as raft:
+        assert "no apply method" in caplog.text
+        with pytest.raises(TypeError, match="no apply method"):
+            await raft.apply(b"x")
+        await raft.barrier()
+
+
+async def test_snapshot_of_the_live_state_warns(tmp_path, caplog):
+    async with single_node(tmp_path, journal(snapshot=lambda self: self, persist=lambda *_: None)) as raft:
+        await raft.snapshot()
+    assert "return a copy" in caplog.text
+
+
+async def test_unrelated_snapshot_time_is_ignored(tmp_path):
+    async with single_node(tmp_path, journal(snapshot_time=None)) as raft:
+        assert await raft.snapshot()

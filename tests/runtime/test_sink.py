@@ -1,0 +1,133 @@
+"""The sink works with the standard library's writers, and only a complete snapshot is published."""
+
+import gzip
+import io
+import pickle
+import tarfile
+import zipfile
+from types import SimpleNamespace
+
+import pytest
+
+from pyraft_lite import RaftError
+from pyraft_lite.sim.machine import frozen
+from tests.runtime.raft_cluster import Journal
+from tests.runtime.single_node import single_node
+
+DATA = b"kept" * 20_000  # Pickle passes only large buffers directly to the file.
+
+
+class Stored(Journal):
+    def __init__(self, persist, read):
+        super().__init__()
+        self.persist, self.read = persist, read
+
+    def snapshot(self):
+        return SimpleNamespace(persist=self.persist)
+
+    def restore(self, source):
+        self.commands = [self.read(source)]
+
+
+def read_plain(source):
+    return source.read()
+
+
+def write_and_close(sink):
+    with sink:
+        sink.write(DATA)
+    sink.close()
+
+
+def close_under_wrapper(sink):
+    text = io.TextIOWrapper(sink, "utf-8")
+    text.writelines(DATA.decode())
+    sink.close()
+
+
+def write_gzip(sink):
+    with gzip.open(sink, "wt") as text:
+        text.write(DATA.decode())
+
+
+def write_tar(sink):
+    member = tarfile.TarInfo("state")
+    member.size = len(DATA)
+    with tarfile.open(fileobj=sink, mode="w") as archive:
+        archive.addfile(member, io.BytesIO(DATA))
+
+
+def read_tar(source):
+    with tarfile.open(fileobj=source) as archive:
+        return archive.extractfile("state").read()
+
+
+def write_zip(sink):
+    with zipfile.ZipFile(sink, "w") as archive:
+        archive.writestr("state", DATA)
+
+
+@pytest.mark.parametrize(
+    ("persist", "read"),
+    [
+        (lambda sink: sink.write(DATA), read_plain),
+        (write_and_close, read_plain),
+        (close_under_wrapper, read_plain),
+        (write_gzip, lambda source: gzip.GzipFile(fileobj=source).read()),
+        (write_tar, read_tar),
+        (write_zip, lambda source: zipfile.ZipFile(source).read("state")),
+        (lambda sink: pickle.dump(pickle.PickleBuffer(DATA), sink, 5), pickle.load),
+    ],
+)
+async def test_writer_round_trips_on_a_node_and_in_the_simulator(tmp_path, persist, read):
+    fsm = Stored(persist, read)
+    async with single_node(tmp_path, fsm) as raft:
+        await raft.snapshot()
+    async with single_node(tmp_path, fsm):
+        assert fsm.commands == [DATA]
+    assert read(io.BytesIO(frozen(fsm))) == DATA
+
+
+async def write_async(sink):
+    sink.write(DATA)
+
+
+def yield_data(sink):
+    yield DATA
+
+
+def close_and_fail(sink):
+    sink.close()
+    raise OSError("too late")
+
+
+def keep_wrapper(sink):
+    keep_wrapper.text = io.TextIOWrapper(sink, "utf-8")
+    keep_wrapper.text.write("buffered")
+
+
+@pytest.mark.parametrize(
+    ("persist", "message"),
+    [
+        (write_async, "plain def"),
+        (yield_data, "plain def"),
+        (lambda sink: DATA, "returned bytes and wrote nothing"),
+        (lambda sink: sink.write("text"), "encode the text"),
+        (lambda sink: sink.cancel(), "cancelled"),
+        (lambda sink: sink.seek(0), "seek"),
+        (lambda sink: sink.fileno(), "fileno"),
+        (close_and_fail, "too late"),
+        (keep_wrapper, "left a wrapper"),
+    ],
+)
+async def test_incomplete_snapshot_is_not_published(tmp_path, persist, message):
+    async with single_node(tmp_path, Stored(persist, read_plain)) as raft:
+        with pytest.raises(RaftError, match=message):
+            await raft.snapshot()
+        await raft.apply(b"next")
+    assert not list((tmp_path / "snapshots").iterdir())
+
+
+async def test_empty_state_is_a_valid_snapshot(tmp_path):
+    async with single_node(tmp_path, Stored(lambda sink: None, read_plain)) as raft:
+        assert await raft.snapshot()
