@@ -116,6 +116,9 @@ def metadata_pairs(metadata: MetadataLike) -> Metadata:
     for pair in pairs:
         if isinstance(pair, str | bytes):
             raise TypeError("an item of the metadata is a string: want pairs, as in [('name', 'value')], or a dict")
+        name, _ = pair
+        if not isinstance(name, str):
+            raise TypeError(f"the metadata name {name!r} is of type {type(name).__name__}: want str")
     return pairs
 
 

@@ -1,8 +1,9 @@
 """The status that a call ends with: as an exception, as trailers, and as implied by HTTP when trailers are missing."""
 
+import copyreg
 import re
 from functools import lru_cache
-from typing import TypeAlias
+from typing import Any, TypeAlias
 from urllib.parse import unquote_to_bytes
 
 import grpc
@@ -57,6 +58,8 @@ class CallError(grpc.aio.AioRpcError):
         code: The gRPC status code.
         details: The error message.
         reason: The value of the trailer ``error-reason``, or an empty string.
+        initial_metadata: The headers that the client received.
+        trailing_metadata: The trailers that the client received.
 
     Attributes:
         status: The code and the details, as a tuple.
@@ -67,14 +70,38 @@ class CallError(grpc.aio.AioRpcError):
     had_no_effect = False
     reason = ""
 
-    def __init__(self, code: grpc.StatusCode, details: str, reason: str = "") -> None:
-        super().__init__(code, grpc.aio.Metadata(), grpc.aio.Metadata(), details, None)
+    def __init__(
+        self,
+        code: grpc.StatusCode,
+        details: str,
+        reason: str = "",
+        *,
+        initial_metadata: grpc.aio.Metadata | None = None,
+        trailing_metadata: grpc.aio.Metadata | None = None,
+    ) -> None:
+        headers, trailers = initial_metadata or grpc.aio.Metadata(), trailing_metadata or grpc.aio.Metadata()
+        super().__init__(code, headers, trailers, details, None)
         self.status: Status = (code, details)
         if reason:  # A subclass may have its own attribute of this name.
             self.reason = reason
 
+    def debug_error_string(self) -> str:
+        """Returns the code and the details as one line."""
+        return str(self)
+
     def __str__(self) -> str:
         return f"{self.code().name}: {self.details()}"
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        # Skips ``__init__``, whose parameters may differ in a subclass.
+        return copyreg.__newobj__, (type(self), *self.args), vars(self)  # type: ignore[attr-defined]
+
+
+def with_unknown_effect(error: CallError) -> CallError:
+    """Returns the error of one step as the error of an operation whose previous steps may have taken effect."""
+    if not error.had_no_effect:
+        return error
+    return CallError(*error.status, error.reason)
 
 
 def encode_status(code: grpc.StatusCode, details: str) -> Headers:

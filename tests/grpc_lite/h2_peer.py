@@ -197,5 +197,5 @@ async def connected(address: str) -> AsyncIterator[GrpcConnection]:
 
 async def established(connection: GrpcConnection) -> None:
     """Waits until the connection is established."""
-    await connection._connecting
+    await connection.connecting
     assert connection.is_connected

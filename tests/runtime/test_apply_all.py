@@ -124,3 +124,22 @@ async def test_a_failed_batch_no_longer_counts(tmp_path: Path) -> None:
             with pytest.raises(CommandTooLargeError):
                 await node.raft.apply_all([b"fits", bytes(MAX_MESSAGE_BYTES), b"fits"])
             await node.raft.barrier()
+
+
+async def test_a_batch_or_a_stream_had_no_effect_only_if_none_of_its_commands_had(tmp_path: Path) -> None:
+    too_large = bytes(8 * 1024 * 1024)
+    async with cluster(tmp_path, 1) as members:
+        raft = (await members.leader()).raft
+
+        async def batches(commands):
+            for command in commands:
+                yield [command]
+
+        async def stream(commands):
+            return [each async for each in raft.apply_stream(batches(commands))]
+
+        for apply in (raft.apply_all, stream):
+            for first in (too_large, b"fits"):
+                with pytest.raises(CommandTooLargeError) as failed:
+                    await apply([first, too_large])
+                assert failed.value.had_no_effect is (first is too_large)

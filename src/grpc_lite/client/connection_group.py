@@ -1,7 +1,9 @@
 """Connections that are closed together."""
 
 import asyncio
+from contextlib import suppress
 
+from grpc_lite.client.buffered_call import BufferedCall
 from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.tls import Tls
 
@@ -26,11 +28,23 @@ class ConnectionGroup:
         connection.closed.add_done_callback(lambda _: self._forget(connection))
         return connection
 
+    async def drain(self, grace: float) -> None:
+        """Waits until the calls in flight have finished, for at most ``grace`` seconds."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(grace):
+                for call in self._calls():
+                    await call.until_over()
+
     async def close(self) -> None:
         """Closes all connections at once, which fails their calls."""
+        for call in self._calls():
+            call.is_cancelled = True
         for connection in self.open:
             connection.disconnect()
         await asyncio.gather(*(connection.closed for connection in self.open))
+
+    def _calls(self) -> list[BufferedCall]:
+        return [call for connection in self.open for call in connection.calls()]
 
     def _forget(self, connection: GrpcConnection) -> None:
         del self.open[connection]

@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
-from grpc_lite.client.call import CallbackCall
+from grpc_lite.client.base_call import CallbackCall
 from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.logs import LimitedLog
 from pyraft_lite.pb.raft_status_pb2 import Members

@@ -9,7 +9,7 @@ import grpc
 from google.protobuf.message import Message
 from grpc_health.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
 
-from grpc_lite.client.call import CallbackCall
+from grpc_lite.client.base_call import CallbackCall
 from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.client.connection_group import ConnectionGroup
 from grpc_lite.tls import Tls
@@ -52,7 +52,7 @@ class Nodes:
         service: The health service that is SERVING on the leader; None: calls may go to any given node.
         tls: Encrypts the connections.
         set_serving: Called with a connection, and whether calls may go to it.
-        refused: Called when :attr:`refusal` is set.
+        failed: Called when :attr:`refusal` is set, or all nodes have failed.
         first_call: A method that is called first on each connection, or an empty string. The outcome does not matter.
         own_node: The address of a node that is retried without backoff while calls wait, or an empty string.
         own_listen: The address on which that node listens, or an empty string.
@@ -64,7 +64,7 @@ class Nodes:
         service: str | None,
         tls: Tls | None,
         set_serving: Callable[[GrpcConnection, bool], None],
-        refused: Callable[[], None],
+        failed: Callable[[], None],
         first_call: str = "",
         own_node: str = "",
         own_listen: str = "",
@@ -72,7 +72,7 @@ class Nodes:
         self._addresses = addresses
         self._service = service
         self._set_serving = set_serving
-        self._refused = refused
+        self._failed = failed
         self._first_call = first_call
         self._own_node = own_node
         self._own_listen = own_listen
@@ -127,6 +127,10 @@ class Nodes:
                 self._choice_timer = asyncio.get_running_loop().call_later(CLUSTER_CHOICE_TIMEOUT, self._stop_waiting)
                 return
         raise ValueError(f"cannot resolve {' or '.join(self._addresses)}")
+
+    async def drain(self, grace: float) -> None:
+        """Waits until the application's calls have finished, for at most ``grace`` seconds."""
+        await self._connections.drain(grace)
 
     async def close(self) -> None:
         """Closes all connections, which ends their calls."""
@@ -203,8 +207,8 @@ class Nodes:
         for address in sorted(new):
             self._spawn(self._resolve(address))
         self._choose(is_new=self.cluster.leadership.term > term)
-        if self.refusal:
-            self._refused()
+        if self.refusal or (nodes and all(node.failure for node in nodes)):
+            self._failed()
 
     # -- connections --------------------------------------------------------------------------------------------------
 

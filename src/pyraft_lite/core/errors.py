@@ -1,5 +1,9 @@
 """The errors of operations. Clients match on messages, so they are worded exactly like those of hashicorp/raft."""
 
+import copyreg
+from copy import copy
+from typing import Any
+
 
 class RaftError(Exception):
     """The base class of all errors that operations on a node raise.
@@ -16,6 +20,20 @@ class RaftError(Exception):
 
     def __init__(self, message: str = "") -> None:
         super().__init__(message or self.message)
+
+
+def with_unknown_effect(error: RaftError) -> RaftError:
+    """Returns the error of one command as the error of an operation whose other commands may take effect."""
+    if not error.had_no_effect:
+        return error
+    error = copy(error)  # Operations that are rejected together share their error.
+    error.had_no_effect = False
+    return error
+
+
+def _reduce_without_init(error: RaftError) -> tuple[Any, ...]:
+    """Pickles or copies an error whose ``__init__`` builds the message, and would add to it a second time."""
+    return copyreg.__newobj__, (type(error), *error.args), vars(error)  # type: ignore[attr-defined]
 
 
 class NotLeaderError(RaftError):
@@ -57,6 +75,7 @@ class DiskFullError(RaftError):
     """The disks of the named servers are too full for more commands. The operation had no effect."""
 
     had_no_effect = True
+    __reduce__ = _reduce_without_init
 
     def __init__(self, *server_ids: str) -> None:
         full = ", ".join(server_ids)
@@ -117,6 +136,8 @@ class DamagedError(StorageError):
     Args:
         reason: Names the data. The message adds what the operator can do.
     """
+
+    __reduce__ = _reduce_without_init
 
     def __init__(self, reason: str) -> None:
         super().__init__(f"{reason}; {START_OVER}")

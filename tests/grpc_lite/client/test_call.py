@@ -8,7 +8,7 @@ from typing import Any
 import grpc
 import pytest
 
-from grpc_lite.client.call import CallbackCall
+from grpc_lite.client.base_call import CallbackCall
 from grpc_lite.client.channel import Channel
 from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.http2.client_rules import ClientConnection

@@ -6,7 +6,8 @@ from typing import Any
 
 import pytest
 
-from grpc_lite.client.call import ClientCall
+from grpc_lite.client.base_call import BaseCall
+from grpc_lite.client.buffered_call import BufferedCall
 from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.http2.server_rules import ServerConnection
 from grpc_lite.server import server
@@ -171,7 +172,7 @@ def clients_know_only_the_given_nodes(patch: pytest.MonkeyPatch) -> None:
 def a_connection_ends_in_one_step(patch: pytest.MonkeyPatch) -> None:
     """A server refuses the calls that cross its GOAWAY, and the client does not repeat them."""
     patch.setattr(ServerConnection, "go_away", ServerConnection.refuse_requests)
-    patch.setattr(ClientCall, "send_only", lambda call, request, _: call.send(request, last=True))
+    patch.setattr(BufferedCall, "aborted", BaseCall.aborted)
 
 
 @nodes_mutant("Elections")
