@@ -64,11 +64,11 @@ def wording(request, monkeypatch):
     """Drops all reasons, or replaces all texts. An error with a reason then gets the text of a different error."""
     create = CallError.__init__
 
-    def reword(error, code, details, reason=""):
+    def reword(error, code, details, reason="", **metadata):
         if request.param == "released":
-            create(error, code, details)
+            create(error, code, details, **metadata)
         else:
-            create(error, code, request.param if reason else "reworded", reason)
+            create(error, code, request.param if reason else "reworded", reason, **metadata)
 
     monkeypatch.setattr(CallError, "__init__", reword)
 
