@@ -61,13 +61,18 @@ def parse_timeout(value: bytes) -> float:
     return int(match[1]) * _UNITS[match[2]]
 
 
+class RelayedTimeout(float):
+    """The rest of a different client's timeout. It is sent with three digits, as grpcio sends it."""
+
+
 def encode_timeout(seconds: float) -> bytes:
     """Returns a ``grpc-timeout``, rounded up to two digits, since repeated headers are cheap. The client enforces the
     exact deadline."""
+    precision = 3 if type(seconds) is RelayedTimeout else 2
     seconds = min(seconds, _LONGEST)
     unit, rate = next(each for each in _SENT_UNITS if seconds * each[1] <= _MOST_UNITS)
     value = max(math.ceil(seconds * rate), 1)
-    digits = 10 ** max(len(str(value)) - 2, 0)
+    digits = 10 ** max(len(str(value)) - precision, 0)
     return b"%d%b" % (-(-value // digits) * digits, unit)
 
 

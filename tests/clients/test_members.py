@@ -3,7 +3,7 @@
 import asyncio
 import logging
 import re
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from itertools import permutations
 from typing import Any
@@ -25,6 +25,7 @@ from raftexample.pb.example_pb2_grpc import ExampleStub
 from tests.clients.words import Words
 from tests.node.scripted_raft import ScriptedRaft, serving
 from tests.support.certificates import Authority
+from tests.support.timing import until
 
 pytestmark = pytest.mark.usefixtures("short_pauses")
 
@@ -79,12 +80,6 @@ def client_of(*nodes: Node) -> LeaderChannel:
 
 async def add(client: LeaderChannel, word: str, timeout: float = WAIT_TIMEOUT) -> None:
     await ExampleStub(client).AddWord(AddWordRequest(word=word), timeout=timeout)
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    async with asyncio.timeout(WAIT_TIMEOUT):
-        while not condition():  # noqa: ASYNC110 - the client tells nobody of its connections.
-            await asyncio.sleep(0.01)
 
 
 def connected(client: LeaderChannel) -> list[str]:

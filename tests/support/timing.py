@@ -3,7 +3,7 @@
 import asyncio
 import selectors
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 import pytest
 
@@ -60,6 +60,13 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
     def close(self) -> None:
         self._clocks.undo()
         super().close()
+
+
+async def until(condition: Callable[[], object]) -> None:
+    """Waits for a condition that no event reports."""
+    async with asyncio.timeout(WAIT_TIMEOUT):
+        while not condition():  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
 
 
 def set_probe_interval(monkeypatch: pytest.MonkeyPatch, seconds: float) -> None:

@@ -55,6 +55,13 @@ class BufferedCall(BaseCall):
         self._on_end: tuple[Callable[[], object], ...] = ()
         self._error: Exception | None = None  # Raised by the iterator of requests, or by the wait for a connection.
 
+    @property
+    def was_cut_off(self) -> bool:
+        if self.status is None or b"grpc-status" not in dict(self.trailers):
+            return True
+        is_stopping = self._connection.http2.going_away is not None
+        return is_stopping and self.status[0] in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED)
+
     def time_remaining(self) -> float | None:
         if self.timeout is None:
             return None

@@ -69,6 +69,11 @@ class ClientCall(CallOutcome):
         """The call has its status, although responses may still be unread."""
         return self._call.is_over
 
+    @property
+    def was_cut_off(self) -> bool:
+        """Whether the status may come from this client, a proxy or a stopping server, instead of the method."""
+        return self._call.was_cut_off
+
     def __await__(self) -> Generator[Any, None, Any]:
         message = yield from self._call.response().__await__()
         if self._response is EOF:

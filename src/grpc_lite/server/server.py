@@ -3,6 +3,7 @@
 import asyncio
 import logging
 from math import inf
+from typing import Any
 
 import grpc
 
@@ -19,6 +20,7 @@ from grpc_lite.server.call import ServerCall
 from grpc_lite.server.connections import Connections, Places, connection_limit
 from grpc_lite.server.listener import Listener
 from grpc_lite.server.methods import Methods, RequestHeaders, ServerMethod, parse_headers
+from grpc_lite.server.peer import Certificate
 from grpc_lite.server.series import IdleSeries
 from grpc_lite.status import Status
 from grpc_lite.tls import Tls, dates_of, explain_mismatch, names_of
@@ -172,11 +174,15 @@ class AcceptedConnection(Http2Protocol[ServerConnection]):
         calls: How many calls are in flight, including those whose stream has ended but whose work has not.
         tasks: How many tasks run calls.
         places: Where the connection has a place; None if it is a newcomer.
+        address: The client's socket address.
+        certificate: The client's TLS certificate, or None.
         names: The names in the client's TLS certificate; empty without TLS.
         expires_at: When the connection accepts no more calls, in Unix time.
     """
 
     places: "Places[AcceptedConnection] | None" = None
+    address: tuple[Any, ...] | None = None
+    certificate: Certificate | None = None
     names: frozenset[str] = frozenset()
     expires_at = inf
     _is_own_certificate = False
@@ -189,9 +195,11 @@ class AcceptedConnection(Http2Protocol[ServerConnection]):
         self._identifying: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.address = transport.get_extra_info("peername")
         if certificate := transport.get_extra_info("peercert"):
             self.names = names_of(certificate)
             presented = transport.get_extra_info("ssl_object").getpeercert(binary_form=True)
+            self.certificate = Certificate(certificate, presented)
             self._is_own_certificate = self._server.tls is not None and self._server.tls.is_own(presented)
             self.expires_at = min(system.unix_time() + MAX_TLS_AGE, dates_of(certificate)[1])
         self._server.connected(self)  # First, since it may refuse the connection.
@@ -222,7 +230,7 @@ class AcceptedConnection(Http2Protocol[ServerConnection]):
             stream.reset(frames.REFUSED_STREAM)
         elif isinstance(request, Refusal):
             stream.send_headers(request, ended=True)
-        elif isinstance(method := self._server.find(request.by_name[b":path"]), Refusal):
+        elif isinstance(method := self._server.find(request), Refusal):
             stream.send_headers(method, ended=True)
         elif method.service.clients is not None and (denial := self._deny(method, method.service.clients)):
             method.outcomes["PERMISSION_DENIED"] += 1

@@ -9,8 +9,11 @@ The names warn when they are used, not when they are imported, since ``from pyra
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Generator, Sequence
 from contextlib import AsyncExitStack, aclosing
+from copy import deepcopy
 from functools import cached_property, partial, wraps
 from typing import Any, ClassVar
+
+import grpc
 
 from grpc_lite.server.interface import CallContext
 from pyraft_lite.core.errors import NotLeaderError, RaftError
@@ -92,7 +95,9 @@ def replicated(method: Callable[[Any, Any], Generator[Any, Any, Any]]) -> Callab
 
     @wraps(method)
     async def answer(self: ReplicatedService, request: Any, context: CallContext) -> Any:
-        return await self.interceptor.answer(method.__name__, partial(run, self), False, request, context)
+        # The method gets a copy, so that the leader receives the original.
+        handler = grpc.unary_unary_rpc_method_handler(partial(run, self), deepcopy if self._forwards else None)
+        return await self.interceptor.answer_serialized(method.__name__, handler, request, context)
 
     return answer
 
@@ -120,7 +125,11 @@ def replicated_stream(
 
     @wraps(method)
     async def answer(self: ReplicatedService, requests: AsyncIterator[Any], context: CallContext) -> AsyncIterator[Any]:
-        answers = self.interceptor.answer_all(method.__name__, partial(run, self), requests, context)
+        if self.interceptor.route(method.__name__, context):
+            handler = grpc.stream_stream_rpc_method_handler(partial(run, self))
+            await self.interceptor.answer_serialized(method.__name__, handler, requests, context)
+            return
+        answers = self.interceptor.answer_all(method.__name__, partial(run, self), None, requests, context)
         async with aclosing(answers):
             async for response in answers:
                 yield response

@@ -13,8 +13,9 @@ import faulthandler
 import logging
 import math
 import signal
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import replace
+from numbers import Real
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from grpc_health.v1.health_pb2_grpc import add_HealthServicer_to_server
@@ -24,6 +25,7 @@ from grpc_lite.addresses import ListenError
 from grpc_lite.client.channel import Channel
 from grpc_lite.server.admission import ServiceLimits
 from grpc_lite.server.engines import new_server
+from grpc_lite.server.interceptors import ServerInterceptor
 from grpc_lite.server.interface import HandlerRegistry
 from pyraft_lite.clients.leader_channel import RAFT_LEADER
 from pyraft_lite.core.errors import DamagedError, RaftError, StorageError
@@ -36,6 +38,7 @@ from pyraft_lite.node.services.cluster_status import StatusService
 from pyraft_lite.node.services.health import LeaderHealth
 from pyraft_lite.node.services.interceptor import Interceptor
 from pyraft_lite.node.services.reflection import add_reflection
+from pyraft_lite.node.services.registration import Registration, as_names, checked_interceptors
 from pyraft_lite.node.services.router import Router
 from pyraft_lite.node.start import can_be_spared, choose_start, find_id, introduce, recover, report_membership
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub, add_RaftAdminServicer_to_server
@@ -193,6 +196,7 @@ class Node:
         peers_only: Collection[str] = (),
         aliases: Collection[str] = (),
         reason_for: Callable[[Exception], str] | None = None,
+        interceptors: Sequence[ServerInterceptor] | None = None,
     ) -> None:
         """Registers a gRPC service of the application. Its health status is SERVING on the leader only.
 
@@ -201,7 +205,7 @@ class Node:
         INVALID_ARGUMENT.
 
         Args:
-            name: The fully qualified name of the service.
+            name: The name of the service with its package, such as ``shop.v1.Counter``.
             servicer: The object that implements the service.
             add_to_server: The generated function that registers the servicer, such as
                 ``add_CounterServicer_to_server``.
@@ -218,19 +222,45 @@ class Node:
             aliases: Additional names under which ``add_to_server`` registers the service. All names share the limits.
             reason_for: A function that returns an ASCII code for an error of a method. Clients find the code in
                 ``CallError.reason``. It replaces the trailing metadata of the call.
+            interceptors: Instances of ``grpc.aio.ServerInterceptor``, the outermost first. They run for each call of
+                this service. For a forwarded call, they run on both nodes.
+
+        Raises:
+            RuntimeError: The node has not been entered.
+            TypeError: An interceptor or a limit has the wrong type.
+            ValueError: TLS is required, and ``peers_only`` lists a method that the service lacks.
         """
+        if not hasattr(self, "raft"):
+            raise RuntimeError("add_service needs a started node: call it inside 'async with Node(...) as node'")
+        if self.is_serving.is_set():
+            logger.warning("the service %s has no health status or reflection: add it before Node.run", name)
+        if not (isinstance(calls, Real) and isinstance(streams, Real)):
+            raise TypeError(f"invalid limits calls={calls!r}, streams={streams!r}: want numbers")
+        if forward is not None and not callable(forward):
+            logger.warning("%s forwards no calls, since forward is %r: want the generated stub class", name, forward)
+            forward = None
+        interceptors = checked_interceptors(interceptors)
+        unrepeatable, peers_only = as_names(unrepeatable), as_names(peers_only)
+
         if attach := getattr(type(servicer), "_attach_to_node", None):  # The hook of deprecated/generators.py.
             attach(servicer, self._security, self._exit)
-        interceptor = Interceptor(self.raft, self._security, forward, unrepeatable, reason_for)
+        registration = Registration()
+        add_to_server(servicer, registration)
+        registration.check_methods("unrepeatable", unrepeatable, is_fatal=False)
+        registration.check_methods("peers_only", peers_only, is_fatal=self._security.is_required)
+        names = registration.names([name, *as_names(aliases)])
+
+        self._services += names
+        limits = ServiceLimits(calls, streams)
+        for each in names:
+            self._server.limit_service(each, limits)
+        for method in peers_only:
+            limits = ServiceLimits(calls, streams, self._security.callers("RaftTransport"), stays=True)
+            for each in (*names, *registration.services):
+                self._server.limit_service(f"{each}/{method}", limits)
+        interceptor = Interceptor(self.raft, self._security, forward, unrepeatable, reason_for, interceptors)
         self._exit.push_async_callback(interceptor.close)
-        peers = self._security.callers("RaftTransport")
-        limits = {f"/{method}": ServiceLimits(calls, streams, peers, stays=True) for method in peers_only}
-        limits[""] = ServiceLimits(calls, streams)
-        for each in (name, *aliases):
-            self._services.append(each)
-            for suffix, shared in limits.items():
-                self._server.limit_service(each + suffix, shared)
-        add_to_server(servicer, interceptor)
+        interceptor.add_generic_rpc_handlers(registration.handlers)
         self._server.add_generic_rpc_handlers([interceptor])
 
     def add_admin_service(

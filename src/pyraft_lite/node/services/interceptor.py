@@ -1,27 +1,41 @@
-"""Runs the calls of an application: forwards them to the leader, and turns errors into statuses."""
+"""Runs the calls of an application: forwards them to the leader, and turns errors into statuses.
 
+A call passes through up to three layers:
+
+1. ``answer_serialized``, only if the service forwards calls or has interceptors.
+2. The application's interceptors.
+3. ``answer`` or ``answer_all``, which run the method here or on the leader.
+
+Layer 3 turns the errors of Raft into statuses, so that no interceptor can hide from a client whether to retry. The
+application's own exceptions pass through its interceptors first, as under ``grpc.aio``.
+"""
+
+import inspect
 import logging
 import traceback
-from collections.abc import AsyncGenerator, Callable, Collection, Iterable, Mapping, Sequence
-from contextlib import aclosing
-from functools import partial
+from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
+from contextlib import ExitStack, aclosing
+from functools import partial, update_wrapper
 from typing import Any, NoReturn
 
 import grpc
 from google.protobuf.message import DecodeError
 
+from grpc_lite.client.call import ClientCall
 from grpc_lite.client.channel import Channel
 from grpc_lite.logs import LimitedLog
+from grpc_lite.server.handlers import Behaviour, CallDetails, behaviour_of, find_handler, handler_like
+from grpc_lite.server.interceptors import ServerInterceptor, choose_handler, not_async, run_serialized
 from grpc_lite.server.interface import CallContext, GenericHandler, MethodHandler
 from grpc_lite.status import CallError, reason_metadata
 from pyraft_lite.core import State
 from pyraft_lite.core.errors import NotLeaderError, RaftError
+from pyraft_lite.node.services.origin import FORWARDED as FORWARDED
+from pyraft_lite.node.services.origin import identify, is_from_node, origin_of
+from pyraft_lite.node.services.relay import Relay
 from pyraft_lite.program.security import Security
 from pyraft_lite.runtime import Raft
 from pyraft_lite.transport.error_codes import abort_with
-
-FORWARDED = "raft-forwarded"
-"""Metadata of a call that another node has forwarded: the TLS names of its client. It is not forwarded again."""
 
 _ERRORS = (RaftError, CallError, ValueError, DecodeError)
 """Errors of a method that have a status. The server reports others as UNKNOWN, and logs their tracebacks."""
@@ -38,10 +52,11 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
         unrepeatable: See :meth:`~pyraft_lite.node.node.Node.add_service`. A mapping has a function for each unary
             method, which says whether a request that failed with a RaftError or CallError is unrepeatable.
         reason_for: Returns the reason code that is sent with an error.
+        interceptors: The application's interceptors, the outermost first.
     """
 
     follows_leader = True
-    """Calls are forwarded to whichever node leads. False: :meth:`_forward` alone decides where a call runs."""
+    """Calls are forwarded to whichever node leads. False: :meth:`route` alone decides where a call runs."""
 
     def __init__(
         self,
@@ -50,12 +65,15 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
         stub: Callable[[Any], Any] | None = None,
         unrepeatable: Collection[str] = (),
         reason_for: Callable[[Exception], str] | None = None,
+        interceptors: Sequence[ServerInterceptor] = (),
     ) -> None:
         self._raft = raft
         self._security = security
         self._stub = stub
         self._unrepeatable = unrepeatable
         self._reason_for = reason_for
+        self._interceptors = interceptors
+        self._method_errors: tuple[type[Exception], ...] = (RaftError, CallError) if interceptors else _ERRORS
         self._handlers: list[GenericHandler] = []
         self._channels: dict[str, Channel] = {}
         self._log = LimitedLog(logger)
@@ -72,37 +90,102 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
         """Does nothing, since generated code also adds these methods as a generic handler."""
 
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> "MethodHandler | None":
-        for each in self._handlers:
-            if handler := each.service(handler_call_details):
-                return self._intercept(handler_call_details.method.rpartition("/")[2], handler)
-        return None
+        path = handler_call_details.method
+        handler = find_handler(self._handlers, handler_call_details)
+        if handler is None:
+            return None
+        if self._stub is None and not self._interceptors:
+            return self._wrap(path, handler, None)
+        # With a serializer, grpcio fails a call whose method returns None.
+        serializer = bytes if handler.response_serializer else None
+        return handler_like(handler, partial(self.answer_serialized, path, handler), None, serializer)
 
-    def _intercept(self, name: str, handler: MethodHandler) -> MethodHandler:
-        requests = "stream" if handler.request_streaming else "unary"
-        responses = "stream" if handler.response_streaming else "unary"
-        method = getattr(handler, f"{requests}_{responses}")
-        answer: Callable[..., Any] = partial(self.answer_all, name, method)
-        if not handler.response_streaming:
-            answer = partial(self.answer, name, method, bool(handler.request_streaming))
-        make: Callable[..., MethodHandler] = getattr(grpc, f"{requests}_{responses}_rpc_method_handler")
-        return make(answer, handler.request_deserializer, handler.response_serializer)
+    async def answer_serialized(self, path: str, handler: MethodHandler, request: Any, context: CallContext) -> Any:
+        """Answers a call whose messages are serialized. A stream of responses is written to the context."""
+        if self.follows_leader and (self._stub is not None or self._security.is_required):
+            context = identify(context, self._security)
+        else:
+            context = self.identify(context)
+        if self._stub is None or (self.follows_leader and self._raft.state is State.LEADER):
+            return await self._intercept(path, handler, None, request, context)
+        relay = Relay(context, handler, request)
+        try:
+            response = await self._intercept(path, handler, relay, request, relay)
+        except Exception:
+            await relay.finish(None)
+            raise
+        return await relay.finish(response)
 
-    async def answer(
-        self, name: str, method: Callable[..., Any], is_stream: bool, request: Any, context: CallContext
+    async def _intercept(
+        self, path: str, handler: MethodHandler, relay: Relay | None, request: Any, context: CallContext
     ) -> Any:
-        """Answers a call with one response. This node's method runs first, unless it would read a stream."""
-        context = self.identify(context)
+        if not self._interceptors:
+            return await run_serialized(self._wrap(path, handler, relay), handler, request, context)
+
+        def find(details: CallDetails) -> "MethodHandler | None":
+            found = find_handler(self._handlers, details)
+            return found and self._wrap(path, found, relay)
+
+        name = path.rpartition("/")[2]
         before = self._raft.state, self._raft.term
         try:
-            if (is_stream or not self.follows_leader) and (forward := self._forward(name, context)):
-                return await forward(request)
             try:
-                return await method(request, context)
-            except NotLeaderError:
-                if is_stream or self._may_have_led(before) or not (forward := self._forward(name, context)):
+                details = CallDetails(path, tuple(context.invocation_metadata() or ()))
+                chosen = await choose_handler(self._interceptors, find, details)
+                return await run_serialized(chosen, handler, request, context)
+            except NotLeaderError:  # An interceptor needs the leader, for example to look up a token.
+                if self._may_have_led(before) or not (responses := self._forward(name, relay, context)):
                     raise
-                return await forward(request)
+                await _last(responses)
+                return None
         except _ERRORS as error:
+            had_no_effect = isinstance(error, RaftError) and not self._may_have_led(before)
+            await self._abort(name, error, context, retriable=had_no_effect or name not in self._unrepeatable)
+
+    def _wrap(self, path: str, handler: MethodHandler, relay: Relay | None) -> MethodHandler:
+        """Adds layer 3 to a handler. Interceptors rely on a coroutine or a generator to remain one."""
+        name = path.rpartition("/")[2]
+        method = behaviour_of(handler)
+        answer: Behaviour
+        if not handler.response_streaming:
+            answer = partial(self.answer, name, method, bool(handler.request_streaming), relay)
+        elif inspect.iscoroutinefunction(method):
+            answer = partial(self._answer_by_writing, name, method, relay)
+        else:
+            answer = partial(self.answer_all, name, method, relay)
+        if self._interceptors:
+            update_wrapper(answer, method)  # Some read the method's name, or the attributes of its decorators.
+        elif self._stub is None and self._security.tls is not None:
+            answer = partial(self._identified, answer)
+        return handler_like(handler, answer, handler.request_deserializer, handler.response_serializer)
+
+    def _identified(self, answer: Behaviour, request: Any, context: CallContext) -> Any:
+        return answer(request, self.identify(context))
+
+    def identify(self, context: CallContext) -> CallContext:
+        """Returns the context of the client's own call, if a node has forwarded it over TLS."""
+        return identify(context, self._security) if is_from_node(context, self._security) else context
+
+    async def answer(
+        self, name: str, method: Behaviour, is_stream: bool, relay: Relay | None, request: Any, context: CallContext
+    ) -> Any:
+        """Answers a call with one response. This node's method runs first, unless it would read a stream."""
+        before = self._raft.state, self._raft.term
+        try:
+            if relay is not None and (is_stream or not self.follows_leader):
+                if responses := self._forward(name, relay, context):
+                    return await _last(responses)
+                await relay.stay()
+            try:
+                response = method(request, context)
+                if not inspect.isawaitable(response):
+                    raise not_async(name, response)
+                return await response
+            except NotLeaderError:
+                if self._may_have_led(before) or not (responses := self._forward(name, relay, context)):
+                    raise
+            return await _last(responses)
+        except self._method_errors as error:
             had_no_effect = isinstance(error, RaftError) and not self._may_have_led(before)
             retriable = had_no_effect or name not in self._unrepeatable
             if not retriable and isinstance(self._unrepeatable, Mapping) and isinstance(error, RaftError | CallError):
@@ -110,21 +193,32 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
             await self._abort(name, error, context, retriable=retriable)
 
     async def answer_all(
-        self, name: str, method: Callable[..., Any], request: Any, context: CallContext
+        self, name: str, method: Behaviour, relay: Relay | None, request: Any, context: CallContext
     ) -> AsyncGenerator[Any, None]:
         """Answers a call with a stream of responses. It is always the leader's, if this node may forward the call."""
-        context = self.identify(context)
         try:
-            forward = self._forward(name, context)
-            responses: Any = self._relay(forward(request)) if forward else method(request, context)
+            responses: Any = self._forward(name, relay, context)
+            if responses is None:
+                if relay is not None:
+                    await relay.stay()
+                responses = method(request, context)
             if hasattr(responses, "__aiter__"):
                 async with aclosing(responses):
                     async for response in responses:
                         yield response
-            else:
+            elif inspect.isawaitable(responses):
                 await responses  # The method writes to the context.
-        except _ERRORS as error:
+            else:
+                raise not_async(name, responses)
+        except self._method_errors as error:
             await self._abort(name, error, context, retriable=name not in self._unrepeatable)
+
+    async def _answer_by_writing(
+        self, name: str, method: Behaviour, relay: Relay | None, request: Any, context: CallContext
+    ) -> None:
+        async with aclosing(self.answer_all(name, method, relay, request, context)) as responses:
+            async for response in responses:
+                await context.write(response)
 
     def _may_have_led(self, before: tuple[State, int]) -> bool:
         """Returns False if this node has not led since it had this state and term: it has proposed no commands then."""
@@ -144,57 +238,50 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
         self._log.write(f"{name} rejected a request: {error!r:.300} ({place.filename}, line {place.lineno})")
         await context.abort(grpc.StatusCode.INVALID_ARGUMENT, str(error))
 
-    def _forward(self, name: str, context: CallContext) -> Callable[[Any], Any] | None:
+    def route(self, name: str, context: CallContext) -> Callable[[Any], Any] | None:
         """Returns the method of the leader; None if this node leads, knows no leader, or must not forward the call."""
         address = self._raft.leader.address
         if self._stub is None or not address or self._raft.state is State.LEADER or origin_of(context) is not None:
             return None
-        return self._method_at(address, name, context)
+        return self._method_at(address, name)
 
-    def _method_at(self, address: str, name: str, context: CallContext, *metadata: Any) -> Callable[[Any], Any] | None:
+    def _method_at(self, address: str, name: str) -> Callable[..., Any] | None:
         assert self._stub is not None
         if address not in self._channels:
             self._channels[address] = Channel(address, self._security.outgoing)
-        client = b",".join(context.peer_identities() or ()).decode()
-        if (method := getattr(self._stub(self._channels[address]), name, None)) is None:
+        return getattr(self._stub(self._channels[address]), name, None)
+
+    def _forward(self, name: str, relay: Relay | None, context: CallContext) -> AsyncGenerator[Any, None] | None:
+        """Returns the responses of a different node; None if the call stays here."""
+        if relay is None or not relay.is_undecided:
             return None
-        return partial(method, timeout=context.time_remaining(), metadata=((FORWARDED, client), *metadata))
+        stub_method = self.route(name, relay)
+        if stub_method is None:
+            return None
+        return self._relay(relay, stub_method, context)
 
-    async def _relay(self, call: Any) -> AsyncGenerator[Any, None]:
-        """Yields the responses of the leader. Ends when there is a new one, since the old one may be cut off."""
-        end = partial(call.end, grpc.StatusCode.UNAVAILABLE, NotLeaderError.message)
-        unobserve = self._raft.observe(lambda _: end() if self.follows_leader else None)
-        try:
-            async for response in call:
-                yield response
-        finally:
-            unobserve()
-            call.cancel()
-
-    def identify(self, context: CallContext) -> CallContext:
-        """Returns the context of the client's own call, if another node has forwarded it."""
-        nodes = self._security.peer_names
-        if not nodes or nodes.isdisjoint(name.decode() for name in context.peer_identities() or ()):
-            return context
-        client = origin_of(context)
-        return context if client is None else _ForwardedContext(context, client)
-
-
-class _ForwardedContext:
-    """The context of a call that another node has forwarded. Its peer is the client."""
-
-    def __init__(self, context: CallContext, client: str) -> None:
-        self._context = context
-        self._client = client
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._context, name)
-
-    def peer_identities(self) -> Iterable[bytes] | None:
-        return self._client.encode().split(b",") if self._client else None
+    async def _relay(
+        self, relay: Relay, stub_method: Callable[..., Any], context: CallContext
+    ) -> AsyncGenerator[Any, None]:
+        call = relay.forward(stub_method)
+        if not isinstance(call, ClientCall):  # A handwritten stub, whose method is a coroutine.
+            yield await call
+            return
+        with ExitStack() as cleanup:
+            cleanup.callback(call.cancel)
+            if self.follows_leader and relay.streams_responses:
+                # The old leader may be cut off, and would then leave the stream silent.
+                end = partial(call.end, grpc.StatusCode.UNAVAILABLE, NotLeaderError.message)
+                cleanup.callback(self._raft.observe(lambda _: end()))
+            async with aclosing(relay.responses(call)) as responses:
+                async for response in responses:
+                    yield response
+        if relay.outcome is not None and relay.outcome.code is not grpc.StatusCode.OK:
+            await context.abort(*relay.outcome)
 
 
-def origin_of(context: CallContext) -> str | None:
-    """Returns the TLS names of the client of a forwarded call; None if no node has forwarded the call."""
-    names = dict(context.invocation_metadata() or ()).get(FORWARDED)
-    return None if names is None else str(names)
+async def _last(responses: AsyncGenerator[Any, None]) -> Any:
+    last = None
+    async for response in responses:
+        last = response
+    return last

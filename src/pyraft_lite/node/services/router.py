@@ -8,7 +8,8 @@ import grpc
 from grpc_lite.server.interface import CallContext
 from grpc_lite.status import CallError
 from pyraft_lite.admin.entrance import FORWARD_TO
-from pyraft_lite.node.services.interceptor import Interceptor, origin_of
+from pyraft_lite.node.services.interceptor import Interceptor
+from pyraft_lite.node.services.origin import origin_of
 from pyraft_lite.program.security import Security
 from pyraft_lite.runtime import Raft
 
@@ -22,7 +23,7 @@ class Router(Interceptor):
         super().__init__(raft, security, stub)
         self._addresses: dict[str, str] = {}  # Keeps former members: a removed leader has the outcome of its removal.
 
-    def _forward(self, name: str, context: CallContext) -> Callable[[Any], Any] | None:
+    def route(self, name: str, context: CallContext) -> Callable[[Any], Any] | None:
         origin, admins = origin_of(context), self._security.callers("RaftAdmin")
         # The server has already authorized the sender, so a forged origin can only lose rights.
         if origin is not None and self._security.is_required and admins and admins.isdisjoint(origin.split(",")):
@@ -33,4 +34,4 @@ class Router(Interceptor):
         self._addresses |= {each.id: each.address for each in self._raft.configuration}
         if origin is not None or member not in self._addresses:
             raise CallError(grpc.StatusCode.UNAVAILABLE, f"{self._raft.id} cannot forward {name} to {member[:100]!r}")
-        return self._method_at(self._addresses[member], name, context, (FORWARD_TO, wanted))
+        return self._method_at(self._addresses[member], name)

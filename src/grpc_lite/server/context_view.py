@@ -1,0 +1,24 @@
+"""The base class of contexts that change part of a different context, on either server."""
+
+from collections.abc import Callable
+from typing import Any, Self
+
+
+class ContextView:
+    """Passes everything that a subclass does not define to the underlying context."""
+
+    def __init__(self, context: Any) -> None:
+        self._context = context
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._context, name)
+
+    # Assigning to these two sets the status, as on the underlying context.
+    code = property(lambda self: self._context.code, lambda self, code: self.set_code(code))
+    details = property(lambda self: self._context.details, lambda self, details: self.set_details(details))
+
+    def abort_with_status(self, status: Any) -> Any:
+        return self.abort(status.code, status.details, status.trailing_metadata)
+
+    def add_done_callback(self, callback: Callable[[Self], object]) -> None:
+        self._context.add_done_callback(lambda _: callback(self))

@@ -1,0 +1,60 @@
+"""Takes the method handlers of generated code apart, and builds new ones."""
+
+from collections.abc import Callable, Iterable
+from typing import Any, NamedTuple, TypeAlias
+
+import grpc
+
+from grpc_lite.metadata import Metadata
+from grpc_lite.server.interface import GenericHandler, MethodHandler
+
+Behaviour: TypeAlias = Callable[[Any, Any], Any]
+"""A servicer's method, which takes the request or the requests, and the context."""
+
+
+class CallDetails(NamedTuple):
+    """A ``grpc.HandlerCallDetails``: what is known of a call before it has a handler."""
+
+    method: str
+    invocation_metadata: Metadata
+
+
+def find_handler(handlers: Iterable[GenericHandler], details: Any) -> "MethodHandler | None":
+    """Returns the method of the first generic handler that accepts a call."""
+    for each in handlers:
+        if handler := each.service(details):
+            return handler
+    return None
+
+
+def behaviour_of(handler: MethodHandler) -> Behaviour:
+    """Returns the servicer's method in a handler."""
+    behaviour: Behaviour = getattr(handler, _kind_of(handler))
+    return behaviour
+
+
+def handler_like(
+    handler: MethodHandler,
+    behaviour: Behaviour,
+    deserializer: Callable[[bytes], Any] | None,
+    serializer: Callable[[Any], bytes] | None,
+) -> MethodHandler:
+    """Returns a handler for the same kind of RPC as ``handler``."""
+    make: Callable[..., MethodHandler] = getattr(grpc, f"{_kind_of(handler)}_rpc_method_handler")
+    return make(behaviour, deserializer, serializer)
+
+
+def deserialize(handler: MethodHandler, data: bytes) -> Any:
+    """Returns a request as the handler's method receives it."""
+    return handler.request_deserializer(data) if handler.request_deserializer else data
+
+
+def serialize(handler: MethodHandler, response: Any) -> Any:
+    """Returns a response of the handler's method as it is sent."""
+    return handler.response_serializer(response) if handler.response_serializer else response
+
+
+def _kind_of(handler: MethodHandler) -> str:
+    requests = "stream" if handler.request_streaming else "unary"
+    responses = "stream" if handler.response_streaming else "unary"
+    return f"{requests}_{responses}"

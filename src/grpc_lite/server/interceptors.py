@@ -1,0 +1,143 @@
+"""Runs ``grpc.aio`` server interceptors for the calls of single methods, on either server.
+
+An interceptor chooses a handler for each call, with its own serializers and even its own kind of RPC. So the server
+gets a handler that passes serialized messages, and the chosen handler runs inside it.
+"""
+
+import inspect
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import aclosing
+from functools import partial
+from typing import Any, TypeAlias
+
+import grpc
+from google.protobuf.message import DecodeError
+
+from grpc_lite.messages import EOF
+from grpc_lite.server.context_view import ContextView
+from grpc_lite.server.handlers import Behaviour, behaviour_of, deserialize, serialize
+from grpc_lite.server.interface import MethodHandler
+
+ServerInterceptor: TypeAlias = "grpc.aio.ServerInterceptor[Any, Any]"
+
+
+async def choose_handler(
+    interceptors: Sequence[ServerInterceptor], find: Callable[[Any], "MethodHandler | None"], details: Any
+) -> "MethodHandler | None":
+    """Returns the handler of a call. The first interceptor is the outermost, and the last one calls ``find``."""
+    if not interceptors:
+        return find(details)
+    continuation: Any = partial(choose_handler, interceptors[1:], find)
+    return await interceptors[0].intercept_service(continuation, details)
+
+
+async def run_serialized(chosen: "MethodHandler | None", method: MethodHandler, request: Any, context: Any) -> Any:
+    """Runs the handler ``chosen`` in a call of ``method`` whose messages are serialized.
+
+    Returns the response if ``method`` has a single one, and otherwise writes the responses to the context.
+    """
+    if chosen is None:
+        return await context.abort(grpc.StatusCode.UNIMPLEMENTED, "Method not found!")
+    if chosen.request_streaming or chosen.response_streaming:
+        view = _Messages(context, chosen)
+    else:
+        view = context
+    if method.request_streaming and chosen.request_streaming:
+        argument = _Requests(view)
+    else:
+        argument = await _single_request(chosen, await context.read() if method.request_streaming else request, context)
+
+    outcome = await _start(behaviour_of(chosen), argument, view)
+    if hasattr(outcome, "__aiter__"):
+        async with aclosing(outcome):
+            async for response in outcome:
+                await view.write(response)
+        return None
+    response = await outcome
+    if chosen.response_streaming or response is None or context.code() not in (None, grpc.StatusCode.OK):
+        return None
+    if method.response_streaming:
+        return await context.write(serialize(chosen, response))
+    return serialize(chosen, response)
+
+
+def not_async(name: str, outcome: object) -> TypeError:
+    """Returns the error of a method whose result can be neither awaited nor streamed."""
+    return TypeError(
+        f"{name} returned {type(outcome).__name__}, not a coroutine: define it with async def, "
+        "and use yield only for a stream of responses"
+    )
+
+
+async def _single_request(chosen: MethodHandler, data: Any, context: Any) -> Any:
+    """Returns the argument of a handler that gets only the first request."""
+    if data is EOF:
+        await context.abort(grpc.StatusCode.UNIMPLEMENTED, "the request message is missing")
+    try:
+        request = deserialize(chosen, data)
+    except DecodeError as error:
+        await context.abort(grpc.StatusCode.INVALID_ARGUMENT, f"malformed request: {error}")
+    return _only(request) if chosen.request_streaming else request
+
+
+async def _only(request: object) -> AsyncIterator[object]:
+    yield request
+
+
+async def _start(behaviour: Behaviour, argument: object, context: Any) -> Any:
+    """Returns the coroutine or generator of a handler. Interceptors commonly reject a call with a plain function."""
+    if inspect.iscoroutinefunction(behaviour) or inspect.isasyncgenfunction(behaviour):
+        return behaviour(argument, context)
+    view = _PlainContext(context)
+    try:
+        outcome = behaviour(argument, view)
+    except _Aborted as aborted:
+        return aborted.args[0]
+    if not (inspect.isawaitable(outcome) or hasattr(outcome, "__aiter__")):
+        raise not_async("the handler of an interceptor", outcome)
+    view.has_returned = True
+    return outcome
+
+
+class _Aborted(Exception):
+    """Stops a plain function. The argument is the coroutine that aborts its call."""
+
+
+class _PlainContext(ContextView):
+    """The context of a plain function, which cannot await ``abort``."""
+
+    has_returned = False
+
+    def abort(self, *arguments: Any, **keywords: Any) -> Any:
+        aborting = self._context.abort(*arguments, **keywords)
+        if self.has_returned:
+            return aborting
+        raise _Aborted(aborting)
+
+
+class _Messages(ContextView):
+    """Reads and writes messages through a context that has only their bytes."""
+
+    def __init__(self, context: Any, handler: MethodHandler) -> None:
+        super().__init__(context)
+        self._handler = handler
+
+    async def read(self) -> Any:
+        data = await self._context.read()
+        return EOF if data is EOF else deserialize(self._handler, data)
+
+    async def write(self, message: Any) -> None:
+        await self._context.write(serialize(self._handler, message))
+
+
+class _Requests(AsyncIterator[Any]):
+    """Iterates over the requests of a context. Unlike a generator, it survives a read that times out."""
+
+    def __init__(self, context: _Messages) -> None:
+        self._context = context
+
+    async def __anext__(self) -> Any:
+        request = await self._context.read()
+        if request is EOF:
+            raise StopAsyncIteration
+        return request

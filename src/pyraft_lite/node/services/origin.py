@@ -1,0 +1,99 @@
+"""The client of a forwarded call: how a node describes it in metadata, and when the next node believes that."""
+
+from collections.abc import Iterable
+
+import grpc
+import msgspec
+
+from grpc_lite.metadata import SERIES, Metadata
+from grpc_lite.server.context_view import ContextView
+from grpc_lite.server.interface import CallContext
+from grpc_lite.server.peer import IDENTITY_KEY
+from grpc_lite.status import CallError
+from pyraft_lite.program.security import Security
+
+FORWARDED = "raft-forwarded"
+"""Metadata of a call that another node has forwarded: the TLS names of its client. It is not forwarded again."""
+
+FORWARDED_PEER = "raft-forwarded-peer-bin"
+"""Metadata with the client's ``peer`` and ``auth_context``, as a msgpack array. Releases up to 0.14 do not send it."""
+
+_PEER = msgspec.msgpack.Decoder(tuple[str, dict[str, list[bytes]]])
+_NOT_RELAYED = (FORWARDED, FORWARDED_PEER, SERIES.decode())
+
+
+def origin_of(context: CallContext) -> str | None:
+    """Returns the TLS names of the client of a forwarded call; None if no node has forwarded the call."""
+    names = dict(context.invocation_metadata() or ()).get(FORWARDED)
+    return None if names is None else str(names)
+
+
+def forwarded_metadata(context: CallContext) -> Metadata:
+    """Returns the client's metadata, followed by the description of the client."""
+    metadata: list[tuple[str, str | bytes]] = []
+    for key, value in context.invocation_metadata() or ():
+        if key not in _NOT_RELAYED:
+            # The server accepts text that is not ASCII, which a client may send only as bytes.
+            metadata.append((key, value.encode() if isinstance(value, str) else value))
+    names = b",".join(context.peer_identities() or ())
+    peer = msgspec.msgpack.encode((context.peer(), context.auth_context()))
+    return *metadata, (FORWARDED, names), (FORWARDED_PEER, peer)
+
+
+def is_from_node(context: CallContext, security: Security) -> bool:
+    """Returns whether the caller has the certificate of a node."""
+    if security.tls is None:
+        return False
+    names = {name.decode() for name in context.peer_identities() or ()}
+    return bool(names) and (not names.isdisjoint(security.peer_names) or names == security.tls.names)
+
+
+def identify(context: CallContext, security: Security) -> CallContext:
+    """Returns the context as if the client had called this node."""
+    if origin_of(context) is None:
+        return context
+    if is_from_node(context, security):
+        return _WithClientIdentity(context)
+    if security.is_required:
+        return _WithoutClaim(context)
+    return _WithClientAddress(context)  # Without TLS, anyone can act as a node.
+
+
+class _WithoutClaim(ContextView):
+    """The context of a client that claims to forward a call."""
+
+    def invocation_metadata(self) -> Metadata:
+        return tuple(each for each in self._context.invocation_metadata() if each[0] not in (FORWARDED, FORWARDED_PEER))
+
+
+class _WithClientAddress(ContextView):
+    """The context of a call that an unauthenticated node has forwarded."""
+
+    def invocation_metadata(self) -> Metadata:
+        return tuple(each for each in self._context.invocation_metadata() if each[0] != FORWARDED_PEER)
+
+    def peer(self) -> str:
+        return self._client()[0]
+
+    def _client(self) -> tuple[str, dict[str, list[bytes]]]:
+        described = dict(self._context.invocation_metadata()).get(FORWARDED_PEER)
+        if described is None:
+            return self._context.peer(), {IDENTITY_KEY: list(self.peer_identities() or ())}
+        try:
+            return _PEER.decode(described)
+        except msgspec.DecodeError as error:
+            raise CallError(grpc.StatusCode.INTERNAL, f"invalid metadata {FORWARDED_PEER}: {error}") from error
+
+
+class _WithClientIdentity(_WithClientAddress):
+    """The context of a call that a node has forwarded over TLS."""
+
+    def peer_identities(self) -> Iterable[bytes] | None:
+        names = origin_of(self._context)
+        return names.encode().split(b",") if names else None
+
+    def peer_identity_key(self) -> str | None:
+        return IDENTITY_KEY if self.peer_identities() else None
+
+    def auth_context(self) -> dict[str, list[bytes]]:
+        return self._client()[1]

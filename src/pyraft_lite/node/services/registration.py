@@ -1,0 +1,93 @@
+"""Checks the arguments of ``Node.add_service`` against the methods that generated code has registered."""
+
+import inspect
+import logging
+import re
+from collections.abc import Collection, Iterable, Mapping, Sequence
+
+import grpc
+
+from grpc_lite.server.handlers import CallDetails, behaviour_of, find_handler
+from grpc_lite.server.interceptors import ServerInterceptor
+from grpc_lite.server.interface import GenericHandler, MethodHandler
+
+logger = logging.getLogger("node")
+
+
+class Registration:
+    """Collects the handlers of one servicer, in place of a server.
+
+    Attributes:
+        handlers: The handlers, in order.
+        services: The names under which they serve. A custom generic handler does not tell its names.
+    """
+
+    def __init__(self) -> None:
+        self.handlers: list[GenericHandler] = []
+        self.services: list[str] = []
+
+    def add_generic_rpc_handlers(self, generic_rpc_handlers: Sequence[GenericHandler]) -> None:
+        for each in generic_rpc_handlers:
+            self.handlers.append(each)
+            if isinstance(each, grpc.ServiceRpcHandler) and each.service_name() not in self.services:
+                self.services.append(each.service_name())
+
+    def add_registered_method_handlers(self, service_name: str, method_handlers: Mapping[str, MethodHandler]) -> None:
+        self.add_generic_rpc_handlers([grpc.method_handlers_generic_handler(service_name, dict(method_handlers))])
+        for name, handler in method_handlers.items():
+            if _seems_synchronous(behaviour_of(handler)):
+                text = "%s/%s is a plain function, so its calls fail unless it returns a coroutine: use async def"
+                logger.warning(text, service_name, name)
+
+    def names(self, given: Sequence[str]) -> list[str]:
+        """Returns the given names of the service. If clients call none of them, adds the names that they do call."""
+        if not self.services or not set(given).isdisjoint(self.services):
+            return list(given)
+        text = "add_service got the name %s, but the servicer is registered as %s: pass the name with its package"
+        logger.warning(text, given[0], ", ".join(self.services))
+        return [*given, *self.services]
+
+    def check_methods(self, keyword: str, methods: Iterable[str], *, is_fatal: bool) -> None:
+        """Reports the names in an argument that are not methods, with a ValueError or a warning."""
+        if not all(isinstance(each, grpc.ServiceRpcHandler) for each in self.handlers):
+            return
+        for method in methods:
+            if any(find_handler(self.handlers, CallDetails(f"/{each}/{method}", ())) for each in self.services):
+                continue
+            text = (
+                f"{keyword} lists {method!r}, which is not a method of {', '.join(self.services)}: "
+                "want the name of an rpc as the .proto file spells it, without the service"
+            )
+            if is_fatal:
+                raise ValueError(text)
+            logger.warning("%s", text)
+
+
+def as_names(names: Collection[str] | None) -> Collection[str]:
+    """Returns a collection of names. A string, as in ``("Put")`` without its comma, does not mean its letters."""
+    if isinstance(names, str):
+        return re.findall(r"[^\s,]+", names)
+    if isinstance(names, Collection):
+        return names
+    return tuple(names or ())
+
+
+def checked_interceptors(interceptors: Iterable[ServerInterceptor] | None) -> tuple[ServerInterceptor, ...]:
+    """Returns the interceptors as a tuple, or raises TypeError."""
+    if interceptors is None:
+        return ()
+    if not isinstance(interceptors, Iterable):
+        raise TypeError(f"interceptors is {interceptors!r}: want a list of grpc.aio.ServerInterceptor instances")
+    checked = tuple(interceptors)
+    for each in checked:
+        if not isinstance(each, grpc.aio.ServerInterceptor):
+            raise TypeError(f"interceptors lists {each!r}: want an instance of grpc.aio.ServerInterceptor")
+    return checked
+
+
+def _seems_synchronous(method: object) -> bool:
+    """Returns whether a method has no ``async def``, even below its decorators. Generated placeholders are exempt."""
+    if not (inspect.ismethod(method) or inspect.isfunction(method)) or str(method.__module__).endswith("_pb2_grpc"):
+        return False
+    functions = method, inspect.unwrap(method)
+    return not any(inspect.iscoroutinefunction(each) or inspect.isasyncgenfunction(each) for each in functions)

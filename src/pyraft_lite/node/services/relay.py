@@ -1,0 +1,156 @@
+"""A call that this node may forward.
+
+The application's interceptors, and a unary method, start on this node before the call is forwarded, and then run again
+on the leader. Nothing that they do to the call may count twice. So the leader receives the requests as they arrived,
+and the client receives the leader's headers, responses, trailers and status. This node's interceptors only watch them.
+"""
+
+from collections import deque
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from typing import Any, NamedTuple
+
+import grpc
+
+from grpc_lite.client.call import ClientCall
+from grpc_lite.messages import EOF
+from grpc_lite.metadata import Metadata, MetadataLike, RelayedTimeout, metadata_pairs
+from grpc_lite.server.context_view import ContextView
+from grpc_lite.server.handlers import deserialize, serialize
+from grpc_lite.server.interface import CallContext, MethodHandler
+from grpc_lite.status import CallError
+from pyraft_lite.node.services.origin import forwarded_metadata
+
+
+class Outcome(NamedTuple):
+    """The status and the trailers that the leader has sent."""
+
+    code: grpc.StatusCode
+    details: str
+    trailers: Metadata
+
+
+class Relay(ContextView):
+    """The context of such a call. Its messages are serialized.
+
+    Attributes:
+        is_undecided: The call may still be forwarded.
+        outcome: Set once the leader has finished the call.
+    """
+
+    def __init__(self, context: CallContext, handler: MethodHandler, request: Any) -> None:
+        super().__init__(context)
+        self.is_undecided = True
+        self.outcome: Outcome | None = None
+        self.streams_responses = handler.response_streaming
+        self._handler = handler
+        self._request = request
+        self._already_read: deque[bytes] = deque()
+        self._held_headers: Metadata | None = None
+        self._has_sent_headers = False
+        self._is_forwarded = False
+        self._response: bytes | None = None
+
+    # -- for the application ----------------------------------------------------------------------------------------
+
+    async def read(self) -> Any:
+        request = await self._context.read()
+        if self.is_undecided and request is not EOF:
+            self._already_read.append(request)
+        return request
+
+    async def write(self, message: bytes) -> None:
+        if not self._is_forwarded:
+            await self._send_held_headers()
+            self._has_sent_headers = True
+            await self._context.write(message)
+
+    async def send_initial_metadata(self, initial_metadata: MetadataLike) -> None:
+        if self._is_forwarded:
+            return
+        if self._held_headers is not None or self._has_sent_headers:
+            raise grpc.aio.UsageError("metadata must be set before the first response")
+        self._held_headers = metadata_pairs(initial_metadata)
+        if not self.is_undecided:
+            await self._send_held_headers()
+
+    def set_compression(self, compression: grpc.Compression) -> None:
+        if not self._is_forwarded:
+            self._context.set_compression(compression)
+
+    async def abort(self, code: grpc.StatusCode, details: str = "", trailing_metadata: MetadataLike = ()) -> Any:
+        await self.stay()
+        if self.outcome is not None and self.outcome.code is not grpc.StatusCode.OK:
+            code, details, trailing_metadata = self.outcome
+        await self._context.abort(code, details, trailing_metadata)
+
+    # -- for the node -----------------------------------------------------------------------------------------------
+
+    async def stay(self) -> None:
+        """Decides that this node answers the call, unless it has been forwarded already."""
+        self.is_undecided = False
+        self._already_read.clear()
+        await self._send_held_headers()
+
+    def forward(self, stub_method: Callable[..., Any]) -> Any:
+        """Starts the call on a different node, and discards what this node has prepared for the client."""
+        self.is_undecided = False
+        self._is_forwarded = True
+        self._held_headers = None
+        self._set_status(Outcome(grpc.StatusCode.OK, "", ()))
+        if self._handler.request_streaming:
+            request = self._original_requests()
+        else:
+            request = deserialize(self._handler, self._request)
+        remaining = self._context.time_remaining()
+        timeout = None if remaining is None else RelayedTimeout(remaining)
+        return stub_method(request, timeout=timeout, metadata=forwarded_metadata(self._context))
+
+    async def responses(self, call: ClientCall) -> AsyncGenerator[Any, None]:
+        """Relays the result of :meth:`forward`, yields each response, and sets :attr:`outcome`.
+
+        Raises:
+            CallError: The call broke off, so its outcome is unknown.
+        """
+        headers = tuple(await call.initial_metadata())
+        # Clients do not retry after headers, so an error that came without any must stay that way.
+        if (headers or not call.is_over) and not self._has_sent_headers:
+            await self._context.send_initial_metadata(headers)
+        try:
+            while (response := await call.read()) is not EOF:
+                if self.streams_responses:
+                    await self._context.write(serialize(self._handler, response))
+                else:
+                    self._response = serialize(self._handler, response)
+                yield response
+        except CallError:
+            if call.was_cut_off:
+                raise
+        self.outcome = Outcome(await call.code(), await call.details(), tuple(await call.trailing_metadata()))
+        self._set_status(self.outcome)
+
+    async def finish(self, response: bytes | None) -> bytes | None:
+        """Returns the response for the client, and undoes this node's changes to the leader's outcome."""
+        await self.stay()
+        if self.outcome is None:
+            return response
+        self._set_status(self.outcome)
+        return self._response
+
+    def _set_status(self, outcome: Outcome) -> None:
+        # Interceptors expect no code after an ordinary success.
+        if outcome.code is not grpc.StatusCode.OK or self._context.code() is not None:
+            self._context.set_code(outcome.code)
+        self._context.set_details(outcome.details)
+        self._context.set_trailing_metadata(outcome.trailers)
+
+    async def _send_held_headers(self) -> None:
+        headers, self._held_headers = self._held_headers, None
+        if headers is not None:
+            self._has_sent_headers = True
+            await self._context.send_initial_metadata(headers)
+
+    async def _original_requests(self) -> AsyncIterator[Any]:
+        while self._already_read:
+            yield deserialize(self._handler, self._already_read.popleft())
+        while (request := await self._context.read()) is not EOF:
+            yield deserialize(self._handler, request)
