@@ -10,10 +10,11 @@
 import asyncio
 import contextlib
 import faulthandler
+import inspect
 import logging
 import math
 import signal
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from numbers import Real
 from typing import TYPE_CHECKING, Any, Self, TypeVar
@@ -28,10 +29,11 @@ from grpc_lite.server.engines import new_server
 from grpc_lite.server.interceptors import ServerInterceptor
 from grpc_lite.server.interface import HandlerRegistry
 from pyraft_lite.clients.leader_channel import RAFT_LEADER
+from pyraft_lite.core.arguments import check_type
 from pyraft_lite.core.errors import DamagedError, RaftError, StorageError
 from pyraft_lite.core.messages import IntroduceRequest, Peer
 from pyraft_lite.history.recorder import Recorder
-from pyraft_lite.node.options import NodeOptions
+from pyraft_lite.node.options import NodeOptions, warn_of_options
 from pyraft_lite.node.services.admin import AdminService
 from pyraft_lite.node.services.backup import BackupService
 from pyraft_lite.node.services.cluster_status import StatusService
@@ -51,6 +53,7 @@ from pyraft_lite.program.process import allow_open_files
 from pyraft_lite.program.signals import on_stop_signals
 from pyraft_lite.program.systemd import notify
 from pyraft_lite.runtime import FSM, Raft, State
+from pyraft_lite.runtime.home_loop import HomeLoop
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore, set_aside
 from pyraft_lite.transport.grpc_transport import GrpcTransport
 
@@ -108,22 +111,24 @@ class Node:
 
     Args:
         options: The node's identity, addresses and other options.
-        fsm: The state machine to replicate.
+        fsm: The state machine to replicate. It must be empty.
 
     Attributes:
         raft: The node's :class:`Raft`, available once the context is entered.
         is_serving: An event that is set once peers and clients can reach this node.
-        before_stop: An optional coroutine function that is awaited after a signal or :meth:`stop`, while the node still
-            serves and before it transfers leadership.
+        before_stop: An optional function, plain or async, to run after a signal or :meth:`stop`, while the node still
+            serves and before it transfers leadership. If it fails, :meth:`run` raises its error after the transfer.
 
     Raises:
         StorageError: On entering or leaving, if the data cannot be read or written, or the state machine failed.
         RaftError: On entering, if ``peers.json`` is invalid.
+        TypeError: On entering, if ``fsm`` is a class, or its ``apply`` or ``restore`` is not a plain function.
     """
 
     raft: Raft
 
     def __init__(self, options: NodeOptions, fsm: FSM) -> None:
+        check_type("options", options, NodeOptions)
         self._options = options
         self._fsm = fsm
         self._security = options.security
@@ -134,20 +139,26 @@ class Node:
         )
         self._services: list[str] = []
         self._admin_services: list[str] = []
+        self._home = HomeLoop()
+        self._is_entered = False
         self._stop = asyncio.Event()
         self.is_serving = asyncio.Event()
-        self.before_stop: Callable[[], Awaitable[object]] | None = None
+        self.before_stop: Callable[[], object] | None = None
         self.history: Recorder | None = None
         self._exit = contextlib.AsyncExitStack()
 
     async def __aenter__(self) -> Self:
         loop = asyncio.get_running_loop()
+        self._home.bind()
         config = self._options.raft
         timeout = STOP_TIMEOUT + config.settings.election_timeout
         warn_of_stray_text("data directory", self._options.directory)
         warn_of_stray_text("node id", config.local_id)
         warn_of_stray_text("--restore", self._options.restore)
         self._security.warn_of_names()
+        warn_of_options(self._options)
+        if hasattr(self, "raft"):
+            logger.warning("this Node is entered again, and may apply commands twice: use a new Node and state machine")
 
         is_signalled = False
 
@@ -176,9 +187,11 @@ class Node:
                 await self._start_raft()
             self._exit = self._exit.pop_all()
         report_membership(self._options, self.raft)
+        self._is_entered = True
         return self
 
     async def __aexit__(self, *_: object) -> None:
+        self._is_entered = False
         await self._exit.aclose()
         if self.raft.failure:
             raise StorageError(self.raft.failure)
@@ -281,8 +294,8 @@ class Node:
         return self._transport.channel(address)
 
     def stop(self) -> None:
-        """Asks :meth:`run` to stop gracefully and return, as a signal does."""
-        self._stop.set()
+        """Asks :meth:`run` to stop gracefully and return, as a signal does. Any thread may call it."""
+        self._home.call(self._stop.set)
 
     async def run(self) -> None:
         """Serves requests until a signal arrives, :meth:`stop` is called, or the storage fails.
@@ -291,7 +304,12 @@ class Node:
 
         Raises:
             ListenError: The listen address is invalid, does not belong to this machine, or is in use.
+            RuntimeError: The node is not entered, or has already run.
         """
+        if not self._is_entered:
+            raise RuntimeError("run needs a started node: await it inside 'async with Node(...) as node'")
+        if self.is_serving.is_set():
+            raise RuntimeError("a Node runs only once: to restart it, create a new Node with an empty state machine")
         admin = AdminService(self.raft)
         health = LeaderHealth(self.raft, (*self._services, RAFT_LEADER))
         server = self._server
@@ -325,11 +343,7 @@ class Node:
             if self._options.owns_process:
                 notify("STOPPING=1")
             if self._stop.is_set():
-                self.raft.stop_requested_at = system.monotonic()
-                if self.before_stop is not None:
-                    await self.before_stop()
-                await self._apply_own_log()
-                await self._transfer_leadership()
+                await self._prepare_stop()
             elif self.raft.state is State.SHUTDOWN and not self.raft.failure:
                 # The client that shut the node down requests the outcome with another call.
                 await asyncio.sleep(OUTCOME_GRACE)
@@ -422,6 +436,17 @@ class Node:
         while remaining:
             await asyncio.sleep(REMOVAL_PAUSE)
             remaining = remaining - 1 if self.raft.is_removed and not self.raft.leader.address else REMOVAL_CHECKS
+
+    async def _prepare_stop(self) -> None:
+        self.raft.stop_requested_at = system.monotonic()
+        try:
+            if self.before_stop is not None and inspect.isawaitable(result := self.before_stop()):
+                await result
+        except Exception:
+            await self._transfer_leadership()
+            raise
+        await self._apply_own_log()
+        await self._transfer_leadership()
 
     async def _apply_own_log(self) -> None:
         """Lets a follower learn that its last entries are committed, so that its last snapshot holds them (G16)."""
