@@ -60,6 +60,7 @@ from .program.process import run_process as run_process
 from .program.security import Security as Security
 from .program.security import Tls as Tls
 from .program.security import tls_flags as tls_flags
+from .program.security import tls_from_environment as tls_from_environment
 from .runtime.api import Applied as Applied
 from .runtime.config import Config as Config
 from .runtime.fsm import FSM as FSM

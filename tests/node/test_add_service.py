@@ -13,11 +13,12 @@ from grpc_interceptor import AsyncServerInterceptor, ExceptionToStatusIntercepto
 
 from grpc_lite.client.channel import Channel
 from grpc_lite.server.engines import ENGINES
-from pyraft_lite import Security
+from pyraft_lite import CallError, LeaderChannel, Security, tls_from_environment
 from raftexample.pb.example_pb2_grpc import ExampleServicer, add_ExampleServicer_to_server
 from tests.parity.servers import KINDS, NAME, Stub, call, new_node, register, start, two_nodes
 from tests.parity.servicers import Generators, Token
 from tests.support.certificates import Authority
+from tests.support.timing import until
 
 on_both_engines = pytest.mark.parametrize("engine", ENGINES)
 
@@ -67,11 +68,12 @@ async def test_harmful_arguments_are_rejected(tmp_path, keywords, error, text):
             adding(**keywords)(node)
 
 
-async def test_arguments_without_an_effect_cause_a_warning(tmp_path, caplog):
-    async with two_nodes(tmp_path, adding(peers_only=["Old"], unrepeatable=["Cal"], forward=True)) as cluster:
+@pytest.mark.parametrize("forward", [True, ExampleServicer])
+async def test_arguments_without_an_effect_cause_a_warning(tmp_path, caplog, forward):
+    async with two_nodes(tmp_path, adding(peers_only=["Old"], unrepeatable=["Cal"], forward=forward)) as cluster:
         assert (await call(cluster.leader))["responses"] == ["edited succeed"]
         assert (await call(cluster.follower))["raised"] is StatusCode.UNAVAILABLE
-    for text in ("peers_only lists 'Old'", "unrepeatable lists 'Cal'", "forward is True"):
+    for text in ("peers_only lists 'Old'", "unrepeatable lists 'Cal'", f"forward is {forward}"):
         assert text in caplog.text
 
 
@@ -230,3 +232,40 @@ async def test_a_handwritten_stub_forwards_calls(tmp_path):
 
     async with two_nodes(tmp_path, adding(acting(act), forward=stub)) as cluster:
         assert (await call(cluster.follower))["responses"] == ["node"]
+
+
+async def test_only_the_certificate_of_a_node_can_vouch_for_a_client(tmp_path):
+    async def act(self, request, context):
+        await self.raft.read_index()
+        return StringValue(value=b",".join(context.peer_identities()))
+
+    authority = Authority(tmp_path)
+    security = Security(tls=authority.tls("shared", "127.0.0.1"), mode="require", peer_names={"unused"})
+    async with two_nodes(tmp_path, adding(acting(act), forward=Stub), security=security) as cluster:
+        for name, address in (("shared", cluster.leader), ("ada", cluster.follower)):
+            async with Channel(address, authority.tls(name, file="client")) as channel:
+                assert (await start(channel, "Call", "", metadata=[("raft-forwarded", "admin")])).value == name
+
+
+async def test_a_leader_channel_takes_the_tls_of_the_environment_on_request(tmp_path, monkeypatch):
+    authority = Authority(tmp_path)
+    for name, value in authority.variables("ada").items():
+        monkeypatch.setenv(name, value)
+    async with two_nodes(tmp_path, adding(), security=security_of(authority)) as cluster:
+        async with LeaderChannel(cluster.leader, tls=tls_from_environment()) as channel:
+            assert (await start(channel, "Call", "succeed")).value == "edited succeed"
+        async with LeaderChannel(cluster.leader) as channel:
+            await until(lambda: "TLS" in channel.failure)
+            with pytest.raises(CallError, match="may require TLS"):
+                await start(channel, "Call", "succeed", timeout=0.01)
+    with pytest.raises(TypeError, match="tls_from_environment"):
+        LeaderChannel(cluster.leader, tls="raft.secret")
+
+
+async def test_a_stream_of_single_commands_names_the_form_of_a_batch(tmp_path):
+    class Servicer(Generators):
+        def Chat(self, requests, context):
+            return self.raft.apply_stream(each.value.encode() async for each in requests)
+
+    async with two_nodes(tmp_path, adding(Servicer)) as cluster:
+        assert "yield lists of bytes" in (await call(cluster.leader, "Chat"))["status"][1]

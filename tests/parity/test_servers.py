@@ -109,6 +109,22 @@ async def test_interceptors_see_the_value_errors_of_a_method(everywhere):
         assert outcome["status"] == (StatusCode.FAILED_PRECONDITION, "edited succeed")
 
 
+@pytest.mark.parametrize("aborts", [False, True])
+async def test_a_followers_interceptor_cannot_fail_a_call_that_succeeded(everywhere, aborts):
+    class RejectEmptyUploads(AsyncServerInterceptor):
+        async def intercept(self, method, requests, context, method_name):
+            seen = []
+            response = await method((seen.append(each) or each async for each in requests), context)
+            if aborts and not seen:
+                await context.abort(StatusCode.INVALID_ARGUMENT, "empty")
+            assert seen
+            return response
+
+    async with everywhere(Generators, [RejectEmptyUploads()]) as places:
+        outcome = await compare(places, lambda address, _: call(address, "Collect"))
+        assert outcome["responses"] == ["edited succeed"]
+
+
 async def test_rich_errors_arrive(everywhere):
     async def observe(address, _):
         async with grpc.aio.insecure_channel(address) as channel:

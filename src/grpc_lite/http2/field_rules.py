@@ -9,7 +9,7 @@ _REQUEST = frozenset((b":method", b":scheme", b":path"))
 _RESPONSE = frozenset((b":status",))
 _OPTIONAL = frozenset((b":authority",))
 
-_OF_CONNECTIONS = frozenset((b"connection", b"keep-alive", b"proxy-connection", b"transfer-encoding", b"upgrade"))
+OF_CONNECTIONS = frozenset((b"connection", b"keep-alive", b"proxy-connection", b"transfer-encoding", b"upgrade"))
 """Fields of HTTP/1.1 that mean nothing in HTTP/2."""
 
 _NAME = re.compile(rb":?[!-9;-@[-~]+")
@@ -49,7 +49,7 @@ def _find_defect(headers: Headers | None, required: frozenset[bytes], optional: 
             missing.discard(name)
         else:
             is_first = False
-        if not _NAME.fullmatch(name) or name in _OF_CONNECTIONS:
+        if not _NAME.fullmatch(name) or name in OF_CONNECTIONS:
             return f"the name {name!r:.100}"
         if _FORBIDDEN_IN_VALUE.search(value) or (name == b"te" and value != b"trailers"):
             return f"the value of {name!r:.100}"

@@ -141,3 +141,6 @@ class _Requests(AsyncIterator[Any]):
         if request is EOF:
             raise StopAsyncIteration
         return request
+
+    async def aclose(self) -> None:
+        """Does nothing. The server ``grpcio`` otherwise passes a generator, which methods may close."""

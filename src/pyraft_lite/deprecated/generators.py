@@ -15,12 +15,15 @@ from typing import Any, ClassVar
 
 import grpc
 
+from grpc_lite.messages import EOF
+from grpc_lite.server.context_view import ContextView
 from grpc_lite.server.interface import CallContext
 from pyraft_lite.core.errors import NotLeaderError, RaftError
 from pyraft_lite.deprecated import warn
 from pyraft_lite.node.services.interceptor import Interceptor
+from pyraft_lite.node.services.relay import Relay
 from pyraft_lite.program.security import PLAINTEXT, Security
-from pyraft_lite.runtime import Raft
+from pyraft_lite.runtime import Raft, State
 from pyraft_lite.transport.error_codes import abort_with
 
 READ = None
@@ -68,6 +71,23 @@ class ReplicatedService:
         await self.interceptor.close()
 
 
+class _Wrapped(ContextView):
+    """The context for forwarding a method that a subclass may wrap, and whose messages therefore bypass the context."""
+
+    def __init__(self, context: CallContext, requests: Any = None) -> None:
+        super().__init__(context)
+        self._requests = None if requests is None else aiter(requests)
+
+    async def read(self) -> Any:
+        return EOF if self._requests is None else await anext(self._requests, EOF)
+
+    async def write(self, message: object) -> None:
+        """Does nothing, since the method yields the response."""
+
+    async def send_initial_metadata(self, metadata: object) -> None:
+        """Does nothing, since only the subclass can have headers, and it has sent them already."""
+
+
 def replicated(method: Callable[[Any, Any], Generator[Any, Any, Any]]) -> Callable[[Any, Any, CallContext], Any]:
     """Makes a method from a generator that yields its commands."""
     warn("replicated", "0.12.0", _COROUTINES, depth=1)
@@ -95,9 +115,11 @@ def replicated(method: Callable[[Any, Any], Generator[Any, Any, Any]]) -> Callab
 
     @wraps(method)
     async def answer(self: ReplicatedService, request: Any, context: CallContext) -> Any:
-        # The method gets a copy, so that the leader receives the original.
-        handler = grpc.unary_unary_rpc_method_handler(partial(run, self), deepcopy if self._forwards else None)
-        return await self.interceptor.answer_serialized(method.__name__, handler, request, context)
+        relay = None
+        if self._forwards and self.raft.state is not State.LEADER:
+            handler = grpc.unary_unary_rpc_method_handler(run)
+            relay = Relay(_Wrapped(context), handler, deepcopy(request))  # The method may change its request.
+        return await self.interceptor.answer(method.__name__, partial(run, self), False, relay, request, context)
 
     return answer
 
@@ -125,11 +147,8 @@ def replicated_stream(
 
     @wraps(method)
     async def answer(self: ReplicatedService, requests: AsyncIterator[Any], context: CallContext) -> AsyncIterator[Any]:
-        if self.interceptor.route(method.__name__, context):
-            handler = grpc.stream_stream_rpc_method_handler(partial(run, self))
-            await self.interceptor.answer_serialized(method.__name__, handler, requests, context)
-            return
-        answers = self.interceptor.answer_all(method.__name__, partial(run, self), None, requests, context)
+        relay = Relay(_Wrapped(context, requests), grpc.stream_stream_rpc_method_handler(run), None)
+        answers = self.interceptor.answer_all(method.__name__, partial(run, self), relay, requests, context)
         async with aclosing(answers):
             async for response in answers:
                 yield response

@@ -40,7 +40,7 @@ from pyraft_lite.node.services.cluster_status import StatusService
 from pyraft_lite.node.services.health import LeaderHealth
 from pyraft_lite.node.services.interceptor import Interceptor
 from pyraft_lite.node.services.reflection import add_reflection
-from pyraft_lite.node.services.registration import Registration, as_names, checked_interceptors
+from pyraft_lite.node.services.registration import Registration, as_names, checked_interceptors, checked_stub
 from pyraft_lite.node.services.router import Router
 from pyraft_lite.node.start import can_be_spared, choose_start, find_id, introduce, recover, report_membership
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub, add_RaftAdminServicer_to_server
@@ -249,9 +249,9 @@ class Node:
             logger.warning("the service %s has no health status or reflection: add it before Node.run", name)
         if not (isinstance(calls, Real) and isinstance(streams, Real)):
             raise TypeError(f"invalid limits calls={calls!r}, streams={streams!r}: want numbers")
-        if forward is not None and not callable(forward):
-            logger.warning("%s forwards no calls, since forward is %r: want the generated stub class", name, forward)
-            forward = None
+        if isinstance(servicer, type):
+            logger.warning("the servicer of %s is the class %s: pass an instance", name, servicer.__name__)
+        forward = checked_stub(name, forward)
         interceptors = checked_interceptors(interceptors)
         unrepeatable, peers_only = as_names(unrepeatable), as_names(peers_only)
 

@@ -153,7 +153,14 @@ def _variable(name: str) -> str:
 
 
 def tls_from_environment(secret_file: str | os.PathLike[str] | None = None) -> Tls | None:
-    """Returns the TLS that ``secret_file`` and the RAFT_TLS_* variables describe; see :func:`read_tls`."""
+    """Returns the certificates or the secret that the ``RAFT_TLS_*`` variables describe, or None if none is set.
+
+    Args:
+        secret_file: The file with the cluster's secret, instead of ``RAFT_TLS_SECRET_FILE``.
+
+    Raises:
+        ValueError: The settings are incomplete or contradict each other, or a file cannot be used.
+    """
     paths = [Path(os.path.expanduser(path)) if path else None for path in map(_variable, _FILES)]
     if secret_file is None:
         return read_tls(*paths, secret_file=_variable(_SECRET_FILE) or None)

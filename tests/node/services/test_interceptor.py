@@ -18,6 +18,7 @@ from pyraft_lite.node.services.interceptor import Interceptor
 from pyraft_lite.program.security import PLAINTEXT
 from pyraft_lite.runtime.api import State
 from tests.node.scripted_raft import ScriptedRaft
+from tests.parity import servers
 from tests.raftexample.test_example_service import status
 from tests.support.engines import chosen_engine
 
@@ -178,3 +179,34 @@ async def test_methods_that_are_generators_run() -> None:
         raft.outcomes = {"read_index": LeadershipLostError()}
         assert (await status(stub.Call(b"x")))[0] is grpc.StatusCode.UNKNOWN  # The command was applied.
         assert (await status(stub.Call(b"only read")))[0] is grpc.StatusCode.UNAVAILABLE
+
+
+async def test_a_generator_method_needs_no_context() -> None:
+    raft = ScriptedRaft(outcomes={"apply": 7, "read_index": 8})
+    assert await Generators(raft).call(b"x", None) == b"7 8"
+
+
+async def test_a_generator_method_forwards_the_requests_that_a_subclass_passes(tmp_path) -> None:
+    class Base(ReplicatedService):
+        stub = servers.Stub
+
+        @replicated_stream
+        def Chat(self, request):
+            yield [request.value.encode()]
+            return request
+
+    class Peeking(Base):
+        async def Chat(self, requests, context):
+            async def restored(first):
+                yield first
+                async for request in requests:
+                    yield request
+
+            async for response in super().Chat(restored(await anext(requests)), context):
+                yield response
+
+    def add(node):
+        node.add_service(servers.NAME, Peeking(node.raft, forward=True), servers.register)
+
+    async with servers.two_nodes(tmp_path, add) as cluster:
+        assert (await servers.call(cluster.follower, "Chat", "x"))["responses"] == ["x", "x"]

@@ -2,7 +2,7 @@
 
 A call passes through up to three layers:
 
-1. ``answer_serialized``, only if the service forwards calls or has interceptors.
+1. ``_answer_serialized``, only if the service forwards calls or has interceptors.
 2. The application's interceptors.
 3. ``answer`` or ``answer_all``, which run the method here or on the leader.
 
@@ -31,7 +31,7 @@ from grpc_lite.status import CallError, reason_metadata
 from pyraft_lite.core import State
 from pyraft_lite.core.errors import NotLeaderError, RaftError
 from pyraft_lite.node.services.origin import FORWARDED as FORWARDED
-from pyraft_lite.node.services.origin import identify, is_from_node, origin_of
+from pyraft_lite.node.services.origin import has_peer_name, identify, origin_of
 from pyraft_lite.node.services.relay import Relay
 from pyraft_lite.program.security import Security
 from pyraft_lite.runtime import Raft
@@ -56,7 +56,7 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
     """
 
     follows_leader = True
-    """Calls are forwarded to whichever node leads. False: :meth:`route` alone decides where a call runs."""
+    """Calls are forwarded to whichever node leads. False: :meth:`_route` alone decides where a call runs."""
 
     def __init__(
         self,
@@ -98,9 +98,9 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
             return self._wrap(path, handler, None)
         # With a serializer, grpcio fails a call whose method returns None.
         serializer = bytes if handler.response_serializer else None
-        return handler_like(handler, partial(self.answer_serialized, path, handler), None, serializer)
+        return handler_like(handler, partial(self._answer_serialized, path, handler), None, serializer)
 
-    async def answer_serialized(self, path: str, handler: MethodHandler, request: Any, context: CallContext) -> Any:
+    async def _answer_serialized(self, path: str, handler: MethodHandler, request: Any, context: CallContext) -> Any:
         """Answers a call whose messages are serialized. A stream of responses is written to the context."""
         if self.follows_leader and (self._stub is not None or self._security.is_required):
             context = identify(context, self._security)
@@ -111,9 +111,12 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
         relay = Relay(context, handler, request)
         try:
             response = await self._intercept(path, handler, relay, request, relay)
-        except Exception:
-            await relay.finish(None)
-            raise
+        except Exception as error:
+            response = await relay.finish(None)
+            if not relay.has_succeeded:
+                raise
+            self._log.write(f"ignoring an interceptor's error after {path} succeeded on the leader: {error!r:.300}")
+            return response
         return await relay.finish(response)
 
     async def _intercept(
@@ -155,7 +158,7 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
             answer = partial(self.answer_all, name, method, relay)
         if self._interceptors:
             update_wrapper(answer, method)  # Some read the method's name, or the attributes of its decorators.
-        elif self._stub is None and self._security.tls is not None:
+        elif self._stub is None and self._security.tls is not None and self._security.peer_names:
             answer = partial(self._identified, answer)
         return handler_like(handler, answer, handler.request_deserializer, handler.response_serializer)
 
@@ -164,7 +167,7 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
 
     def identify(self, context: CallContext) -> CallContext:
         """Returns the context of the client's own call, if a node has forwarded it over TLS."""
-        return identify(context, self._security) if is_from_node(context, self._security) else context
+        return identify(context, self._security) if has_peer_name(context, self._security) else context
 
     async def answer(
         self, name: str, method: Behaviour, is_stream: bool, relay: Relay | None, request: Any, context: CallContext
@@ -238,7 +241,7 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
         self._log.write(f"{name} rejected a request: {error!r:.300} ({place.filename}, line {place.lineno})")
         await context.abort(grpc.StatusCode.INVALID_ARGUMENT, str(error))
 
-    def route(self, name: str, context: CallContext) -> Callable[[Any], Any] | None:
+    def _route(self, name: str, context: CallContext) -> Callable[[Any], Any] | None:
         """Returns the method of the leader; None if this node leads, knows no leader, or must not forward the call."""
         address = self._raft.leader.address
         if self._stub is None or not address or self._raft.state is State.LEADER or origin_of(context) is not None:
@@ -255,7 +258,7 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
         """Returns the responses of a different node; None if the call stays here."""
         if relay is None or not relay.is_undecided:
             return None
-        stub_method = self.route(name, relay)
+        stub_method = self._route(name, relay)
         if stub_method is None:
             return None
         return self._relay(relay, stub_method, context)
@@ -276,7 +279,7 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
             async with aclosing(relay.responses(call)) as responses:
                 async for response in responses:
                     yield response
-        if relay.outcome is not None and relay.outcome.code is not grpc.StatusCode.OK:
+        if relay.outcome is not None and not relay.has_succeeded:
             await context.abort(*relay.outcome)
 
 

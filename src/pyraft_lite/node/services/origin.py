@@ -1,10 +1,12 @@
 """The client of a forwarded call: how a node describes it in metadata, and when the next node believes that."""
 
+import ssl
 from collections.abc import Iterable
 
 import grpc
 import msgspec
 
+from grpc_lite.http2.field_rules import OF_CONNECTIONS
 from grpc_lite.metadata import SERIES, Metadata
 from grpc_lite.server.context_view import ContextView
 from grpc_lite.server.interface import CallContext
@@ -19,7 +21,7 @@ FORWARDED_PEER = "raft-forwarded-peer-bin"
 """Metadata with the client's ``peer`` and ``auth_context``, as a msgpack array. Releases up to 0.14 do not send it."""
 
 _PEER = msgspec.msgpack.Decoder(tuple[str, dict[str, list[bytes]]])
-_NOT_RELAYED = (FORWARDED, FORWARDED_PEER, SERIES.decode())
+_NOT_RELAYED = {FORWARDED, FORWARDED_PEER, *(name.decode() for name in (SERIES, *OF_CONNECTIONS))}
 
 
 def origin_of(context: CallContext) -> str | None:
@@ -40,19 +42,25 @@ def forwarded_metadata(context: CallContext) -> Metadata:
     return *metadata, (FORWARDED, names), (FORWARDED_PEER, peer)
 
 
-def is_from_node(context: CallContext, security: Security) -> bool:
-    """Returns whether the caller has the certificate of a node."""
+def has_peer_name(context: CallContext, security: Security) -> bool:
+    """Returns whether the caller's certificate names a node."""
+    nodes = security.peer_names
+    return bool(nodes) and not nodes.isdisjoint(name.decode() for name in context.peer_identities() or ())
+
+
+def _shares_certificate(context: CallContext, security: Security) -> bool:
+    """Returns whether the caller has this node's own certificate, which counts as a node's whatever its names."""
     if security.tls is None:
         return False
-    names = {name.decode() for name in context.peer_identities() or ()}
-    return bool(names) and (not names.isdisjoint(security.peer_names) or names == security.tls.names)
+    presented = context.auth_context().get("x509_pem_cert", ())
+    return any(security.tls.is_own(ssl.PEM_cert_to_DER_cert(each.decode())) for each in presented)
 
 
 def identify(context: CallContext, security: Security) -> CallContext:
     """Returns the context as if the client had called this node."""
     if origin_of(context) is None:
         return context
-    if is_from_node(context, security):
+    if has_peer_name(context, security) or _shares_certificate(context, security):
         return _WithClientIdentity(context)
     if security.is_required:
         return _WithoutClaim(context)

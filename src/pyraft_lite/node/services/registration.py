@@ -3,7 +3,8 @@
 import inspect
 import logging
 import re
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from typing import Any
 
 import grpc
 
@@ -83,6 +84,20 @@ def checked_interceptors(interceptors: Iterable[ServerInterceptor] | None) -> tu
         if not isinstance(each, grpc.aio.ServerInterceptor):
             raise TypeError(f"interceptors lists {each!r}: want an instance of grpc.aio.ServerInterceptor")
     return checked
+
+
+def checked_stub(service: str, forward: Callable[[Any], Any] | None) -> Callable[[Any], Any] | None:
+    """Returns the argument ``forward``, or None with a warning if it cannot take a channel."""
+    if forward is None:
+        return None
+    try:
+        inspect.signature(forward, follow_wrapped=False).bind("channel")
+    except TypeError:
+        logger.warning("%s forwards no calls, since forward is %r: pass the generated stub class", service, forward)
+        return None
+    except ValueError:  # A compiled class may have no signature.
+        return forward
+    return forward
 
 
 def _seems_synchronous(method: object) -> bool:

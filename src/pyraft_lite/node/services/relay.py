@@ -2,7 +2,7 @@
 
 The application's interceptors, and a unary method, start on this node before the call is forwarded, and then run again
 on the leader. Nothing that they do to the call may count twice. So the leader receives the requests as they arrived,
-and the client receives the leader's headers, responses, trailers and status. This node's interceptors only watch them.
+and the client receives the leader's headers, responses, trailers and status, which interceptors here only observe.
 """
 
 from collections import deque
@@ -79,11 +79,18 @@ class Relay(ContextView):
 
     async def abort(self, code: grpc.StatusCode, details: str = "", trailing_metadata: MetadataLike = ()) -> Any:
         await self.stay()
-        if self.outcome is not None and self.outcome.code is not grpc.StatusCode.OK:
+        if self.has_succeeded:
+            raise grpc.aio.AbortError(details)
+        if self.outcome is not None:
             code, details, trailing_metadata = self.outcome
         await self._context.abort(code, details, trailing_metadata)
 
     # -- for the node -----------------------------------------------------------------------------------------------
+
+    @property
+    def has_succeeded(self) -> bool:
+        """Whether the leader has finished the call with OK."""
+        return self.outcome is not None and self.outcome.code is grpc.StatusCode.OK
 
     async def stay(self) -> None:
         """Decides that this node answers the call, unless it has been forwarded already."""

@@ -23,7 +23,7 @@ class Router(Interceptor):
         super().__init__(raft, security, stub)
         self._addresses: dict[str, str] = {}  # Keeps former members: a removed leader has the outcome of its removal.
 
-    def route(self, name: str, context: CallContext) -> Callable[[Any], Any] | None:
+    def _route(self, name: str, context: CallContext) -> Callable[[Any], Any] | None:
         origin, admins = origin_of(context), self._security.callers("RaftAdmin")
         # The server has already authorized the sender, so a forged origin can only lose rights.
         if origin is not None and self._security.is_required and admins and admins.isdisjoint(origin.split(",")):
