@@ -15,6 +15,8 @@ from pyraft_lite.core import errors
 from tests.clients.test_leader_channel import healthy
 from tests.clients.test_refused_clients import refusing
 from tests.grpc_lite.h2_peer import OK, answer
+from tests.parity import servers
+from tests.parity.servicers import Generators, Token
 from tests.parity.test_channels import UNARY, WAIT_TIMEOUT, Service, start
 
 PATH = "/Echo/Unary"
@@ -163,3 +165,15 @@ class OutOfStockError(CallError):
 def test_errors_survive_pickling_and_copying(error):
     for other in (pickle.loads(pickle.dumps(error)), copy.copy(error), copy.deepcopy(error)):
         assert (type(other), str(other), vars(other)) == (type(error), str(error), vars(error))
+
+
+async def test_stubs_call_an_overridden_attempt(tmp_path):
+    class WithToken(LeaderChannel):
+        async def attempt(self, method, request, timeout, metadata=(), deserialize=bytes):
+            return await super().attempt(method, request, timeout, (*metadata, ("token", "ada")), deserialize)
+
+    def add(node):
+        node.add_service(servers.NAME, Generators(node.raft), servers.register, interceptors=[Token()])
+
+    async with servers.two_nodes(tmp_path, add) as cluster, WithToken(cluster.leader) as channel:
+        assert (await servers.start(channel, "Call", "succeed")).value == "edited succeed"

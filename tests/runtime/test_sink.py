@@ -5,6 +5,7 @@ import io
 import pickle
 import tarfile
 import zipfile
+from concurrent.futures import Future
 from types import SimpleNamespace
 
 import pytest
@@ -110,6 +111,7 @@ def keep_wrapper(sink):
     ("persist", "message"),
     [
         (write_async, "plain def"),
+        (lambda sink: Future(), "unfinished future"),
         (yield_data, "plain def"),
         (lambda sink: DATA, "returned bytes and wrote nothing"),
         (lambda sink: sink.write("text"), "encode the text"),

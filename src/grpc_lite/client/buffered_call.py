@@ -35,7 +35,7 @@ class BufferedCall(BaseCall):
         status: Set when the call has finished.
         reconnect: Returns the connection on which the only request is sent once more, if the server refuses to process
             it. While the request waits, it may change the connection any number of times.
-        has_all_requests: The application has nothing more to write.
+        has_lost_reader: The last read was cancelled.
         is_cancelled: The application has cancelled the call, or closed its channel.
     """
 
@@ -48,7 +48,7 @@ class BufferedCall(BaseCall):
         self.messages: deque[tuple[bytes, int]] = deque()
         self.status: Status | None = None
         self.reconnect: Callable[[], CallConnection] | None = None
-        self.has_all_requests = request is not None
+        self.has_lost_reader = False
         self.is_cancelled = False
         self._is_half_closed = False
         self._changed = asyncio.Event()
@@ -77,7 +77,6 @@ class BufferedCall(BaseCall):
 
     def write_all(self, requests: Requests, serialize: Callable[[Any], bytes]) -> None:
         """Sends all requests of an iterator, in a task."""
-        self.has_all_requests = True
         if not self.is_over:
             self.on_end(asyncio.create_task(self._write_all(requests, serialize)).cancel)
 
@@ -93,7 +92,7 @@ class BufferedCall(BaseCall):
 
     async def done_writing(self) -> None:
         if await self._until_opened():
-            self._is_half_closed = self.has_all_requests = True
+            self._is_half_closed = True
             self._stream.send_data(b"", ended=True)
             self._connection.flush_soon()
 

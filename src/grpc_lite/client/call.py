@@ -62,7 +62,6 @@ class ClientCall(CallOutcome):
         self._deserialize = deserialize
         self._response: Any = EOF
         self._was_read = False
-        self._has_callbacks = False
 
     @property
     def is_over(self) -> bool:
@@ -84,12 +83,19 @@ class ClientCall(CallOutcome):
         try:
             while (response := await self.read()) is not EOF:
                 yield response
+        except asyncio.CancelledError:
+            self._iteration_cancelled()
+            raise
         finally:
             del self  # As in ``read``.
+
+    def _iteration_cancelled(self) -> None:
+        """Called in a task that is cancelled in ``async for``."""
 
     async def read(self) -> Any:
         """Returns the next response, or ``grpc.aio.EOF``. A cancelled read loses nothing, and can be retried."""
         call, self._was_read = self._call, True
+        call.has_lost_reader = False
         while not call.messages:
             if call.is_over:
                 call.check_status()
@@ -97,6 +103,7 @@ class ClientCall(CallOutcome):
             try:
                 await call.change()
             except asyncio.CancelledError:
+                call.has_lost_reader = True
                 del self  # A cancelled task keeps this frame in a traceback, which must not keep the stream open.
                 raise
         message, size = call.messages.popleft()
@@ -146,7 +153,6 @@ class ClientCall(CallOutcome):
         if self._call.is_over:
             callback(self)
             return
-        self._has_callbacks = True
         loop, context = asyncio.get_running_loop(), copy_context()
         # A strong reference would keep the stream open after its reader has gone.
         original, substitute = weakref.ref(self), ClientCall(self._call, self._serialize, self._deserialize)
@@ -157,7 +163,7 @@ class ClientCall(CallOutcome):
 
 
 class StreamingCall(ClientCall):
-    """A call with a stream in either direction, which is cancelled when the application drops it.
+    """A call with a stream in either direction, which is cancelled when its reader has abandoned it.
 
     Only the application refers to this object. A cancelled read or a ``break`` is not enough to cancel the call, since
     the application may resume reading.
@@ -168,19 +174,31 @@ class StreamingCall(ClientCall):
     ) -> None:
         super().__init__(call, serialize, deserialize)
         self._loop = asyncio.get_running_loop()
+        task = asyncio.current_task()
+        self._creator = task and weakref.ref(task)
 
     def __del__(self) -> None:
-        if self._call.is_over or self._runs_unattended():
+        # Any other call may have been made for its requests, which a cancellation would lose.
+        is_abandoned = self._call.has_lost_reader or (self._was_read and self._call.request is not None)
+        if self._call.is_over or not is_abandoned:
             return
         # The garbage collector runs on any thread, and in the middle of any operation on the connection.
         with suppress(RuntimeError):  # The event loop is closed.
             self._loop.call_soon_threadsafe(self._call.cancel)
 
-    def _runs_unattended(self) -> bool:
-        """Returns whether the call was made for its requests or its callback. Cancelling it would lose requests."""
-        if self._was_read or not self._call.has_all_requests:
-            return False
-        return self._call.request is None or self._has_callbacks
+    def _iteration_cancelled(self) -> None:
+        """Ties the call to the task that created it, whose traceback would otherwise keep this object alive."""
+        task, call = self._creator and self._creator(), self._call
+        if task is None or task is not asyncio.current_task() or call.is_over:
+            return
+
+        def task_finished(_: object) -> None:
+            if task.cancelled() and call.has_lost_reader:
+                call.cancel()
+
+        self._creator = None
+        task.add_done_callback(task_finished)
+        call.on_end(lambda: task.remove_done_callback(task_finished))
 
 
 grpc.aio.Call.register(CallOutcome)  # type: ignore[attr-defined]

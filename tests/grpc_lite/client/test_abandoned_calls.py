@@ -23,22 +23,34 @@ async def channel(service):
         yield channel
 
 
-@pytest.mark.parametrize("kind", [DOWNLOAD, CHAT])
-async def test_break_frees_the_stream(service, channel, kind):
-    async for _ in start(channel, kind, b"write hold", timeout=3600):
+async def test_break_frees_the_stream(service, channel):
+    async for _ in start(channel, DOWNLOAD, b"write hold", timeout=3600):
         await service.holding.wait()
         break
     await asyncio.wait_for(service.cancelled.wait(), WAIT_TIMEOUT)
 
 
-@pytest.mark.parametrize("kind", [DOWNLOAD, UPLOAD, CHAT])
-async def test_a_call_that_any_thread_drops_is_cancelled(service, channel, kind):
-    if kind == DOWNLOAD:
-        calls = [start(channel, kind, b"hold")]
-    else:
-        calls = [channel.stream_stream(f"/Test/{kind}")()]
-        await calls[0].write(b"hold")
+@pytest.mark.parametrize("kind", [DOWNLOAD, CHAT])
+async def test_a_cancelled_task_frees_its_stream_even_if_the_call_is_kept(service, channel, kind):
+    calls = []
+
+    async def watch():
+        calls.append(start(channel, kind, b"hold", timeout=3600))
+        return [each async for each in calls[0]]
+
+    task = asyncio.create_task(watch())
     await service.holding.wait()
+    task.cancel()
+    await asyncio.wait_for(service.cancelled.wait(), WAIT_TIMEOUT)
+
+
+@pytest.mark.parametrize("kind", [DOWNLOAD, CHAT])
+async def test_a_call_that_any_thread_drops_after_a_timeout_is_cancelled(service, channel, kind):
+    calls = [start(channel, kind, b"hold", timeout=3600)]
+    await service.holding.wait()
+    with pytest.raises(TimeoutError):
+        async with asyncio.timeout(0):
+            await calls[0].read()
     await asyncio.to_thread(calls.clear)
     await asyncio.wait_for(service.cancelled.wait(), WAIT_TIMEOUT)
 
@@ -57,10 +69,16 @@ async def test_reading_resumes_after_a_break_and_a_timeout(service, channel):
     assert call.done()
 
 
-@pytest.mark.parametrize("kind", [UPLOAD, CHAT])
-async def test_a_dropped_call_still_delivers_its_iterator(service, channel, kind):
+@pytest.mark.parametrize("kind", [DOWNLOAD, UPLOAD, CHAT])
+async def test_a_dropped_call_still_delivers_its_requests(service, channel, kind):
     start(channel, kind, b"hold")
     await asyncio.wait_for(service.holding.wait(), WAIT_TIMEOUT)
+    assert len(channel.connection().calls()) == 1
+
+
+async def test_a_request_stream_outlives_its_first_response(service, channel):
+    await start(channel, CHAT, b"write hold").read()
+    await asyncio.sleep(0)
     assert len(channel.connection().calls()) == 1
 
 
