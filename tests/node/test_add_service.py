@@ -256,8 +256,9 @@ async def test_a_leader_channel_takes_the_tls_of_the_environment_on_request(tmp_
             assert (await start(channel, "Call", "succeed")).value == "edited succeed"
         async with LeaderChannel(cluster.leader) as channel:
             await until(lambda: "TLS" in channel.failure)
-            with pytest.raises(CallError, match="may require TLS"):
+            with pytest.raises(CallError) as failed:
                 await start(channel, "Call", "succeed", timeout=0.01)
+            assert "may require TLS" in str(failed.value.__cause__)
     with pytest.raises(TypeError, match="tls_from_environment"):
         LeaderChannel(cluster.leader, tls="raft.secret")
 
