@@ -101,6 +101,8 @@ def response_metadata(headers: Headers) -> grpc.aio.Metadata:
     """Returns the metadata of a response. Invalid items are left out, since they must not hide the call's outcome."""
     items: list[Metadatum] = []
     for header in headers:
+        if header[0] in _NOT_METADATA or header[0] == b":status":  # Most responses have nothing else.
+            continue
         with suppress(CallError):
             items += decode_metadata((header,))
     return grpc.aio.Metadata(*items)

@@ -35,7 +35,7 @@ class BufferedCall(BaseCall):
         status: Set when the call has finished.
         reconnect: Returns the connection on which the only request is sent once more, if the server refuses to process
             it. While the request waits, it may change the connection any number of times.
-        has_lost_reader: The last read was cancelled.
+        has_lost_reader: A read was cancelled, and the application has not used the call since.
         is_cancelled: The application has cancelled the call, or closed its channel.
     """
 

@@ -83,14 +83,8 @@ class ClientCall(CallOutcome):
         try:
             while (response := await self.read()) is not EOF:
                 yield response
-        except asyncio.CancelledError:
-            self._iteration_cancelled()
-            raise
         finally:
             del self  # As in ``read``.
-
-    def _iteration_cancelled(self) -> None:
-        """Called in a task that is cancelled in ``async for``."""
 
     async def read(self) -> Any:
         """Returns the next response, or ``grpc.aio.EOF``. A cancelled read loses nothing, and can be retried."""
@@ -104,6 +98,9 @@ class ClientCall(CallOutcome):
                 await call.change()
             except asyncio.CancelledError:
                 call.has_lost_reader = True
+                if task := asyncio.current_task():
+                    task.remove_done_callback(_drop_traceback)  # A task may survive many timeouts.
+                    task.add_done_callback(_drop_traceback)
                 del self  # A cancelled task keeps this frame in a traceback, which must not keep the stream open.
                 raise
         message, size = call.messages.popleft()
@@ -111,10 +108,12 @@ class ClientCall(CallOutcome):
         return self._deserialize(message)
 
     async def write(self, request: Any) -> None:
+        self._call.has_lost_reader = False
         await self._call.write(self._serialize(request))
 
     async def done_writing(self) -> None:
         """Tells the server that there are no more requests."""
+        self._call.has_lost_reader = False
         await self._call.done_writing()
 
     def write_all(self, requests: Requests) -> None:
@@ -174,8 +173,6 @@ class StreamingCall(ClientCall):
     ) -> None:
         super().__init__(call, serialize, deserialize)
         self._loop = asyncio.get_running_loop()
-        task = asyncio.current_task()
-        self._creator = task and weakref.ref(task)
 
     def __del__(self) -> None:
         # Any other call may have been made for its requests, which a cancellation would lose.
@@ -186,19 +183,12 @@ class StreamingCall(ClientCall):
         with suppress(RuntimeError):  # The event loop is closed.
             self._loop.call_soon_threadsafe(self._call.cancel)
 
-    def _iteration_cancelled(self) -> None:
-        """Ties the call to the task that created it, whose traceback would otherwise keep this object alive."""
-        task, call = self._creator and self._creator(), self._call
-        if task is None or task is not asyncio.current_task() or call.is_over:
-            return
 
-        def task_finished(_: object) -> None:
-            if task.cancelled() and call.has_lost_reader:
-                call.cancel()
-
-        self._creator = None
-        task.add_done_callback(task_finished)
-        call.on_end(lambda: task.remove_done_callback(task_finished))
+def _drop_traceback(task: asyncio.Task[Any]) -> None:
+    """Frees the local variables of a cancelled task, which keeps its CancelledError until someone retrieves it."""
+    if task.cancelled():
+        with suppress(asyncio.CancelledError):
+            task.result()
 
 
 grpc.aio.Call.register(CallOutcome)  # type: ignore[attr-defined]

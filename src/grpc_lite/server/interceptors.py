@@ -45,7 +45,7 @@ async def run_serialized(chosen: "MethodHandler | None", method: MethodHandler, 
     if method.request_streaming and chosen.request_streaming:
         argument = _Requests(view)
     else:
-        argument = await _single_request(chosen, await context.read() if method.request_streaming else request, context)
+        argument = await single_request(chosen, await context.read() if method.request_streaming else request, context)
 
     outcome = await _start(behaviour_of(chosen), argument, view)
     if hasattr(outcome, "__aiter__"):
@@ -54,10 +54,16 @@ async def run_serialized(chosen: "MethodHandler | None", method: MethodHandler, 
                 await view.write(response)
         return None
     response = await outcome
-    if chosen.response_streaming or response is None or context.code() not in (None, grpc.StatusCode.OK):
+    data = None if chosen.response_streaming else single_response(chosen, response, context)
+    if method.response_streaming and data is not None:
+        return await context.write(data)
+    return data
+
+
+def single_response(chosen: MethodHandler, response: Any, context: Any) -> Any:
+    """Returns the serialized response of a handler; None if there is none to send."""
+    if response is None or context.code() not in (None, grpc.StatusCode.OK):
         return None
-    if method.response_streaming:
-        return await context.write(serialize(chosen, response))
     return serialize(chosen, response)
 
 
@@ -69,7 +75,7 @@ def not_async(name: str, outcome: object) -> TypeError:
     )
 
 
-async def _single_request(chosen: MethodHandler, data: Any, context: Any) -> Any:
+async def single_request(chosen: MethodHandler, data: Any, context: Any) -> Any:
     """Returns the argument of a handler that gets only the first request."""
     if data is EOF:
         await context.abort(grpc.StatusCode.UNIMPLEMENTED, "the request message is missing")

@@ -3,11 +3,9 @@
 A decorator can hide an ``async def``, or run it properly. So the results of the methods are checked too.
 """
 
-import asyncio
 import inspect
 import logging
 from collections.abc import Callable
-from concurrent.futures import Future
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any, BinaryIO
 
@@ -52,8 +50,6 @@ def check_finished(name: str, result: Any) -> None:
         if isinstance(result, CoroutineType):
             result.close()  # Otherwise Python also warns that it was never awaited.
         raise TypeError(f"{name} {_PLAIN_DEF}: the {type(result).__name__} that it returned never runs")
-    if isinstance(result, Future | asyncio.Future) and not result.done():
-        raise TypeError(f"{name} returned an unfinished future: it must finish its work before it returns")
 
 
 def check_response(response: Any) -> None:

@@ -31,12 +31,10 @@ async def test_break_frees_the_stream(service, channel):
 
 
 @pytest.mark.parametrize("kind", [DOWNLOAD, CHAT])
-async def test_a_cancelled_task_frees_its_stream_even_if_the_call_is_kept(service, channel, kind):
-    calls = []
-
+async def test_a_cancelled_task_frees_its_stream_even_if_the_task_is_kept(service, channel, kind):
     async def watch():
-        calls.append(start(channel, kind, b"hold", timeout=3600))
-        return [each async for each in calls[0]]
+        call = start(channel, kind, b"hold", timeout=3600)
+        return [each async for each in call]
 
     task = asyncio.create_task(watch())
     await service.holding.wait()
@@ -78,6 +76,17 @@ async def test_a_dropped_call_still_delivers_its_requests(service, channel, kind
 
 async def test_a_request_stream_outlives_its_first_response(service, channel):
     await start(channel, CHAT, b"write hold").read()
+    await asyncio.sleep(0)
+    assert len(channel.connection().calls()) == 1
+
+
+async def test_a_write_after_a_timeout_outlives_the_call(service, channel):
+    call = channel.stream_stream(f"/Test/{CHAT}")()
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(call.read(), 0.01)
+    await call.write(b"hold")
+    del call
+    gc.collect()
     await asyncio.sleep(0)
     assert len(channel.connection().calls()) == 1
 

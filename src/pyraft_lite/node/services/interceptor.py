@@ -16,6 +16,7 @@ import traceback
 from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
 from contextlib import ExitStack, aclosing
 from functools import partial, update_wrapper
+from types import CoroutineType
 from typing import Any, NoReturn
 
 import grpc
@@ -25,7 +26,14 @@ from grpc_lite.client.call import ClientCall
 from grpc_lite.client.channel import Channel
 from grpc_lite.logs import LimitedLog
 from grpc_lite.server.handlers import Behaviour, CallDetails, behaviour_of, find_handler, handler_like
-from grpc_lite.server.interceptors import ServerInterceptor, choose_handler, not_async, run_serialized
+from grpc_lite.server.interceptors import (
+    ServerInterceptor,
+    choose_handler,
+    not_async,
+    run_serialized,
+    single_request,
+    single_response,
+)
 from grpc_lite.server.interface import CallContext, GenericHandler, MethodHandler
 from grpc_lite.status import CallError, reason_metadata
 from pyraft_lite.core import State
@@ -122,14 +130,19 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
     async def _intercept(
         self, path: str, handler: MethodHandler, relay: Relay | None, request: Any, context: CallContext
     ) -> Any:
+        name = path.rpartition("/")[2]
         if not self._interceptors:
-            return await run_serialized(self._wrap(path, handler, relay), handler, request, context)
+            if handler.unary_unary is None:
+                return await run_serialized(self._wrap(path, handler, relay), handler, request, context)
+            # The same for the most common calls, without the cost of a new handler.
+            request = await single_request(handler, request, context)
+            response = await self.answer(name, handler.unary_unary, False, relay, request, context)
+            return single_response(handler, response, context)
 
         def find(details: CallDetails) -> "MethodHandler | None":
             found = find_handler(self._handlers, details)
             return found and self._wrap(path, found, relay)
 
-        name = path.rpartition("/")[2]
         before = self._raft.state, self._raft.term
         try:
             try:
@@ -181,7 +194,7 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
                 await relay.stay()
             try:
                 response = method(request, context)
-                if not inspect.isawaitable(response):
+                if type(response) is not CoroutineType and not inspect.isawaitable(response):
                     raise not_async(name, response)
                 return await response
             except NotLeaderError:

@@ -148,7 +148,8 @@ class Relay(ContextView):
         if outcome.code is not grpc.StatusCode.OK or self._context.code() is not None:
             self._context.set_code(outcome.code)
         self._context.set_details(outcome.details)
-        self._context.set_trailing_metadata(outcome.trailers)
+        if outcome.trailers or self._context.trailing_metadata():
+            self._context.set_trailing_metadata(outcome.trailers)
 
     async def _send_held_headers(self) -> None:
         headers, self._held_headers = self._held_headers, None
