@@ -46,6 +46,7 @@ async def test_idle_clients_lock_out_neither_nodes_nor_the_operator(tmp_path: Pa
             clients = [await stack.enter_async_context(Channel(address)) for _ in range(ROOM)]
             for client in clients:  # The call gives the client a place, and the watch keeps it.
                 watch = RaftStatusStub(client).WatchMembers(WatchMembersRequest())
+                stack.callback(watch.cancel)  # A dropped watch would be cancelled now.
                 await anext(aiter(watch))
                 await ExampleStub(client).AddWord(AddWordRequest(word="word"), timeout=10)
             for _ in range(ROOM):
