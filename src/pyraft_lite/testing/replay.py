@@ -1,15 +1,20 @@
 """Tests a new version of a class against the calls that a cluster has recorded."""
 
 import warnings
+from collections.abc import Callable
 from datetime import datetime
 from os import PathLike
 
-from pyraft_lite.objects.replay.report import NEW_FIELD, ReplayReport
+from pyraft_lite.objects.replay.report import NEW_FIELD, RecordedCall, ReplayReport
 from pyraft_lite.objects.replicated import Replicated
 
 
 def check_replay(
-    kind: type[Replicated], history: str | PathLike[str], *, since: int | datetime | str | None = None
+    kind: type[Replicated],
+    history: str | PathLike[str],
+    *,
+    since: int | datetime | str | None = None,
+    skip: Callable[[RecordedCall], object] | None = None,
 ) -> ReplayReport:
     """Checks that a class reproduces the outcome of each recorded call, and the state of the cluster.
 
@@ -19,14 +24,17 @@ def check_replay(
         kind: The new version of the replicated class.
         history: A file written by ``raftadmin backup --history``.
         since: The replay starts at the last base before this log index or time. The default is the oldest base.
+        skip: Receives each call after ``since``, and returns True if it must not run. If that call changed the state
+            of the cluster, the check fails, so pass a ``since`` at a later base instead.
 
     Raises:
         AssertionError: The class behaves differently or cannot load the newest snapshot, or the history has no calls.
             The message starts with the first call whose outcome has changed, if there is one.
-        RaftError: The history is corrupt, or the class cannot load the base or decode a call.
+        RaftError: The history is corrupt, or the class cannot load the base or decode a call, or a call that a node
+            has interrupted still does not finish.
     """
     __tracebackhide__ = True
-    memory = kind.in_memory(replay=history, since=since)
+    memory = kind.in_memory(replay=history, since=since, skip=skip)
     with memory:
         report = memory.report
     if report.changes:

@@ -7,8 +7,8 @@ from pyraft_lite.core.entry import Entry
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.codec.state.digests import BUDGET, Round, compare
 from pyraft_lite.objects.execution.host import Host
-from pyraft_lite.objects.machine.machine import ObjectMachine
-from pyraft_lite.objects.messages import Check, CheckEntry
+from pyraft_lite.objects.messages import Check, CheckEntry, Overrule
+from pyraft_lite.objects.replay.machine import ReplayMachine
 from pyraft_lite.objects.replay.report import NEW_FIELD, ReplayReport
 from pyraft_lite.objects.replica.checks.comparison import Comparison
 from pyraft_lite.runtime.guard import Difference
@@ -36,12 +36,15 @@ class ReplayChecks(Host):
         self._seconds = 0.0
         self._has_compared_snapshot = False
 
-    def start(self, machine: ObjectMachine, index: int) -> None:
+    def start(self, machine: ReplayMachine, index: int) -> None:
         """Starts with a machine that has the state at this entry."""
+        self._machine = machine
         self._comparison = _QuietComparison(machine, "report", lambda: 0)
         self._comparison.reset("", index)
 
     def on_check(self, entry: Entry, check: CheckEntry) -> None:
+        if isinstance(check, Overrule) and check.index in self._machine.skipped_interruptions:
+            return  # The next digests show whether the call had changed anything.
         comparison = self._comparison
         now = system.monotonic()
         starts_round = isinstance(check, Check) and not check.round

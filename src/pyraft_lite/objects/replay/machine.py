@@ -15,13 +15,18 @@ from pyraft_lite.objects.codec.state.display import JsonWriter
 from pyraft_lite.objects.compat.formats import SWITCHES, ClusterVersion
 from pyraft_lite.objects.errors import CommandError, UpgradeNeededError
 from pyraft_lite.objects.execution.host import Host
+from pyraft_lite.objects.execution.watchdog import CallInterrupted, Watchdog
 from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.messages import Command, ExactResponse, Response, decode_response
 from pyraft_lite.objects.methods import Method
+from pyraft_lite.objects.replay.interrupted import InterruptedCommands
 from pyraft_lite.objects.replay.report import MAX_CHANGES, ChangedCall, RecordedCall, ReplayReport
 
 _SKIPPED = msgspec.msgpack.encode(Response(error="CommandError", details=("a replay has skipped this call",)))
 _MAX_TEXT = 1000
+
+INTERRUPTED_LIMIT = 5.0
+"""Seconds of CPU time for a call that a node has interrupted. It runs at all since this version may have the fix."""
 
 
 class _Outcome(NamedTuple):
@@ -34,12 +39,15 @@ class ReplayMachine(ObjectMachine):
 
     Attributes:
         skip: Returns whether a call must not run.
+        skipped_interruptions: The indexes of the skipped calls that a node had interrupted.
     """
 
-    def __init__(self, kind: type[Base], host: Host, report: ReplayReport) -> None:
+    def __init__(self, kind: type[Base], host: Host, report: ReplayReport, interrupted: InterruptedCommands) -> None:
         super().__init__(kind, ClusterVersion.FIRST, host)
         self.skip: Callable[[RecordedCall], object] | None = None
+        self.skipped_interruptions: set[int] = set()
         self._report = report
+        self._interrupted = interrupted
         self._recorded = UNKNOWN
 
     def replay(self, entry: Entry, recorded: bytes) -> None:
@@ -53,9 +61,17 @@ class ReplayMachine(ObjectMachine):
         if self.skip is not None and self.skip(self._describe(command, index, time)):
             self.last_runs[command.method] = index  # A difference names it.
             report.skipped += 1
+            if self._interrupted.include(index, self._recorded):
+                self.skipped_interruptions.add(index)
             return _SKIPPED
         try:
-            response = super().run_command(command, index, time)
+            response = self._run_call(command, index, time)
+        except CallInterrupted:
+            raise StorageError(
+                f"cannot replay entry {self._describe(command, index, time)}: a node interrupted this call, and it "
+                f"still runs after {INTERRUPTED_LIMIT:g} s of CPU time; fix the command, or omit the call with "
+                f"skip=lambda call: call.index == {index}, and keep any since= below {index}"
+            ) from None
         except StorageError as error:
             call, reason = self._describe(command, index, time), str(error).rpartition("; ")[0]
             step = "use a version that accepts the call, or omit it with skip= and an earlier since="
@@ -67,6 +83,14 @@ class ReplayMachine(ObjectMachine):
             report.changed += 1
             if len(report.changes) < MAX_CHANGES:
                 report.changes.append(ChangedCall(self._describe(command, index, time), *change))
+        return response
+
+    def _run_call(self, command: Command, index: int, time: float) -> bytes:
+        if not self._interrupted.include(index, self._recorded):
+            return super().run_command(command, index, time)
+        watchdog = Watchdog()
+        with watchdog.watching(INTERRUPTED_LIMIT):
+            response: bytes = watchdog.run(command.method, super().run_command, command, {"index": index, "time": time})
         return response
 
     def _describe(self, command: Command, index: int, time: float) -> RecordedCall:

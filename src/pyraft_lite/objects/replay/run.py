@@ -15,6 +15,7 @@ from pyraft_lite.history import layout
 from pyraft_lite.history.reader import History, open_history
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.replay.checks import ReplayChecks
+from pyraft_lite.objects.replay.interrupted import InterruptedCommands
 from pyraft_lite.objects.replay.machine import ReplayMachine
 from pyraft_lite.objects.replay.plan import Plan, Point
 from pyraft_lite.objects.replay.report import ReplayReport
@@ -85,7 +86,7 @@ class Replay:
         base = layout.oldest_unbroken(earlier, history.segments, earlier[-1].last) or oldest
         if history.corrupt or self._plan.skip:  # The accident may lie before the gap, so the replay must fail there.
             base = oldest
-        self._load(*history.read_base(base))
+        self._load(history, *history.read_base(base))
         if base is oldest:
             return self._now("the oldest base")
         return self._now(f"the first base after a gap; until={oldest.last} opens the oldest one")
@@ -94,7 +95,7 @@ class Replay:
         oldest = history.bases[0]
         for base in reversed(history.bases):
             if base is oldest or not since.is_before(base.last, base.time):
-                self._load(*history.read_base(base))
+                self._load(history, *history.read_base(base))
                 if not since.is_before(base.last, self.machine.applied_time):  # The log's clock decides.
                     return
         start = f"it starts after entry {oldest.last}, at {format_time(self.machine.applied_time)}"
@@ -102,16 +103,18 @@ class Replay:
 
     def _start_at_backup(self, history: History, path: Path) -> None:
         with open_backup(path) as (meta, file):
-            self._load(meta, file.read())
+            self._load(history, meta, file.read())
         entry, _ = next(history.entries(meta.index), (None, None))
         is_other_entry = entry is not None and entry.index == meta.index and entry.term != meta.term
         if is_other_entry or meta.index > history.end:
             reason = "it is newer, is of a different cluster, or was saved after further commands"
             raise StorageError(f"the history does not continue {path}: {reason}")
 
-    def _load(self, meta: SnapshotMeta, state: bytes | None) -> None:
+    def _load(self, history: History, meta: SnapshotMeta, state: bytes | None) -> None:
         self.position = meta
-        self.machine = ReplayMachine(self._kind, self._checks, self.report)
+        self.machine = ReplayMachine(
+            self._kind, self._checks, self.report, InterruptedCommands(history, meta.index + 1)
+        )
         if state is not None:
             try:
                 self.machine.install(*self.machine.load(state))
