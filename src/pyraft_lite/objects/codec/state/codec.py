@@ -3,6 +3,7 @@
 import logging
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence, Set, Sized
 from contextlib import suppress
+from functools import lru_cache
 from io import IOBase
 from typing import Any, NamedTuple
 
@@ -46,7 +47,8 @@ class StateCodec:
     """Encodes and decodes objects of the same class as ``example``, a new one.
 
     An attribute that ``__post_init__`` makes and that is not plain data, such as a logger, is made again for a decoded
-    object. So is one that the ``__init__`` of a class without fields makes, until its value changes.
+    object. So is one that the ``__init__`` of a class without fields makes, until its value changes. A read that fills
+    a cache looks like any other change, so only ``removed_fields`` exempts an attribute.
 
     Attributes:
         filled: The fields that got their defaults in the last decoded object; see :class:`Notes`.
@@ -58,12 +60,15 @@ class StateCodec:
     """
 
     def __init__(self, example: Base) -> None:
-        self._kind = type(example)
+        self._kind: type = type(example)
         self._names = Names(self._kind)
         self._names.add_factories(self._kind)
         self._made = self._find_made(example)
-        self._initial = self._checksum_made(example)
-        self._summaries = {name: _summarize(value) for name, value in self._made.items()}
+        _, removed = info_of(self._kind).changes
+        possible_state = [name for name in self._made if name not in removed]
+        is_plain = not fields_of(self._kind) and not post_init_of(self._kind)
+        self._initial = self._checksum(example, possible_state) if is_plain else {}
+        self._summaries = {name: _summarize(self._made[name]) for name in possible_state}
         self._loaded: set[type] = set()  # The classes of which this process has decoded an instance.
         self._constants = self._encode_constants()
         self.filled: set[str] = set()
@@ -103,7 +108,7 @@ class StateCodec:
 
     def stored_attributes(self, state: Base) -> dict[str, Any]:
         """Returns the attributes that a snapshot stores."""
-        stored, current = {}, self._checksum_made(state)
+        stored, current = {}, self._checksum(state, self._initial)
         for name, value in _state_of(state).items():
             if name in self._initial and name in current:
                 is_recreated = current[name] == self._initial[name]
@@ -113,14 +118,14 @@ class StateCodec:
                 is_recreated = self._made.get(name, self) is value
             if not is_recreated:
                 stored[name] = value
+        for name in stored.keys() & self._initial.keys():
+            _warn_stored(self._kind, name)
         return stored
 
-    def _checksum_made(self, state: Base) -> dict[str, list[int]]:
-        """Returns checksums of the attributes that may be state although they are not plain data, such as an array."""
+    def _checksum(self, state: Base, names: Collection[str]) -> dict[str, list[int]]:
+        """Returns checksums of the named attributes, except those that cannot be stored."""
         checksums: dict[str, list[int]] = {}
-        if fields_of(self._kind) or post_init_of(self._kind):
-            return checksums
-        for name in self._made:
+        for name in names:
             with suppress(TypeError, RecursionError):
                 parts = Encoder(self._names).encode_root(state, {name: getattr(state, name, None)})
                 checksums[name] = [*map(crc64.xz, parts)]
@@ -226,6 +231,8 @@ class StateCodec:
         missing = new.keys() - _state_of(state).keys()  # Among them those that are new in this version.
         if not fields_of(self._kind):  # Its attributes are its fields.
             self.filled |= missing - self._made.keys()
+        for name in self._initial.keys() - missing:
+            _warn_stored(self._kind, name)
         for name, value in (new | _state_of(state)).items():
             with suppress(AttributeError):  # The order must be that of a node that has replayed the log instead.
                 object.__delattr__(state, name)
@@ -291,6 +298,15 @@ class StateCodec:
 class _WithoutOpaque(DataEncoder):
     def _opaque(self, value: object) -> list[Any]:
         raise TypeError("outside of the fields, a regular expression or a buffer belongs to the code, or is a cache")
+
+
+@lru_cache(256)  # Warns once, although a process may have many codecs.
+def _warn_stored(kind: type, name: str) -> None:
+    text = (
+        "%s.%s has changed since __init__, so snapshots must store it, and a restart does not rebuild it: if it is "
+        "a helper or a cache, add removed_fields = (%r,) to the class; if it is data, make it a field of a dataclass"
+    )
+    logger.warning(text, kind.__name__, name, name)
 
 
 def _summarize(value: Any) -> list[int]:
