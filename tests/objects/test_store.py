@@ -148,8 +148,8 @@ def test_keys_of_other_types_break_no_later_call(keys):
 
 
 @pytest.mark.parametrize("name", ["get", "get_local"])
-@pytest.mark.parametrize("default", [Decimal("0"), object(), []])
-async def test_the_default_is_returned_untouched(name, default):
+@pytest.mark.parametrize("default", [Decimal("0"), object(), ([],)])
+async def test_a_default_that_is_no_list_dict_or_set_is_returned_untouched(name, default):
     with Store.in_memory() as store:
         get = getattr(store, name)
         assert get("key", default) is get("key", default=default) is get(default=default, key="key") is default
@@ -197,3 +197,10 @@ def test_get_local_of_a_different_base_wins_without_a_warning(bases):
     for kind in Shop, App:
         with kind.in_memory() as app:
             assert app.get_local("Delft", 2) == "Delft 2"
+
+
+def test_a_set_in_the_default_is_copied():
+    default = [{"new"}]
+    with Store.in_memory() as store:
+        store.get("key", default)[0].clear()
+    assert default == [{"new"}]

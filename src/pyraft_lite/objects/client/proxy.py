@@ -63,10 +63,11 @@ def _call_without_default(client: Any, method: Method, args: tuple[Any, ...], kw
         args = args[0], None
     arguments = method.encode_arguments(args, kwargs)
     if not isinstance(client, BlockingCalls):
-        return _await_or_default(client, method, arguments, default)
+        # The caller may change the default before it awaits the call.
+        return _await_or_default(client, method, arguments, _copy_containers(default, {}))
     result = client.call(method, arguments)
     if result is None:
-        return default
+        return _copy_containers(default, {})
     return result
 
 
@@ -75,6 +76,27 @@ async def _await_or_default(client: Any, method: Method, arguments: bytes, defau
     if result is None:
         return default
     return result
+
+
+def _copy_containers(value: Any, enclosing: dict[int, Any]) -> Any:
+    """Copies exact lists, dicts and sets recursively. Any other object keeps its identity.
+
+    A container that occurs twice gets two copies, as in a value that a node returns. ``enclosing`` has the copies of
+    the containers around ``value`` by the ids of their originals, so that a cycle stays a cycle.
+    """
+    if type(value) is set:
+        return value.copy()
+    if type(value) not in (list, dict):
+        return value
+    if id(value) in enclosing:
+        return enclosing[id(value)]
+    copy = value.copy()
+    enclosing[id(value)] = copy
+    items = copy.items() if type(copy) is dict else enumerate(copy)
+    for position, item in items:
+        copy[position] = _copy_containers(item, enclosing)
+    del enclosing[id(value)]
+    return copy
 
 
 class _RemoteField:
