@@ -6,6 +6,7 @@ For each line ``[method, seconds]`` on stdin, it calls that method repeatedly, a
 """
 
 import asyncio
+import inspect
 import json
 import sys
 from dataclasses import dataclass, field
@@ -15,6 +16,9 @@ from typing import Any
 
 from bench.counter import START_TIMEOUT, answer
 from pyraft_lite import Replicated, command, query
+
+# With --base, this runs on the sources of other commits, which may lack the argument.
+CACHE = {"cache": True} if "cache" in inspect.signature(query).parameters else {}
 
 
 @dataclass
@@ -29,7 +33,7 @@ class Flags(Replicated):
     def get(self, key: str) -> int | None:
         return self.rows.get(key)
 
-    @query(local=True)
+    @query(local=True, **CACHE)
     def get_local(self, key: str) -> int | None:
         return self.rows.get(key)
 

@@ -44,9 +44,10 @@ class Store(Replicated):
         with each other.
 
         ``watch`` and ``wait`` send the ``default`` of :meth:`get` to the node, so there it must be a valid value.
+        Within a command or query, ``self.get`` copies neither the value nor ``default``.
 
-        :meth:`get_local` does not call :meth:`get`, so a subclass that overrides one should override both. If another
-        base has its own ``get_local``, that one wins.
+        :meth:`get_local` does not call :meth:`get`, so a subclass that overrides one should override both. An override
+        is cached only if it sets ``cache=True`` itself. If another base has its own ``get_local``, that one wins.
     """
 
     # The prefix avoids conflicts with the fields of other bases.
@@ -62,12 +63,13 @@ class Store(Replicated):
 
         Args:
             key: The key to read.
-            default: The result if the key is missing. It can be any object, since a call does not send it.
+            default: The result if the key is missing. A client copies plain lists, dicts and sets recursively. Any
+                other object, such as a sentinel or a ``defaultdict``, keeps its identity.
         """
         value = self._read_key(key)
         return default if value is None else value
 
-    @query(local=True)
+    @query(local=True, cache=True)
     def get_local(self, key: str, default: Any = None) -> Any:
         """Returns the value of a key as :meth:`get` does, but without consulting a quorum.
 
@@ -76,9 +78,9 @@ class Store(Replicated):
 
         Args:
             key: The key to read.
-            default: The result if the key is missing. It can be any object, since a call does not send it.
+            default: The result if the key is missing, as in :meth:`get`.
         """
-        # It calls no helper, so that its bytecode shows that it reads only the state.
+        # It calls no helper, since a subclass's version of one might not be safe to cache.
         if key not in self.store_values:
             return default
         if key in self.store_deadlines and self.store_deadlines[key] <= self.log.time:

@@ -18,7 +18,7 @@ class Hall(Replicated):
     def book(self, seat: int) -> None:
         self.bookings[seat] = self.bookings.get(seat, 0) + 1
 
-    @query(local=True)
+    @query(local=True, cache=True)
     def count(self, seat: int) -> int:
         return self.bookings.get(seat, 0)
 

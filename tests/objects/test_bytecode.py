@@ -42,15 +42,15 @@ def test_synchronous_names_cover_inner_functions_but_no_coroutines(body, names, 
 @pytest.mark.parametrize(
     ("body", "uses"),
     [
-        ("return len(self.jobs)", [(Access.READ_GLOBAL, "len"), (Access.READ_ATTRIBUTE, "jobs")]),
-        ("other.pop()", [(Access.READ_ATTRIBUTE, "pop")]),
-        ("super().add()", [(Access.READ_GLOBAL, "super"), (Access.READ_ATTRIBUTE, "add")]),
+        ("return len(self.jobs)", [(Access.READ_GLOBAL, "len"), (Access.OTHER, "jobs")]),
+        ("other.pop()", [(Access.OTHER, "pop")]),
+        ("super().add()", [(Access.READ_GLOBAL, "super"), (Access.OTHER, "add")]),
         ("return lambda: LIMIT", [(Access.READ_GLOBAL, "LIMIT")]),
         ("self.count = 1", [(Access.OTHER, "count")]),
         ("import time", [(Access.OTHER, "time")]),
     ],
 )
-def test_name_uses_tell_reads_from_other_accesses(body, uses):
+def test_name_uses_tell_global_reads_from_other_accesses(body, uses):
     assert list(traits(body).name_uses) == uses
 
 
@@ -83,11 +83,6 @@ def test_a_lookup_names_its_owner(body, lookups):
 def test_assignments_beyond_self_are_found(body, assigns_global, foreign):
     assert traits(body).assigns_global is assigns_global
     assert traits(body).foreign_assignments == foreign
-
-
-def test_super_is_no_closure():
-    assert not traits("super().add()").has_closure
-    assert traits_of(function_of("return lambda: other")(None, 1)).has_closure
 
 
 def test_the_first_parameter_is_positional():

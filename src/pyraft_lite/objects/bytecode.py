@@ -24,9 +24,8 @@ class Access(Enum):
     """What an instruction does with a name."""
 
     READ_GLOBAL = auto()
-    READ_ATTRIBUTE = auto()
     OTHER = auto()
-    """For example, an import or an assignment."""
+    """For example, an attribute lookup, an import or an assignment."""
 
 
 class NameUse(NamedTuple):
@@ -68,11 +67,6 @@ class MethodTraits:
             return None
         return self._code.co_varnames[0]
 
-    @property
-    def has_closure(self) -> bool:
-        """The function uses a variable of an enclosing function. The hidden one of ``super()`` does not count."""
-        return any(name != "__class__" for name in self._code.co_freevars)
-
     @cached_property
     def synchronous_names(self) -> frozenset[str]:
         """The globals and attributes that the synchronous code names."""
@@ -89,8 +83,6 @@ class MethodTraits:
             for step in dis.get_instructions(code):
                 if step.opname == "LOAD_GLOBAL":
                     uses.append(NameUse(Access.READ_GLOBAL, step.argval))
-                elif step.opname in _ATTRIBUTE_READS:
-                    uses.append(NameUse(Access.READ_ATTRIBUTE, step.argval))
                 elif step.opcode in dis.hasname:
                     uses.append(NameUse(Access.OTHER, step.argval))
         return tuple(uses)

@@ -29,7 +29,6 @@ from pyraft_lite.objects.client.proxy import make_proxy
 from pyraft_lite.objects.client.resources import Resources
 from pyraft_lite.objects.client.sending import Sender
 from pyraft_lite.objects.client.threads import AwaitedCalls, LoopThread
-from pyraft_lite.objects.execution.purity import pure_local_queries
 from pyraft_lite.objects.hosting.hosted import HostedNode
 from pyraft_lite.objects.hosting.leader_work import LeaderWork
 from pyraft_lite.objects.hosting.workers.board import Writer
@@ -93,10 +92,8 @@ class EmbeddedNode:
         self._roster = roster
         self._has_local_queries = any(each.is_local for each in methods_of(kind).values())
         self.recent: RecentResponses | None = None
-        if roster is not None:
-            reusable = pure_local_queries(kind)
-            if reusable:
-                self.recent = RecentResponses(roster.board, reusable)
+        if roster is not None and any(each.is_cached for each in methods_of(kind).values()):
+            self.recent = RecentResponses(roster.board)
         self._hosted = PerProcess[HostedNode]()  # A fork's copy of the state is not updated.
         self._hosting = AsyncExitStack()
         self._has_resigned = False

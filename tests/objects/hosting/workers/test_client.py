@@ -41,7 +41,7 @@ class Tally(Replicated):
         self.total += 1
         return self.total
 
-    @query(local=True)
+    @query(local=True, cache=True)
     def peek(self) -> int:
         return self.total
 

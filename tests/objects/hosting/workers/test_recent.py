@@ -11,6 +11,7 @@ import pytest
 from pyraft_lite import Replicated, command, query
 from pyraft_lite.objects.hosting.workers import recent
 from pyraft_lite.objects.hosting.workers.board import Field
+from pyraft_lite.store import Store
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from tests.objects.replica.test_busy import wait_for
 
@@ -23,7 +24,7 @@ class Shelf(Replicated):
     def put(self, book: str) -> None:
         self.books.append(book)
 
-    @query(local=True)
+    @query(local=True, cache=True)
     def look(self, padding: str = "") -> list[str]:
         return self.books
 
@@ -72,11 +73,28 @@ def test_callers_get_their_own_copies_until_any_client_writes(host, shelf):
         assert shelf.look("copy") == ["a", "b"]
 
 
-def test_random_large_and_old_responses_are_not_reused(host, shelf, monkeypatch):
+def test_uncached_large_and_old_responses_are_not_reused(host, shelf, monkeypatch):
     assert len({shelf.draw() for _ in range(5)}) == 5
     assert not is_reused(host, partial(shelf.look, "x" * recent.MAX_BYTES))
     monkeypatch.setattr(recent, "MAX_AGE", 0)
     assert not is_reused(host, partial(shelf.look, "old"))
+
+
+def test_cache_is_rejected_on_a_linearizable_query():
+    with pytest.raises(TypeError, match="cache=True needs local=True"):
+        query(cache=True)
+    with pytest.raises(TypeError, match="together with the method"):
+        query(lambda self: 0, local=True, cache=True)
+
+
+def test_a_store_caches_its_local_reads(tmp_path, monkeypatch):
+    monkeypatch.setattr(recent, "MAX_AGE", 1000)
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    new_worker = partial(Store.node, address, data=tmp_path, peers=[address], timeout=WAIT_TIMEOUT)
+    with (host := new_worker()), new_worker() as store:
+        store.set("flag", True)
+        assert all(store.get_local("flag") for _ in range(100))
+        assert host._client.node.hosted.replica.machine.runner.calls["get_local"].count < 50
 
 
 def test_the_number_of_responses_is_bounded(host, shelf, monkeypatch):

@@ -1,4 +1,4 @@
-"""Reuses the responses to a worker's local queries while its node has applied nothing new (G4).
+"""Reuses the responses to a worker's queries with ``cache=True`` while its node has applied nothing new (G4).
 
 The host publishes the revision of its state on the board. A worker reads it before it sends a query, so the response
 is at least that new. Responses stay encoded, so callers never share a mutable result.
@@ -48,11 +48,10 @@ class _Kept(NamedTuple):
 
 
 class RecentResponses:
-    """Keeps the responses of ``methods``. It takes no lock, so any thread or signal handler may use it."""
+    """Keeps the responses of cached queries. It takes no lock, so any thread or signal handler may use it."""
 
-    def __init__(self, board: Board, methods: frozenset[Method]) -> None:
+    def __init__(self, board: Board) -> None:
         self._board = board
-        self._methods = methods
         self._kept: dict[tuple[Method, bytes], _Kept] = {}
         self._pending: dict[object, asyncio.Future[ExactResponse]] = {}
         self._hits = 0
@@ -76,7 +75,7 @@ class RecentResponses:
 
     def expect(self, method: Method, arguments: bytes) -> Callable[[ExactResponse], None] | None:
         """Returns a function that keeps the response to a query that is about to be sent, if it can be reused."""
-        if method not in self._methods:
+        if not method.is_cached:
             return None
         revision = self._board.revision()
         if revision is None:
@@ -96,7 +95,7 @@ class RecentResponses:
         self, method: Method, arguments: bytes, send: Callable[[], Awaitable[ExactResponse]]
     ) -> ExactResponse:
         """Sends a call, and keeps its response. The tasks that miss a response at one revision share a single query."""
-        if method not in self._methods or self._board[Field.IS_SERVING] != PUBLISHING:
+        if not method.is_cached or self._board[Field.IS_SERVING] != PUBLISHING:
             return await send()
         keep = self.expect(method, arguments)
         loop = asyncio.get_running_loop()
