@@ -93,7 +93,7 @@ class Linter:
         units = max(TRIAL_UNITS // len(attributes_of(state)), MIN_TRIAL_UNITS)
         keys = [each for each in arguments.values() if type(each) in (int, str, UUID)]
         try:
-            problems = [*codec.find_problems(state, units, keys)]
+            problems = [*codec.find_problems(state, units, keys, is_test=self._is_test)]
         except Exception:  # A hook of the program, such as the ``__repr__`` of a key, must not stop the node.
             logger.debug("cannot check the values that %s has stored", method.name, exc_info=True)
             return

@@ -2,14 +2,16 @@
 
 import sys
 import threading
-from collections import defaultdict
+from collections import defaultdict, namedtuple
 from dataclasses import dataclass, field
 from functools import cache
 from random import Random
 from typing import Any
 from urllib.parse import urlsplit
 
+import attrs
 import msgspec
+import pydantic
 import pytest
 from flask import session  # noqa: F401
 from sortedcontainers import SortedList
@@ -39,20 +41,38 @@ class Forgetful:
         return {"name": self.name, "balance": 0}
 
 
-@dataclass
-class Fragile:
-    size: int
+class Call:
+    """Loads by a call of a library's function."""
 
-    def __setstate__(self, state):
-        self.size, self._inverse = state["size"], 1 / state["size"]
+    def __init__(self, function, *args):
+        self.parts = function, args
+
+    def __reduce__(self):
+        return self.parts
+
+    __module__ = "sortedcontainers"  # So that a node takes the class for a library's, too.
+
+
+@dataclass(frozen=True, order=True, slots=True)
+class Point:
+    x: int = 0
+
+
+@attrs.frozen
+class Size:
+    x: int = 0
+
+
+class Model(pydantic.BaseModel):
+    x: int = 0
+
+
+Pair = namedtuple("Pair", "x y")
 
 
 class Counted:
     def __getstate__(self):
         return 1
-
-    def __setstate__(self, state):
-        print("loaded")
 
 
 class Registered(Counted):
@@ -129,9 +149,9 @@ MAKERS = {
     "lambda": lambda: lambda: 1,
     "unloadable": lambda: Unloadable(language="en"),
     "forgetful": Forgetful,
-    "fragile": lambda: Fragile(1),
-    "broken": lambda: Fragile(0),
-    "counted": Counted,
+    "fragile": lambda: Call(divmod, 1, 1),
+    "broken": lambda: Call(divmod, 1, 0),
+    "counted": lambda: Call(print, "loaded"),
     "registered": Registered,
     "comprehension": RegisteredInComprehension,
     "cached": RegisteredThroughCache,
@@ -202,7 +222,7 @@ def test_a_simulation_accepts_a_query_that_fills_the_cache_of_a_library(recwarn)
     assert [each for each in recwarn if "Table" in str(each.message)] == []
 
 
-@pytest.mark.parametrize("name", ["lock", "lambda", "unloadable"])
+@pytest.mark.parametrize("name", ["lock", "lambda", "broken"])
 @pytest.mark.parametrize("key", [7, -1])
 def test_a_node_warns_once_with_the_path_and_writes_no_snapshot(caplog, name, key):
     log = Log(ObjectMachine(Table))
@@ -223,8 +243,25 @@ def test_a_class_that_has_loaded_is_tried_again_in_a_small_state_or_after_a_warn
         log.call(number + 1, "put", 1, "fragile")
     save(log.machine)
     log.call(calls + 1, "put", 1, "broken")
-    with pytest.raises(TypeError, match="Fragile raised ZeroDivisionError"):
+    with pytest.raises(TypeError, match="divmod raised ZeroDivisionError"):
         save(log.machine)
+
+
+@pytest.mark.parametrize("value", [Point(), Size(), Model(), Pair(1, 2), Hooked()], ids=repr)
+def test_generated_methods_do_not_stop_the_trial_of_a_node(value):
+    machine = ObjectMachine(Table)
+    machine.state.rows[0] = Row([value, MAKERS["broken"]()])
+    with pytest.raises(TypeError, match="divmod raised"):
+        save(machine)
+
+
+def test_a_tool_logs_a_class_that_it_skips_once(caplog):
+    class Ledger(Table): ...
+
+    with Ledger.in_memory() as ledger:
+        ledger.put(1, "registered")
+    (message,) = caplog.messages
+    assert "the restart check of Ledger skips Registered," in message
 
 
 def test_a_node_stops_loading_a_large_state_on_trial(capsys):
@@ -255,8 +292,9 @@ def test_a_trial_has_no_effects(caplog, name, effects):
     EFFECTS.clear()
     log.call(1, "put", 1, name)
     save(log.machine)
+    assert caplog.messages == []
     log.machine.check_restart()
-    assert (EFFECTS, caplog.messages, Numbered.count) == (effects, [], 0)
+    assert (EFFECTS, Numbered.count) == (effects, 0)
     assert SINGLETON.items is items
     log.machine.state.rows.clear()  # Runs the finalizer before the next test.
 

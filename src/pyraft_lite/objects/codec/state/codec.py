@@ -42,6 +42,11 @@ class Encoded(NamedTuple):
     parts: tuple[bytes, ...]
     samples: dict[type, object]
 
+    @property
+    def has_hooks(self) -> bool:
+        """Whether code of the program or of a library takes part in a trial."""
+        return not all(issubclass(kind, msgspec.Struct) for kind in self.samples)
+
 
 class StateCodec:
     """Encodes and decodes objects of the same class as ``example``, a new one.
@@ -138,9 +143,9 @@ class StateCodec:
             TypeError: It does not load.
         """
         is_small = sum(map(len, encoded.parts)) <= ALWAYS_TRIED_BYTES
-        if encoded.samples and (is_small or not self._loaded.issuperset(encoded.samples)):
+        if encoded.has_hooks and (is_small or not self._loaded.issuperset(encoded.samples)):
             with suppress(InconclusiveError):
-                load_copy(self._names, *encoded, self._kind)
+                load_copy(self._names, *encoded, self._kind, is_test=False)
             self._loaded.update(encoded.samples)
 
     def check_restart(self, state: Base) -> str:
@@ -151,25 +156,27 @@ class StateCodec:
         """
         encoded = self.encode_snapshot(state)
         try:
-            restored = load_copy(self._names, *encoded, self._kind)
+            restored = load_copy(self._names, *encoded, self._kind, is_test=True)
         except (InconclusiveError, TypeError) as error:
-            if problem := next(self.find_problems(state, SEARCH_UNITS), None):
+            if problem := next(self.find_problems(state, SEARCH_UNITS, is_test=True), None):
                 raise TypeError(f"{problem.path}: {problem.reason}") from error.__cause__
             if isinstance(error, InconclusiveError):
                 return ""
             raise
-        if not encoded.samples:  # No code of the program or of a library has had a say.
+        if not encoded.has_hooks:
             return ""
         return find_difference(state, restored, [*_state_of(restored)])
 
-    def find_problems(self, state: Base, units: int, keys: Collection[Any] = ()) -> Iterator[Problem]:
+    def find_problems(
+        self, state: Base, units: int, keys: Collection[Any] = (), *, is_test: bool = False
+    ) -> Iterator[Problem]:
         """Yields values that would not survive a restart; see :func:`trial.find_problems`."""
         fields = {}
         for name, value in _state_of(state).items():
             is_stored_container = name in self._initial and isinstance(value, Sized)
             if is_stored_container or self._made.get(name, self) is not value:
                 fields[name] = value
-        for problem in find_problems(self._names, state, fields, units, keys):
+        for problem in find_problems(self._names, state, fields, units, keys, is_test=is_test):
             self._loaded.clear()
             yield problem
 

@@ -18,7 +18,7 @@ from zoneinfo import ZoneInfo
 import msgspec
 
 from pyraft_lite.core.errors import StorageError
-from pyraft_lite.objects.codec.adapters.struct import build_with_hook, build_without_hook
+from pyraft_lite.objects.codec.adapters.struct import StructRestorer
 from pyraft_lite.objects.codec.adapters.time_zones import is_zone_lookup
 from pyraft_lite.objects.codec.classes import Lost, Names, home_of
 from pyraft_lite.objects.codec.records import (
@@ -77,6 +77,7 @@ class Decoder:
         self._objects: list[Any] = [] if target is None else [target]
         self._empty: deque[Any] = deque()
         self._definitions: list[Any] = []
+        self._structs = StructRestorer()
         self._decoders: dict[int, Callable[[list[Any]], Any]] = {
             tags.REFERENCE: self._reference,
             tags.LIST: self._list,
@@ -273,12 +274,9 @@ class Decoder:
         return found
 
     def _struct(self, kind: Any, fields: dict[str, Any], *, is_complete: bool) -> Any:
-        """Runs ``__post_init__`` only if it may have something to add: it could also change or reject the fields."""
         if not hasattr(kind, "__post_init__"):
             return kind(**fields)
-        if is_complete and not kind.__dictoffset__:
-            return build_without_hook(kind, fields)
-        return build_with_hook(kind, fields)
+        return self._structs.restore(kind, fields, is_complete=is_complete)
 
     def _reduced(self, value: list[Any]) -> Any:
         number = len(self._objects)

@@ -1,4 +1,4 @@
-"""Guesses whether a hook of the application reaches beyond its own object, so that a trial must not run it.
+"""Guesses whether a hook of the application reaches beyond its own object, so that the test tools skip it.
 
 For example, a ``__setstate__`` that enters ``self`` in a global index would replace the original with the copy.
 """

@@ -92,6 +92,7 @@ class Encoder:
         valued: Receives the opposite of the marks, the fields that hold more than their defaults: ``tags`` for a field
             of the root, otherwise ``Row.points``.
         samples: Receives an instance of each class whose own code takes part in decoding, which may therefore fail.
+            Also receives one of each Struct, which a trial copies to avoid its ``__post_init__``.
     """
 
     def __init__(
@@ -249,6 +250,7 @@ class Encoder:
         if not (is_mutable(kind) or info.is_frozen):  # In a cycle, its ``__hash__`` runs before it is complete.
             self._samples[kind] = value
         if not info.is_fillable:
+            self._samples[kind] = value
             return partial(self._unfillable, info)
         caches_hash = info.hash_cache in info.attributes(value)
         has_extras = hasattr(kind, "__slots__") or hasattr(kind, "__class_getitem__") or caches_hash

@@ -1,17 +1,20 @@
 """Loads values of a running program on trial, so that their author learns of a failure long before a restart.
 
-A trial works on copies, and runs only the hooks of ``pickle``. It never constructs the replicated class, runs no
-``__post_init__``, and gives up before it copies an object that has a finalizer, or whose hooks may have ``effects``.
+A trial works on copies. It never constructs the replicated class, and gives up before it copies an object that has a
+finalizer. On a node, it also gives up before any hook of the application. The test tools run those hooks, except for
+``__post_init__`` and those that may have ``effects``.
 """
 
+import logging
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import lru_cache
 from itertools import chain, islice
 from types import FunctionType
 from typing import Any, NamedTuple, NoReturn
 
-from pyraft_lite.objects.codec.adapters.struct import build_without_hook
+from pyraft_lite.objects.codec.adapters.struct import copy_with
 from pyraft_lite.objects.codec.classes import Names
 from pyraft_lite.objects.codec.records import info_of, post_init_of
 from pyraft_lite.objects.codec.standard import MAPPINGS, SCALARS, SEQUENCES
@@ -19,8 +22,11 @@ from pyraft_lite.objects.codec.state.bounded import BoundedEncoder, Budget, Inco
 from pyraft_lite.objects.codec.state.decoder import Decoder
 from pyraft_lite.objects.codec.state.effects import may_have_effects
 from pyraft_lite.objects.codec.state.field_changes import Writer
+from pyraft_lite.objects.codec.state.own_hooks import has_own_hooks, is_own
 from pyraft_lite.objects.codec.state.paths import LONGEST_PATH, is_transparent, subscript
 from pyraft_lite.objects.codec.state.rebuilding import builtin_base_of
+
+logger = logging.getLogger("node")
 
 TRIALS_PER_CLASS = 3
 """Instances of one class that a search loads in each field."""
@@ -35,12 +41,19 @@ class Problem(NamedTuple):
     reason: str
 
 
-def load_copy(names: Names, parts: Sequence[bytes], samples: Mapping[type, object], root: type | None = None) -> Any:
+class _SkippedError(InconclusiveError):
+    """A trial must not run the hooks of the class or function in the argument."""
+
+
+def load_copy(
+    names: Names, parts: Sequence[bytes], samples: Mapping[type, object], root: type | None = None, *, is_test: bool
+) -> Any:
     """Decodes what this process has encoded.
 
     Args:
         samples: The encoder's.
         root: The replicated class, if the parts have a whole state.
+        is_test: Whether the application's own hooks may run.
 
     Raises:
         TypeError: The parts do not load.
@@ -48,12 +61,14 @@ def load_copy(names: Names, parts: Sequence[bytes], samples: Mapping[type, objec
     """
     names = names.without_lost()
     incomplete: set[type] = set()
-    for kind in (*samples, root):  # The parts may not name these classes.
-        _check_finalizer(kind)
-    target = None if root is None else builtin_base_of(root).__new__(root)
+    decoder = _CopyDecoder if is_test else _NodeDecoder
     try:
-        value = _CopyDecoder(names, parts, target, samples, incomplete).decode()
+        value = decoder(names, parts, root, samples, incomplete).decode()
         names.check_lost()
+    except _SkippedError as error:
+        if is_test:
+            _log_skipped(getattr(error.args[0], "__qualname__", type(error.args[0]).__qualname__), names.root)
+        raise
     except (InconclusiveError, MemoryError):
         raise
     except Exception as error:
@@ -63,6 +78,12 @@ def load_copy(names: Names, parts: Sequence[bytes], samples: Mapping[type, objec
     return value
 
 
+@lru_cache(1024)  # Logs each name once.
+def _log_skipped(name: str, root: type) -> None:
+    text = "the restart check of %s skips %s, whose hooks may affect other objects: test a restart with LocalCluster"
+    logger.warning(text, root.__name__, name)
+
+
 class _CopyDecoder(Decoder):
     """Decodes a copy beside the original. ``incomplete`` receives the classes whose copies may lack attributes."""
 
@@ -70,29 +91,36 @@ class _CopyDecoder(Decoder):
         self,
         names: Names,
         parts: Sequence[bytes],
-        target: object,
+        root: type | None,
         samples: Mapping[type, object],
         incomplete: set[type],
     ) -> None:
+        self._names, self._samples, self._incomplete = names, samples, incomplete
+        for kind in (*samples, root):  # The parts may not name these classes.
+            self._check_named(kind)
+        target = None if root is None else builtin_base_of(root).__new__(root)
         super().__init__(names, parts, target, Writer(is_current=True))
-        self._samples, self._incomplete = samples, incomplete
         self._interned: set[type] = set()
         self._checked: dict[int, object] = {}  # Hooks, by id.
 
     def _find(self, module: str | None, name: str) -> Any:
         found = super()._find(module, name)
-        _check_finalizer(found)
+        self._check_named(found)
         return found
+
+    def _check_named(self, value: Any) -> None:
+        if isinstance(value, type) and isinstance(getattr(value, "__del__", None), FunctionType):
+            raise _SkippedError(value)
 
     def _factory(self, kind: type | None, name: str, depth: int) -> Any:
         return self._names.known_factory_at((kind, name, depth))
 
     def _struct(self, kind: Any, fields: dict[str, Any], *, is_complete: bool) -> Any:
-        if not hasattr(kind, "__post_init__"):
-            return kind(**fields)
-        if kind.__dictoffset__:
+        if kind.__dictoffset__ and hasattr(kind, "__post_init__"):
             self._incomplete.add(kind)
-        return build_without_hook(kind, fields)
+        if kind not in self._samples:  # The name now belongs to a different class.
+            raise InconclusiveError
+        return copy_with(self._samples[kind], fields)
 
     def _call(self, build: Any, args: Sequence[Any]) -> Any:
         owner = getattr(build, "__self__", build)
@@ -105,7 +133,7 @@ class _CopyDecoder(Decoder):
 
     def _check_effects(self, hook: object, owner: type) -> None:
         if id(hook) not in self._checked and may_have_effects(hook, owner, self._names.root):
-            raise InconclusiveError
+            raise _SkippedError(hook if owner is object else owner)
         self._checked[id(hook)] = hook
 
     def _replace(self, build: Any, error: Exception) -> NoReturn:
@@ -122,29 +150,53 @@ class _CopyDecoder(Decoder):
             super()._complete(target, state, items, pairs, setter)
 
 
-def _check_finalizer(kind: object) -> None:
-    if isinstance(kind, type) and isinstance(getattr(kind, "__del__", None), FunctionType):
-        raise InconclusiveError
+class _NodeDecoder(_CopyDecoder):
+    """Gives up as soon as the data names code of the application, since a library's hook could call that code."""
+
+    def _check_named(self, value: Any) -> None:
+        super()._check_named(value)
+        root = self._names.root
+        if isinstance(value, type):
+            is_reduced = value in self._samples and not is_transparent(self._samples[value])
+            if has_own_hooks(value, root, is_reduced=is_reduced):
+                raise _SkippedError(value)
+        elif is_own(value, root):
+            raise _SkippedError(value)
+
+    def _call(self, build: Any, args: Sequence[Any]) -> Any:
+        if build is not defaultdict:  # It only keeps its factory.
+            for each in (build, *args):
+                if callable(each) and is_own(each, self._names.root):
+                    raise _SkippedError(each)
+        return super()._call(build, args)
+
+    def _check_effects(self, hook: object, owner: type) -> None:
+        """Accepts the hook, which can only be a library's."""
 
 
 def find_problems(
-    names: Names, root: object, fields: Mapping[str, Any], units: int, keys: Collection[Any] = ()
+    names: Names, root: object, fields: Mapping[str, Any], units: int, keys: Collection[Any], *, is_test: bool
 ) -> Iterator[Problem]:
     """Yields values that cannot be written or loaded. In a large state, it looks only at the newest items.
 
     Args:
         units: The ``Budget`` for each field.
         keys: The keys at which dictionaries have probably changed.
+        is_test: Whether the application's own hooks may run.
     """
     for name, value in fields.items():
         with suppress(InconclusiveError):
-            yield from _Search(names, root, name, Budget(units), keys).visit(value, f"{type(root).__name__}.{name}")
+            search = _Search(names, root, name, Budget(units), keys, is_test=is_test)
+            yield from search.visit(value, f"{type(root).__name__}.{name}")
 
 
 class _Search:
     """Walks through the standard containers and the plain objects of a field, and tries each other value by itself."""
 
-    def __init__(self, names: Names, root: object, field: str, budget: Budget, keys: Collection[Any]) -> None:
+    def __init__(
+        self, names: Names, root: object, field: str, budget: Budget, keys: Collection[Any], *, is_test: bool
+    ) -> None:
+        self._is_test = is_test
         self._names, self._field, self._budget, self._keys = names, field, budget, keys
         self._max_items = budget.units // 2  # One long list must not use up the budget.
         self._seen = {id(root)}
@@ -198,7 +250,7 @@ class _Search:
         owners = [kind for kind, is_plain in self._is_transparent.items() if is_plain]
         encoder = _PartEncoder(self._names, self._budget, samples, self._enclosing, owners)
         try:
-            load_copy(self._names, encoder.encode(value), samples)
+            load_copy(self._names, encoder.encode(value), samples, is_test=self._is_test)
         except (InconclusiveError, RecursionError):
             return
         except TypeError as error:
