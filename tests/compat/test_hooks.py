@@ -2,7 +2,7 @@
 
 import socket
 from collections import UserDict
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Any
 

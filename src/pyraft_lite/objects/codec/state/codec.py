@@ -108,7 +108,7 @@ class StateCodec:
             raise TypeError(f"{find_unstorable(self._names, state, attributes)}: {error}") from None
         if marks:
             self.valued = valued
-        self._check_made(state, attributes, parts)
+        self._check_made(state, attributes)
         return Encoded(parts, samples)
 
     def stored_attributes(self, state: Base) -> dict[str, Any]:
@@ -180,15 +180,12 @@ class StateCodec:
             self._loaded.clear()
             yield problem
 
-    def _check_made(self, state: Base, stored: Collection[str], parts: Sequence[bytes]) -> None:
-        """Warns if ``__post_init__`` does not restore what commands have put into an attribute. Checks that once."""
-        now = {name: _summarize(getattr(state, name, None)) for name in self._summaries if name not in stored}
-        changed = [name for name, summary in now.items() if summary != self._summaries[name]]
-        restored = StateCodec(self._kind()).decode(parts) if changed else None
-        for name in changed:
-            del self._summaries[name]
-            if _summarize(getattr(restored, name, None)) != now[name]:
-                text = "%s.%s loses its elements when a node restarts: make it a field, or fill it in %s"
+    def _check_made(self, state: Base, stored: Collection[str]) -> None:
+        """Warns once if commands have put elements into an attribute that is not stored."""
+        for name, summary in [*self._summaries.items()]:
+            if name not in stored and _summarize(getattr(state, name, None)) != summary:
+                del self._summaries[name]
+                text = "%s.%s loses its elements when a node restarts, unless %s fills it: otherwise make it a field"
                 logger.warning(text, self._kind.__name__, name, info_of(self._kind).post_init_name)
 
     def encode_value(self, value: Any) -> tuple[bytes, ...]:
@@ -246,6 +243,8 @@ class StateCodec:
             object.__setattr__(state, name, value)
         if missing and post_init_of(self._kind):
             self._make_again(state, missing, Decoder(self._names, parts, state, writer))
+            # An attribute that the hook has just filled from the fields needs no warning.
+            self._summaries = {name: x for name, x in self._summaries.items() if _summarize(getattr(state, name)) == x}
         return state
 
     def _decode_marks(self, part: msgspec.Raw | bytes, attributes: Set[str], home: str) -> dict[type, set[str]]:
