@@ -47,7 +47,7 @@ class Linter:
     """
 
     def __init__(self, *, is_test: bool = False) -> None:
-        self._is_test = is_test
+        self.is_test = is_test
         self._index = 0  # Of the last command that was inspected.
         self._calls: Counter[str] = Counter()
         self._encoded_bytes: Counter[str] = Counter()
@@ -58,7 +58,7 @@ class Linter:
 
     def begin(self, method: Method, state: Base) -> Callable[[BaseException | None], None]:
         """Starts to inspect a call, if it is due. Returns the function to call afterwards, with the exception."""
-        if not self._is_test and (not method.is_command or self._calls[method.name] >= FIRST_CALLS):
+        if not self.is_test and (not method.is_command or self._calls[method.name] >= FIRST_CALLS):
             return _do_nothing
         if method.is_command:
             if state.log.index <= self._index:  # Simulated nodes share a linter, and one run per entry suffices.
@@ -67,7 +67,7 @@ class Linter:
         self._calls[method.name] += 1
         allowance = FREE_BYTES + BYTES_PER_CALL * self._calls[method.name]
         before = {}
-        if self._is_test and self._encoded_bytes[method.name] < allowance:
+        if self.is_test and self._encoded_bytes[method.name] < allowance:
             before = self._encode(method, state)
         profiler = ImpurityProfiler(method.function.__module__)
 
@@ -93,7 +93,7 @@ class Linter:
         units = max(TRIAL_UNITS // len(attributes_of(state)), MIN_TRIAL_UNITS)
         keys = [each for each in arguments.values() if type(each) in (int, str, UUID)]
         try:
-            problems = [*codec.find_problems(state, units, keys, is_test=self._is_test)]
+            problems = [*codec.find_problems(state, units, keys, is_test=self.is_test)]
         except Exception:  # A hook of the program, such as the ``__repr__`` of a key, must not stop the node.
             logger.debug("cannot check the values that %s has stored", method.name, exc_info=True)
             return
@@ -153,7 +153,7 @@ class Linter:
             self._issue(file, line, text)
 
     def _issue(self, file: str, line: int, text: str) -> None:
-        if self._is_test:
+        if self.is_test:
             with suppress(RuntimeWarning):  # With ``-W error`` it is logged instead, so that the call still succeeds.
                 warnings.warn_explicit(text, RuntimeWarning, file, line)
                 return

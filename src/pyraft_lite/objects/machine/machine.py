@@ -149,7 +149,8 @@ class ObjectMachine:
         self.revision = 0
         self.query_log = QueryLog()
         state = kind()
-        self._install(Contents(format_of(version), 0.0, {}, {}, {}, None, state, {}), StateCodec(state))
+        codec = StateCodec(state, is_test=self.host.linter.is_test)
+        self._install(Contents(format_of(version), 0.0, {}, {}, {}, None, state, {}), codec)
         state.log = _log(0, 0.0)
 
     @property

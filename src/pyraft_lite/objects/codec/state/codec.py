@@ -64,7 +64,8 @@ class StateCodec:
         TypeError: One of its fields cannot be stored.
     """
 
-    def __init__(self, example: Base) -> None:
+    def __init__(self, example: Base, *, is_test: bool = False) -> None:
+        self._is_test = is_test  # Trials of snapshots may run the application's own hooks.
         self._kind: type = type(example)
         self._names = Names(self._kind)
         self._names.add_factories(self._kind)
@@ -145,7 +146,7 @@ class StateCodec:
         is_small = sum(map(len, encoded.parts)) <= ALWAYS_TRIED_BYTES
         if encoded.has_hooks and (is_small or not self._loaded.issuperset(encoded.samples)):
             with suppress(InconclusiveError):
-                load_copy(self._names, *encoded, self._kind, is_test=False)
+                load_copy(self._names, *encoded, self._kind, is_test=self._is_test)
             self._loaded.update(encoded.samples)
 
     def check_restart(self, state: Base) -> str:
