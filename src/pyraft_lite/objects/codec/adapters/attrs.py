@@ -7,12 +7,15 @@ from collections.abc import Collection, Mapping
 from dataclasses import MISSING, fields
 from enum import Enum
 from functools import cached_property
+from types import FunctionType
 from typing import Any
 
 from pyraft_lite.objects.bytecode import traits_of
 from pyraft_lite.objects.codec.adapters.base import ClassInfo, Field, make_field
 from pyraft_lite.objects.codec.hints import hints_of
 from pyraft_lite.objects.errors import raising_frame
+
+INIT_HOOKS = ("__attrs_pre_init__", "__attrs_post_init__")
 
 _HASH = "_attrs_cached_hash"
 """With ``cache_hash``, attrs needs this attribute. It is None until the hash is computed."""
@@ -125,6 +128,12 @@ class AttrsInfo(ClassInfo):
         super().fill(target, attributes, unset)
         if _HASH in attributes:  # 0.12.0 has logged hashes.
             object.__setattr__(target, _HASH, None)
+
+
+def is_made_by_attrs(method: FunctionType) -> bool:
+    """Returns whether attrs has added a method, which then claims the module of its class."""
+    is_compiled = method.__code__.co_filename.startswith("<attrs generated")
+    return is_compiled or method.__globals__.get("__name__") in AttrsInfo.state_modules
 
 
 def _field(default: Any) -> Field:

@@ -3,9 +3,10 @@
 from types import FunctionType, GetSetDescriptorType, MemberDescriptorType
 from typing import Any
 
+from pyraft_lite.objects.codec.adapters.attrs import INIT_HOOKS, is_made_by_attrs
 from pyraft_lite.objects.codec.libraries import is_library
 
-_CONSTRUCTION = ("__init__", "__post_init__", "__attrs_pre_init__", "__attrs_post_init__")
+_CONSTRUCTION = ("__init__", "__post_init__", *INIT_HOOKS)
 _NEVER_LOADING = ("__repr__", "__str__", "__init_subclass__", "__annotate__", "__annotate_func__", "__signature__")
 
 
@@ -44,7 +45,7 @@ def _is_own_method(member: Any, root: type) -> bool:
         return hasattr(type(member), "__get__") and type(member) not in (MemberDescriptorType, GetSetDescriptorType)
     is_generated = (
         member.__code__.co_qualname.startswith("__create_fn__.")  # By ``dataclass``.
-        or member.__code__.co_filename.startswith("<attrs generated")
-        or member.__globals__.get("__name__", "").startswith(("namedtuple_", "attr."))
+        or is_made_by_attrs(member)
+        or member.__globals__.get("__name__", "").startswith("namedtuple_")
     )
     return not is_generated and is_own(member, root)
