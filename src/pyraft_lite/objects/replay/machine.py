@@ -69,8 +69,8 @@ class ReplayMachine(ObjectMachine):
         except CallInterrupted:
             raise StorageError(
                 f"cannot replay entry {self._describe(command, index, time)}: a node interrupted this call, and it "
-                f"still runs after {INTERRUPTED_LIMIT:g} s of CPU time; fix the command, or omit the call with "
-                f"skip=lambda call: call.index == {index}, and keep any since= below {index}"
+                f"still runs after {INTERRUPTED_LIMIT:g} s of CPU time; omit it with skip=lambda call: call.index == "
+                f"{index}, or, to keep its partial changes, set since= to a later base that raftadmin FILE check lists"
             ) from None
         except StorageError as error:
             call, reason = self._describe(command, index, time), str(error).rpartition("; ")[0]

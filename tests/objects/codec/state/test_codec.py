@@ -353,8 +353,8 @@ def test_an_attribute_that_loses_its_elements_is_named(caplog):
     assert not caplog.messages
     machine.snapshot()
     machine.snapshot()
-    text = "loses its elements when a node restarts, unless __post_init__ fills it: otherwise make it a field"
-    assert caplog.messages == [f"Game.index {text}", f"Game.scores {text}"]
+    text = "loses its elements when a node restarts, unless __post_init__ fills it"
+    assert [each.partition(":")[0] for each in caplog.messages] == [f"Game.index {text}", f"Game.scores {text}"]
 
 
 @pytest.mark.parametrize("slots", [True, False])
@@ -374,8 +374,8 @@ def test_attrs_post_init_runs_after_a_restore(caplog, slots):
     for each in (machine.state.points, machine.state.index, machine.state.scores):
         each["Ada"] = 1
     assert restored(machine).index == {"Ada": 1}
-    text = "loses its elements when a node restarts, unless __attrs_post_init__ fills it: otherwise make it a field"
-    assert caplog.messages == [f"Game.index {text}", f"Game.scores {text}"]
+    text = "loses its elements when a node restarts, unless __attrs_post_init__ fills it"
+    assert [each.partition(":")[0] for each in caplog.messages] == [f"Game.index {text}", f"Game.scores {text}"]
 
 
 def test_a_value_that_cannot_be_stored_is_named_with_its_path():

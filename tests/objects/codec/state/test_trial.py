@@ -303,3 +303,18 @@ def test_a_trial_has_no_effects(caplog, name, effects):
 def test_a_cached_function_of_a_library_does_not_stop_a_trial():
     with pytest.raises(TypeError, match="hostnam"):
         run_in_memory("broken after cache")
+
+
+class Ranked:
+    def __lt__(self, other):
+        return False
+
+
+def test_a_known_problem_fails_a_snapshot_whose_trial_stops_at_a_hook():
+    machine = ObjectMachine(Table)
+    machine.state.rows[0] = Row([Ranked(), MAKERS["broken"]()])
+    assert [*machine.codec.find_problems(machine.state, 1000)]
+    with pytest.raises(TypeError, match="divmod raised"):
+        save(machine)
+    machine.state.rows[0] = Row([Ranked(), MAKERS["fragile"]()])
+    assert save(machine)

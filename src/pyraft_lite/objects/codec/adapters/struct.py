@@ -1,6 +1,5 @@
 """The adapter for msgspec's Structs."""
 
-import logging
 from collections.abc import Collection, Mapping
 from copy import deepcopy
 from functools import cached_property, lru_cache
@@ -10,9 +9,6 @@ import msgspec
 
 from pyraft_lite.objects.codec.adapters.base import ClassInfo, Field, Unnoticed, make_field
 from pyraft_lite.objects.codec.hints import evaluating
-from pyraft_lite.objects.codec.standard import SCALARS
-
-logger = logging.getLogger("node")
 
 
 class StructInfo(ClassInfo):
@@ -66,75 +62,19 @@ class StructInfo(ClassInfo):
         return new
 
 
-class StructRestorer:
-    """Builds the Structs of one state that have a ``__post_init__``, which must not change their stored values.
-
-    The hooks share one copy of each value, so the work is linear even if Structs are nested or share their values.
-    """
-
-    def __init__(self) -> None:
-        self._copies: dict[int, Any] = {}  # The memo of ``deepcopy``.
-        self._saved: dict[int, Any] = {}  # Containers, by id.
-        self._failed: set[type] = set()
-
-    def restore(self, kind: Any, fields: dict[str, Any], *, is_complete: bool) -> Any:
-        """Returns a Struct with these fields, which the caller keeps alive. Warns once per class if the hook fails."""
-        copies = {name: self._copy(each) for name, each in fields.items()}
-        adds_attributes = kind.__dictoffset__ or not is_complete  # An index or a view must not refer to copies.
-        try:
-            new = self._build_on_originals(kind, fields) if adds_attributes else kind(**copies)
-        except MemoryError:
-            raise
-        except Exception as error:
-            if kind not in self._failed:
-                self._failed.add(kind)
-                text = "%s.__post_init__ raised %s, so the value is restored without it: let it accept stored values"
-                logger.warning(text, kind.__qualname__, repr(error))
-            new = _build_without_hook(kind, fields)
-        self._copies[id(new)] = twin = copy_with(new, copies)  # ``deepcopy`` would run the hook again.
-        if kind.__dictoffset__:
-            vars(twin).update(vars(new))
-        return _set_fields(new, fields)
-
-    def _copy(self, value: Any) -> Any:
-        if type(value) in SCALARS:
-            return value
-        try:
-            return deepcopy(value, self._copies)
-        except Exception:  # A snapshot can store more than ``deepcopy`` can copy, such as a memoryview.
-            self._copies[id(value)] = value
-            return value
-
-    def _build_on_originals(self, kind: Any, fields: dict[str, Any]) -> Any:
-        """Runs the hook, and reverts its changes to the lists, dictionaries and sets that no other hook has had."""
-        waiting, saved = [*fields.values()], []
-        while waiting:
-            value = waiting.pop()
-            if type(value) in (list, dict, set) and id(value) not in self._saved:
-                self._saved[id(value)] = value
-                saved.append((value, value.copy()))
-                waiting += value.values() if type(value) is dict else value
-        try:
-            return kind(**fields)
-        finally:
-            for value, contents in saved:
-                value.clear()
-                refill = value.extend if type(value) is list else value.update
-                refill(contents)
-
-
 def copy_with(struct: Any, fields: Mapping[str, Any]) -> Any:
     """Returns a copy of a Struct with these fields. Unlike ``structs.replace``, it never runs ``__post_init__``."""
-    return _set_fields(msgspec.Struct.__copy__(struct), fields)  # type: ignore[attr-defined]
+    return set_fields(msgspec.Struct.__copy__(struct), fields)  # type: ignore[attr-defined]
 
 
-def _set_fields(struct: Any, fields: Mapping[str, Any]) -> Any:
+def set_fields(struct: Any, fields: Mapping[str, Any]) -> Any:
+    """Assigns fields, even if the Struct is frozen, and returns the Struct."""
     for name, each in fields.items():
         msgspec.structs.force_setattr(struct, name, each)
     return struct
 
 
-def _build_without_hook(kind: Any, fields: Mapping[str, Any]) -> Any:
+def build_without_hook(kind: Any, fields: Mapping[str, Any]) -> Any:
     """Returns a Struct without running its ``__post_init__``, which msgspec only allows by way of a subclass."""
     new = _without_hook(kind)(**fields)
     _set_class(new, kind)

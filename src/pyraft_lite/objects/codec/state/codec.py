@@ -41,6 +41,7 @@ class Encoded(NamedTuple):
 
     parts: tuple[bytes, ...]
     samples: dict[type, object]
+    problem: Problem | None = None  # Decides if the trial of the whole state has no verdict.
 
     @property
     def has_hooks(self) -> bool:
@@ -76,6 +77,7 @@ class StateCodec:
         self._initial = self._checksum(example, possible_state) if is_plain else {}
         self._summaries = {name: _summarize(self._made[name]) for name in possible_state}
         self._loaded: set[type] = set()  # The classes of which this process has decoded an instance.
+        self._problem_keys: Collection[Any] | None = None  # Those of the last search that found a problem.
         self._constants = self._encode_constants()
         self.filled: set[str] = set()
         self.present: set[str] = set()
@@ -110,7 +112,12 @@ class StateCodec:
         if marks:
             self.valued = valued
         self._check_made(state, attributes)
-        return Encoded(parts, samples)
+        problem = None
+        if self._problem_keys is not None:
+            problem = next(self.find_problems(state, SEARCH_UNITS, self._problem_keys, is_test=self._is_test), None)
+            if problem is None:
+                self._problem_keys = None
+        return Encoded(parts, samples, problem)
 
     def stored_attributes(self, state: Base) -> dict[str, Any]:
         """Returns the attributes that a snapshot stores."""
@@ -145,8 +152,11 @@ class StateCodec:
         """
         is_small = sum(map(len, encoded.parts)) <= ALWAYS_TRIED_BYTES
         if encoded.has_hooks and (is_small or not self._loaded.issuperset(encoded.samples)):
-            with suppress(InconclusiveError):
-                load_copy(self._names, *encoded, self._kind, is_test=self._is_test)
+            try:
+                load_copy(self._names, encoded.parts, encoded.samples, self._kind, is_test=self._is_test)
+            except InconclusiveError:
+                if encoded.problem is not None:
+                    raise TypeError(f"{encoded.problem.path}: {encoded.problem.reason}") from None
             self._loaded.update(encoded.samples)
 
     def check_restart(self, state: Base) -> str:
@@ -157,7 +167,7 @@ class StateCodec:
         """
         encoded = self.encode_snapshot(state)
         try:
-            restored = load_copy(self._names, *encoded, self._kind, is_test=True)
+            restored = load_copy(self._names, encoded.parts, encoded.samples, self._kind, is_test=True)
         except (InconclusiveError, TypeError) as error:
             if problem := next(self.find_problems(state, SEARCH_UNITS, is_test=True), None):
                 raise TypeError(f"{problem.path}: {problem.reason}") from error.__cause__
@@ -179,6 +189,7 @@ class StateCodec:
                 fields[name] = value
         for problem in find_problems(self._names, state, fields, units, keys, is_test=is_test):
             self._loaded.clear()
+            self._problem_keys = keys
             yield problem
 
     def _check_made(self, state: Base, stored: Collection[str]) -> None:
@@ -186,7 +197,10 @@ class StateCodec:
         for name, summary in [*self._summaries.items()]:
             if name not in stored and _summarize(getattr(state, name, None)) != summary:
                 del self._summaries[name]
-                text = "%s.%s loses its elements when a node restarts, unless %s fills it: otherwise make it a field"
+                text = (
+                    "%s.%s loses its elements when a node restarts, unless %s fills it: if it holds data, make it a "
+                    "field; if it is an index or a cache, list it in removed_fields"
+                )
                 logger.warning(text, self._kind.__name__, name, info_of(self._kind).post_init_name)
 
     def encode_value(self, value: Any) -> tuple[bytes, ...]:

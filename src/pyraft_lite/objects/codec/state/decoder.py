@@ -18,7 +18,6 @@ from zoneinfo import ZoneInfo
 import msgspec
 
 from pyraft_lite.core.errors import StorageError
-from pyraft_lite.objects.codec.adapters.struct import StructRestorer
 from pyraft_lite.objects.codec.adapters.time_zones import is_zone_lookup
 from pyraft_lite.objects.codec.classes import Lost, Names, home_of
 from pyraft_lite.objects.codec.records import (
@@ -31,6 +30,7 @@ from pyraft_lite.objects.codec.state import encoder as tags
 from pyraft_lite.objects.codec.state.appendix import find_appendix
 from pyraft_lite.objects.codec.state.field_changes import StoredFields, Writer, match_fields, update_fields
 from pyraft_lite.objects.codec.state.rebuilding import initialize_exception, set_contents, set_state
+from pyraft_lite.objects.codec.state.struct_hooks import StructRestorer
 
 _CONTAINERS = frozenset((list, dict))
 _set_attribute: Callable[[Any, Any, Any], None] = object.__setattr__
@@ -77,7 +77,7 @@ class Decoder:
         self._objects: list[Any] = [] if target is None else [target]
         self._empty: deque[Any] = deque()
         self._definitions: list[Any] = []
-        self._structs = StructRestorer()
+        self._structs = StructRestorer(names.root)
         self._decoders: dict[int, Callable[[list[Any]], Any]] = {
             tags.REFERENCE: self._reference,
             tags.LIST: self._list,
