@@ -6,6 +6,7 @@ from datetime import date
 from decimal import Decimal
 from http import HTTPStatus
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 from uuid import UUID
 
@@ -76,6 +77,7 @@ Named = namedtuple("Named", "tags")
 def restore(monkeypatch, caplog):
     def run(item, hook, other=None):
         codec = StateCodec(Shelf())
+        HOOKS.clear()
         parts = codec.encode(Shelf(Box(item, other)))
         monkeypatch.setitem(globals(), "HOOKS", [hook])
         restored = codec.decode(parts).box.item
@@ -96,6 +98,9 @@ with_and_without_copies = pytest.mark.parametrize("other", [None, deque()])
         *((kind({1: 1}), lambda x: x.clear()) for kind in (list, set, dict, deque, Counter, OrderedDict, bytearray)),
         *((kind({1: 1}), lambda x: x.clear()) for kind in (SortedDict, SortedList)),
         (defaultdict(list), lambda x: x["new"]),
+        (SortedDict(a=Line([1])), lambda x: x["a"].tags.clear()),
+        (SimpleNamespace(tags=[1]), lambda x: x.tags.clear()),
+        (deque([1], maxlen=1), lambda x: x.append(2)),
         (([1],), lambda x: x[0].clear()),
         (numpy.ones(2), lambda x: x.fill(0)),
         ([date.min, Decimal(1), HTTPStatus.OK, Path("a"), UUID(int=1), range(2), int, len, 1j], repr),
@@ -110,6 +115,7 @@ def test_the_changes_of_a_hook_are_discarded(restore, item, hook, other):
 @with_and_without_copies
 def test_an_object_with_pickle_hooks_is_loaded_once(restore, other):
     assert restore(Account(), repr, other) is Account.latest
+    assert restore(SortedDict(a=Account()), repr, other)["a"] is Account.latest
 
 
 def test_an_index_that_a_hook_fills_refers_to_the_stored_records(restore):

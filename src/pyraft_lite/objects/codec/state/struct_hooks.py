@@ -5,11 +5,13 @@ state. Otherwise it gets copies. Each object is saved once and copied once, so t
 nested or share their values. ``deepcopy`` would not do, since it runs the application's hooks.
 """
 
+import io
 import logging
+import pickle
 from collections import OrderedDict, defaultdict, deque
 from collections.abc import Callable, Sized
-from copy import copy
 from enum import Enum
+from types import FunctionType
 from typing import Any
 
 import msgspec
@@ -30,7 +32,7 @@ class StructRestorer:
         self._root = root
         self._seen: dict[int, Any] = {}  # The objects that previous hooks could reach, by id.
         self._copies: dict[int, tuple[Any, Any]] = {}  # Each original, which keeps its id in use, and its copy.
-        self._copiers: dict[type, Callable[[Any], Any] | None] = dict.fromkeys((*SCALARS, frozenset, memoryview))
+        self._copiers: dict[type, Callable[[Any], Any] | None] = dict.fromkeys((*SCALARS, object, memoryview))
         self._failed: set[type] = set()
 
     def restore(self, kind: Any, fields: dict[str, Any], *, is_complete: bool) -> Any:
@@ -51,6 +53,8 @@ class StructRestorer:
                 logger.warning(text, kind.__qualname__, repr(error))
             new = build_without_hook(kind, fields)
         for container, contents in saved:
+            if type(container) is set and container == contents:  # Refilling it would change its order.
+                continue
             container.clear()
             refill = container.extend if type(container) is list else container.update
             refill(contents)
@@ -71,8 +75,8 @@ class StructRestorer:
             self._seen[id(value)] = value
             if kind in (list, dict, set):
                 saved.append((value, value.copy()))
-                waiting += value.values() if kind is dict else value
-            elif kind is tuple:
+                waiting += (*value, *value.values()) if kind is dict else value
+            elif kind in (tuple, frozenset):
                 waiting += value
             elif copier == self._copy_object and not hasattr(kind, "__slots__") and not isinstance(value, Sized):
                 waiting.append(vars(value))
@@ -89,15 +93,17 @@ class StructRestorer:
 
     def _choose_copier(self, value: Any) -> Callable[[Any], Any] | None:
         kind = type(value)
-        if hasattr(kind, "__del__") or isinstance(value, Enum | type):
+        if isinstance(getattr(kind, "__del__", None), FunctionType) or isinstance(value, Enum | type):
             return None
         if isinstance(value, msgspec.Struct):
             return self._copy_struct
-        if kind is tuple or (isinstance(value, tuple) and hasattr(kind, "_fields")):
-            return self._copy_tuple
+        if kind in (tuple, frozenset) or (isinstance(value, tuple) and hasattr(kind, "_fields")):
+            return self._copy_immutable
         if kind in MAPPINGS or kind in SEQUENCES or (builtin_base_of(kind) is object and is_transparent(value)):
             return self._copy_object
-        if isinstance(value, Sized) and not is_own(kind, self._root):  # Such as an array or a sorted list.
+        hashing: object = kind.__hash__
+        is_immutable = hashing not in (None, object.__hash__) and not isinstance(value, Sized)  # Such as a date.
+        if not (is_immutable or callable(value) or is_own(kind, self._root)):
             return self._copy_foreign
         if isinstance(value, list | dict | set | deque):
             return self._copy_object
@@ -115,14 +121,21 @@ class StructRestorer:
         self._copies[id(value)] = value, new
         return new
 
-    def _copy_tuple(self, value: Any) -> Any:
-        return self._remember(value, tuple.__new__(type(value), map(self._copy, value)))
+    def _copy_immutable(self, value: Any) -> Any:
+        kind = type(value)
+        return self._remember(value, builtin_base_of(kind).__new__(kind, map(self._copy, value)))
 
     def _copy_foreign(self, value: Any) -> Any:
+        """Copies a library's object with that library's hooks. The application's objects inside it bypass them."""
+        self._remember(value, value)  # For a cycle that leads back to it.
+        file = io.BytesIO()
+        pickler = _LibraryPickler(file, self._root)
         try:
-            return self._remember(value, copy(value))
-        except TypeError:  # A read-only view.
+            pickler.dump(value)
+        except Exception:  # A snapshot can store more than pickle can, such as a read-only view.
             return value
+        file.seek(0)
+        return self._remember(value, _LibraryUnpickler(file, [*map(self._copy, pickler.omitted)]).load())
 
     def _copy_struct(self, value: Any) -> Any:
         new = self._remember(value, copy_with(value, {}))
@@ -138,6 +151,8 @@ class StructRestorer:
         if base in MAPPINGS:
             for key, each in base.items(value):
                 base.__setitem__(new, self._copy(key), self._copy(each))
+        elif base is deque:
+            deque.__init__(new, map(self._copy, deque.__iter__(value)), value.maxlen)
         elif base is not object:
             base.__init__(new, map(self._copy, base.__iter__(value)))
         if isinstance(value, defaultdict):
@@ -150,3 +165,27 @@ class StructRestorer:
             for name, each in (attributes or {}).items():
                 vars(new)[name] = self._copy(each)
         return new
+
+
+class _LibraryPickler(pickle.Pickler):
+    """Writes a position in ``omitted`` for each function and each object of the application."""
+
+    def __init__(self, file: io.BytesIO, root: type) -> None:
+        super().__init__(file)
+        self.omitted: list[Any] = []
+        self._root = root
+
+    def persistent_id(self, value: Any) -> int | None:
+        if type(value) in SCALARS or not (callable(value) or is_own(type(value), self._root)):
+            return None
+        self.omitted.append(value)
+        return len(self.omitted) - 1
+
+
+class _LibraryUnpickler(pickle.Unpickler):
+    def __init__(self, file: io.BytesIO, omitted: list[Any]) -> None:
+        super().__init__(file)
+        self._omitted = omitted
+
+    def persistent_load(self, position: int) -> Any:
+        return self._omitted[position]
