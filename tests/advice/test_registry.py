@@ -7,6 +7,7 @@ from pathlib import Path
 from pyraft_lite.admin.raftadmin import SERVICE, command_name
 from tests.admin import test_backup, test_no_effect, test_raftadmin
 from tests.advice import test_commands
+from tests.compat import test_interrupted_replay
 from tests.e2e import test_secret
 from tests.history import test_recorder
 from tests.stories import test_moves
@@ -20,6 +21,7 @@ TESTS = {
     ("check.py", "is in use"): test_backup.test_check_says_what_there_is_and_changes_nothing,
     ("follower.py", "add_voter {shlex"): test_commands.test_the_log_adds_an_empty_node,
     ("formation.py", "raftadmin --leader"): test_moves.test_a_node_that_moved_without_its_disk_prints_the_command,
+    ("machine.py", "FILE check"): test_interrupted_replay.test_a_later_base_avoids_the_call,
     ("membership_changes.py", "remove_server"): test_moves.test_the_leader_names_the_member_that_blocks_an_address,
     ("start.py", "raftadmin --leader"): test_moves.test_a_moved_node_without_a_list_prints_the_command,
     ("start.py", "add_voter"): test_moves.test_a_moved_node_without_a_list_prints_the_command,

@@ -1,5 +1,7 @@
 """A replay finishes although a node has interrupted one of its commands. As in 0.14.0, a fixed version runs it."""
 
+import re
+import time
 from dataclasses import dataclass, field
 
 import pytest
@@ -9,6 +11,7 @@ from pyraft_lite.history.blocks import UNKNOWN
 from pyraft_lite.history.reader import open_history
 from pyraft_lite.testing import check_replay
 from pyraft_lite.testing.processes import free_ports
+from tests.support.programs import run_program
 
 SMALLEST_BOX = 0
 
@@ -29,6 +32,11 @@ class Shop(Replicated):
         return self.boxes
 
 
+def has_second_base(data):
+    with open_history(data) as opened:
+        return opened is not None and len(opened.bases) > 1
+
+
 @pytest.fixture(scope="module")
 def history(tmp_path_factory):
     address, data = f"127.0.0.1:{free_ports(1)[0]}", tmp_path_factory.mktemp("shop")
@@ -36,6 +44,8 @@ def history(tmp_path_factory):
         shop.pack(4, 2)
         with pytest.raises(CommandError, match="interrupted"):
             shop.pack(4, 0)
+        while not has_second_base(data):
+            time.sleep(0.05)
         shop.pack(9, 3)
     return data
 
@@ -47,6 +57,12 @@ def test_a_replay_names_the_interrupted_call_and_how_to_skip_it(history):
     assert check_replay(Shop, history, skip=skip).skipped == 1
     with Shop.in_memory(replay=history, skip=skip) as shop:
         assert shop.packed() == [2, 3]
+
+
+def test_a_later_base_avoids_the_call(history):
+    listing = run_program("raftadmin", str(history), "check").stdout
+    (base,) = re.findall(r"base: the state after entry (\d+), .*repair", listing)
+    assert check_replay(Shop, history, since=base).commands == 1
 
 
 def test_a_fixed_version_runs_the_interrupted_call(history, monkeypatch):

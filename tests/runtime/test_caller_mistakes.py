@@ -8,6 +8,7 @@ import pytest
 from pyraft_lite import OverloadedError, Settings
 from tests.runtime.raft_cluster import Journal
 from tests.runtime.single_node import single_node
+from tests.support.timing import until
 
 
 async def batches(*commands):
@@ -29,7 +30,8 @@ async def batches(*commands):
 )
 async def test_wrong_type_fails_only_its_call(tmp_path, call):
     async with single_node(tmp_path, Journal()) as raft:
-        before = raft.last_index
+        await until(lambda: all(each.disk_id for each in raft.configuration))  # The leader logs its disk id.
+        before = await raft.barrier()
         with pytest.raises(TypeError, match="must be"):
             await call(raft)
         assert await raft.barrier() == before + 1
