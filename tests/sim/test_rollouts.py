@@ -1,12 +1,15 @@
 """The oracle for G19 finds no harm, unless a known bug is put back. ``scripts/simulate --rollouts`` runs more seeds."""
 
+import json
 import re
 
 import pytest
 
 from pyraft_lite.sim import Violation
 from tests.docs.walk_through import ROOT
+from tests.sim.command_line import simulate_here
 from tests.sim.mutants import MUTANTS
+from tests.support.sim import rollouts
 from tests.support.sim.releases import CHANGES, releases, sources_of
 from tests.support.sim.rollouts import LAG, Plan, Rollout, Step, compare_modes, draw_plan, run_rollout
 from tests.support.sizes import size
@@ -24,14 +27,14 @@ def test_the_seeds_cover_each_compatible_change():
 
 @pytest.mark.parametrize("seed", range(size(2, 30)))
 def test_checks_do_no_harm(seed):
-    assert run_rollout(seed).log
+    assert run_rollout(seed).world.log
 
 
 @pytest.mark.parametrize("change", ["add a field", "add a field to a record", "extend a named tuple"])
 def test_the_only_copy_of_a_new_field_survives_a_restart(change):
     served = [Step("kill", 0, "new"), Step("lead", 0), Step("lead", 2), Step("restart", 0)]
     steps = [*served, Step("stop", 1, "new"), Step("lead", 1), Step("stop", 2, "new")]
-    assert compare_modes(Plan(change, False, 3, False, steps)).log
+    assert compare_modes(Plan(change, False, 3, False, steps)).world.log
 
 
 @pytest.mark.parametrize(
@@ -46,9 +49,24 @@ def test_a_known_bug_is_found(mutant, steps, harm):
         compare_modes(Plan("remove a field", False, 3, False, steps))
 
 
+def test_a_changed_result_is_degraded_or_needs_an_exemption(monkeypatch):
+    monkeypatch.setattr(rollouts, "find_exemption", lambda *_: "")
+    plan = Plan("change a command", True, 1, True, [Step("lead", 0), Step("kill", 0, "new")], "records")
+    assert compare_modes(plan).outcome == "degraded"
+    with MUTANTS["a_rewrite_is_not_recorded"].put_back(), pytest.raises(Violation, match="silently changed"):
+        compare_modes(plan)
+
+
+def test_the_summary_counts_outcomes_by_kind():
+    run = simulate_here("--rollouts", "--seeds", "1", "--first-seed", "2", "--jobs", "1", "--json")
+    summary = json.loads(run.stdout.splitlines()[-1])
+    assert summary["outcomes"][draw_plan(2).kind] == {"kept": 1, "degraded": 0, "silent": 0}
+    assert summary["degraded_seeds"] == summary["silent_seeds"] == {}
+
+
 def test_values_that_only_interrupted_nodes_hold_are_exempt():
     steps = [Step("stop", 2, "new"), Step("migrate", 0, 2), Step("kill", 2, "old")]
-    assert compare_modes(Plan("remove a field from a model", True, 3, True, steps), 1204283397).log
+    assert compare_modes(Plan("remove a field from a model", True, 3, True, steps), 1204283397).world.log
 
 
 def test_leadership_leaves_a_lagging_node_even_if_the_planned_successor_is_no_voter():

@@ -225,13 +225,13 @@ def a_rewrite_is_not_recorded(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Rewrites, "record", nothing)
 
 
-@found_by(run_rollout, "G19", budget=20)
+@found_by(partial(run_rollout, kind="rough"), "G19", budget=20)
 def a_repair_erases_a_field(patch: pytest.MonkeyPatch) -> None:
     """A default that a leader has filled in replaces the data of the other nodes."""
     patch.setattr(FieldCopies, "find_guarded", lambda *_: [])
 
 
-@found_by(run_rollout, "G19", budget=20)
+@found_by(partial(run_rollout, kind="rough"), "G19", budget=20)
 def a_replay_cuts_an_acknowledged_command(patch: pytest.MonkeyPatch) -> None:
     """After a restart with a lower limit, half of a migration replaces its acknowledged result."""
     patch.setattr(Interruptions, "_has_led", lambda *_: True)

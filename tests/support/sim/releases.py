@@ -97,6 +97,16 @@ CLEAR = {"    def facts": "    @command\n    def clear(self) -> None: ...\n\n   
 NEW_PRICES = {"100 + len": "200 + len"}
 """The edit that changes what a command does."""
 
+PRICES_IN_RECORDS = {
+    "rows": ("    size: Size = Size.SMALL\n", "Row(key", ", price=price, text=text"),
+    "cards": ("(BaseModel):\n    key: int\n", "Card(key=key", ", price=price, text=text"),
+    "spans": ("(NamedTuple):\n    key: int\n", "Span(key", ", price, text"),
+}
+"""For each list of records: the line that the price follows, the call of the constructor, and its new arguments."""
+
+PADDING = 2_000_000
+"""The length of a text that fills the first slice of a state check."""
+
 
 class Change(NamedTuple):
     """The edits of SOURCE that make the two releases.
@@ -104,6 +114,7 @@ class Change(NamedTuple):
     Attributes:
         row: The row of the table that allows it.
         has_default: A node that changes its release fills in a default where other nodes have values.
+        records: The list whose records change their fields, if any do.
     """
 
     row: str
@@ -111,6 +122,7 @@ class Change(NamedTuple):
     new: Mapping[str, str] = {}
     may_roll_back: bool = True
     has_default: bool = False
+    records: str = "rows"
 
 
 CHANGES = {
@@ -146,6 +158,7 @@ CHANGES = {
             "import NamedTuple": "import ClassVar, NamedTuple",
         },
         has_default=True,
+        records="cards",
     ),
     "add a field of a new type": Change(
         "change the type of a field", new=CLEAR | {TAGS: f"{TAGS}    texts: tuple[str, ...] = ()\n"}
@@ -174,6 +187,7 @@ CHANGES = {
         },
         may_roll_back=False,
         has_default=True,
+        records="spans",
     ),
     "widen a parameter": Change(
         "change the annotation of a parameter, or of a field in an argument",
@@ -210,7 +224,26 @@ def releases(**sources: str) -> Iterator[dict[str, ModuleType]]:
         yield modules
 
 
-def sources_of(change: Change, *, changes_command: bool = False) -> dict[str, str]:
-    """Returns the arguments of :func:`releases` for the modules ``old`` and ``new``."""
+def sources_of(change: Change, *, changes_command: bool = False, prices: str = "field") -> dict[str, str]:
+    """Returns the arguments of :func:`releases` for the modules ``old`` and ``new``. See ``Plan`` for the options."""
     new = edit(SOURCE, {**change.new, **(NEW_PRICES if changes_command else {})})
-    return {"new_records": SOURCE[: SOURCE.index("class Card")], "old": edit(SOURCE, change.old), "new": new}
+    sources = {"new_records": SOURCE[: SOURCE.index("class Card")], "old": edit(SOURCE, change.old), "new": new}
+    if prices == "field":
+        return sources
+    padding = PADDING if prices == "large records" else 0
+    return {name: move_prices(source, change.records, padding) for name, source in sources.items()}
+
+
+def move_prices(source: str, records: str, padding: int) -> str:
+    """Stores the prices in a list of records, the first of which also has a text of ``padding`` characters."""
+    line, call, arguments = PRICES_IN_RECORDS[records]
+    edits = {
+        line: f"{line}    price: int = 0\n    text: str = ''\n",
+        call: call + arguments,
+        "self.prices[key] =": f"text = 'x' * {padding} if key == 1 else ''\n        price =",
+        "len(self.prices)": f"len(self.{records})",
+        "key, price) for key, price in self.prices.items()": f"each.key, each.price) for each in self.{records}",
+    }
+    for before, after in edits.items():  # After a class has moved, each module has only some of these lines.
+        source = source.replace(before, after)
+    return source

@@ -14,11 +14,13 @@ from typing import NamedTuple
 
 from pyraft_lite.core.errors import RaftError, TransferError
 from pyraft_lite.objects.hosting import serving
+from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
 from pyraft_lite.runtime import Raft
 from pyraft_lite.sim import Violation
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import RECOVERY_TIMEOUT, World
 from pyraft_lite.testing.world.machines import Machine
+from tests.support.sim.depot_harness import status
 from tests.support.sim.harness import changed, until
 from tests.support.sim.ledger import no_traceback
 from tests.support.sim.releases import CHANGES, NEW_PRICES, releases, sources_of
@@ -33,6 +35,9 @@ LAG = 5.0
 """Seconds for which a lagging node applies nothing."""
 
 SAMPLE = 0.05
+
+CLEAN_ACTIONS = {"plain": {"stop", "restart"}, "moved": {"stop", "restart", "lead"}}
+"""The actions in each kind of plan. A plan with any other action is "rough"."""
 
 logger = logging.getLogger("rollout")
 
@@ -63,6 +68,8 @@ class Plan(NamedTuple):
     Attributes:
         changes_command: The release also changes the prices that a command stores.
         is_busy: A client calls all the time, not only between the steps.
+        prices: Where the prices are: in a "field" of their own, in the "records" whose fields change, or in
+            "large records", where all but the first lie beyond the first slice.
     """
 
     change: str
@@ -70,6 +77,18 @@ class Plan(NamedTuple):
     size: int
     is_busy: bool
     steps: list[Step]
+    prices: str = "field"
+
+    @property
+    def kind(self) -> str:
+        actions = {step.action for step in self.steps}
+        return next((kind for kind, allowed in CLEAN_ACTIONS.items() if actions <= allowed), "rough")
+
+    def __str__(self) -> str:
+        change = self.change
+        if self.changes_command:
+            change += ", and change a command"
+        return f"{change} ({self.kind}, prices in {self.prices}); steps: {', '.join(map(str, self.steps))}"
 
 
 @dataclass
@@ -86,6 +105,8 @@ class Record:
         planned, elections: The changes of leader that the steps have asked for, and all of them.
         rejections: Why transfers and removals failed.
         is_rewritten: A node has reported that its replay changed acknowledged data.
+        is_degraded: The status has shown that report.
+        has_chosen_copy: The status has asked the operator to choose between two copies of a field.
     """
 
     world: World
@@ -99,10 +120,28 @@ class Record:
     elections: int = 0
     rejections: list[str] = field(default_factory=list)
     is_rewritten: bool = False
+    is_degraded: bool = False
+    has_chosen_copy: bool = False
+
+    @property
+    def changed_prices(self) -> list[Fact]:
+        """The acknowledged prices that the leader no longer serves."""
+        return sorted(fact for fact in self.acknowledged - self.served if fact[0] == "price")
+
+    @property
+    def outcome(self) -> str:
+        """Whether the results were "kept", the status is "degraded", or a change of results was "silent"."""
+        if self.is_degraded:
+            return "degraded"
+        return "silent" if self.changed_prices else "kept"
 
 
-def draw_plan(seed: int) -> Plan:
-    """Returns the rollout of a seed. Half of the seeds have a change after which nodes fill in defaults."""
+def draw_plan(seed: int, kind: str = "") -> Plan:
+    """Returns the rollout of a seed. Half of the seeds have a change after which nodes fill in defaults.
+
+    Args:
+        kind: The roughest kind of plan to draw. By default, the seed chooses it.
+    """
     random = Random(f"rollout {seed}")
     names = [name for name, each in CHANGES.items() if each.has_default == bool(seed % 2)]
     name = names[seed // 2 % len(names)]
@@ -119,27 +158,50 @@ def draw_plan(seed: int) -> Plan:
             steps.append(Step("lead", node if random.random() < 0.6 else random.randrange(size)))
         if random.random() < 0.6:
             steps.append(Step(random.choice(mishaps), *random.sample(range(size), 2)))
-    changes_command = CHANGES[name].new == NEW_PRICES or random.random() < 0.3
-    return Plan(name, changes_command, size, random.random() < 0.5, steps)
+    kind = kind or random.choice(("plain", "moved", "rough", "rough"))
+    if kind != "rough":
+        steps = [step._replace(action="stop") if step.action == "kill" else step for step in steps]
+        steps = [step for step in steps if step.action in CLEAN_ACTIONS[kind]]
+    changes_command = CHANGES[name].new == NEW_PRICES or random.random() < (0.4 if kind == "rough" else 0.7)
+    is_busy = random.random() < 0.5
+    prices = random.choice(("field", "records", "large records"))
+    return Plan(name, changes_command, size, is_busy, steps, prices)
 
 
-def run_rollout(seed: int) -> World:
-    """Plays the rollout of a seed in both modes, and returns the world with checks.
+def run_rollout(seed: int, kind: str = "") -> Record:
+    """Plays the rollout of a seed in both modes, and returns the run with checks.
 
     Raises:
-        Violation: The checks did harm.
+        Violation: The checks did harm, or results have changed silently and without an exemption.
     """
-    return compare_modes(draw_plan(seed), seed)
+    return compare_modes(draw_plan(seed, kind), seed)
 
 
-def compare_modes(plan: Plan, seed: int = 0) -> World:
+def compare_modes(plan: Plan, seed: int = 0) -> Record:
     """The same as :func:`run_rollout`, for any plan."""
-    with releases(**sources_of(CHANGES[plan.change], changes_command=plan.changes_command)) as modules:
+    sources = sources_of(CHANGES[plan.change], changes_command=plan.changes_command, prices=plan.prices)
+    with releases(**sources) as modules:
         off, repair = (Rollout(plan, modules, mode).play(seed) for mode in ("off", "repair"))
     if harms := find_harms(plan, off, repair):
-        text = f"{plan.change}{', and change a command' * plan.changes_command}: {'; '.join(harms)}"
-        raise Violation("G19", f"{text}; steps: {', '.join(map(str, plan.steps))}")
-    return repair.world
+        raise Violation("G19", f"{'; '.join(harms)}; {plan}")
+    if repair.outcome == "silent" and not find_exemption(plan, repair):
+        raise Violation("G16", f"silently changed: {repair.changed_prices[:5]}; {plan}")
+    return repair
+
+
+def find_exemption(plan: Plan, record: Record) -> str:
+    """Returns the name of the limit that allows the silently changed results of a run; "" if none does."""
+    if not plan.changes_command:
+        return ""
+    if record.has_chosen_copy:
+        return "the operator chose a copy"
+    if plan.kind == "rough":
+        return "crashes or lag"
+    if plan.prices == "large records":
+        return "beyond the first slice"
+    if plan.change != "change a command":
+        return "a second change"
+    return ""
 
 
 def find_harms(plan: Plan, off: Record, repair: Record) -> list[str]:
@@ -157,7 +219,7 @@ def find_harms(plan: Plan, off: Record, repair: Record) -> list[str]:
     if plan.changes_command:  # Its nodes do diverge, and the checks protect the leader's results.
         return found
     if repair.is_rewritten:
-        found.append("a node has reported rewritten data")
+        found.append("false alarm: a node has reported rewritten data")
     if repair.hold > max(off.hold, MAX_HOLD + SAMPLE):
         found.append(f"commands were held for {repair.hold:.2f} s")
     if repair.pause > off.pause + MAX_HOLD + ELECTION:
@@ -215,7 +277,6 @@ class Rollout:
                     await task
             await self._settle()
         record.elections = self._count_elections()
-        record.is_rewritten = any((each.directory / "rewritten").exists() for each in world.machines)
         record.surviving = {fact for each in world.machines for fact in each.fsm.state.facts()}
         record.served = {*world.leader.fsm.state.facts()}
 
@@ -224,6 +285,7 @@ class Rollout:
         world = self._world
         for _ in range(20):
             await asyncio.sleep(3)
+            await self._note_rewrite()  # Choosing a copy may delete the directory with the report.
             differing = {each: found for each in world.machines if (found := each.raft.guard.comparison.difference)}
             if not differing:
                 return
@@ -234,6 +296,7 @@ class Rollout:
     async def _choose_copy(self) -> None:
         """Makes the node with the most facts the leader, or else replaces one node that differs from it."""
         world = self._world
+        self._record.has_chosen_copy = True
         best = max((world.leader, *world.machines), key=lambda each: len([*each.fsm.state.facts()]))
         if best is not world.leader:
             await self._operate(lambda raft: raft.add_voter(best.id, best.address))
@@ -254,6 +317,12 @@ class Rollout:
         record.acknowledged.update(facts)
         if not self._is_refusal_due:
             record.pause = max(record.pause, self._world.loop.now - began)
+
+    async def _note_rewrite(self) -> None:
+        if any((each.directory / "rewritten").exists() for each in self._world.machines):
+            self._record.is_rewritten = True
+            await self._leader()
+            self._record.is_degraded |= (await status(self._world)).health == ClusterResponse.DEGRADED
 
     async def _keep_busy(self) -> None:
         while self._plan.is_busy:
