@@ -7,6 +7,7 @@ from pyraft_lite.core.configuration import Configuration, Server
 from pyraft_lite.runtime import Config, Raft, State, bootstrap_cluster
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore
 from pyraft_lite.transport.grpc_transport import GrpcTransport
+from tests.support.timing import until
 
 
 @asynccontextmanager
@@ -24,6 +25,7 @@ async def single_node(directory, fsm, **config):
         try:
             raft.announce_serving()
             await elected.wait()
+            await until(lambda: raft.configuration.cluster_id)  # The last entry that a leader logs by itself.
             await raft.barrier()
             yield raft
         finally:

@@ -30,7 +30,6 @@ async def batches(*commands):
 )
 async def test_wrong_type_fails_only_its_call(tmp_path, call):
     async with single_node(tmp_path, Journal()) as raft:
-        await until(lambda: all(each.disk_id for each in raft.configuration))  # The leader logs its disk id.
         before = await raft.barrier()
         with pytest.raises(TypeError, match="must be"):
             await call(raft)
