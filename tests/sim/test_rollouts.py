@@ -10,7 +10,7 @@ from tests.docs.walk_through import ROOT
 from tests.sim.command_line import simulate_here
 from tests.sim.mutants import MUTANTS
 from tests.support.sim import rollouts
-from tests.support.sim.releases import CHANGES, releases, sources_of
+from tests.support.sim.releases import CHANGES, GATES, releases, sources_of
 from tests.support.sim.rollouts import LAG, Plan, Rollout, Step, compare_modes, draw_plan, run_rollout
 from tests.support.sizes import size
 
@@ -54,6 +54,20 @@ def test_a_changed_result_is_degraded_or_needs_an_exemption(monkeypatch):
     plan = Plan("change a command", True, 1, True, [Step("lead", 0), Step("kill", 0, "new")], "records")
     assert compare_modes(plan).outcome == "degraded"
     with MUTANTS["a_rewrite_is_not_recorded"].put_back(), pytest.raises(Violation, match="silently changed"):
+        compare_modes(plan)
+
+
+@pytest.mark.parametrize("seed", range(size(1, 10)))
+def test_a_gate_keeps_every_result(seed):
+    record = run_rollout(seed, "gated")
+    prices = [price for kind, _, price in record.served if kind == "price"]
+    assert min(prices) < 200 < max(prices)
+
+
+@pytest.mark.parametrize("gate", GATES)
+def test_a_gate_that_opens_too_soon_is_found(gate):
+    plan = Plan("change a command", True, 3, False, CANARY, gate=gate)
+    with MUTANTS["a_gate_waits_only_for_the_leader"].put_back(), pytest.raises(Violation, match="open too soon"):
         compare_modes(plan)
 
 

@@ -35,7 +35,7 @@ from pyraft_lite.testing.world import loop
 from tests.sim.mutants import nodes
 from tests.sim.mutants.mutant import NodeMutant, mutant
 from tests.sim.mutants.nodes import choose_faults
-from tests.support.sim import busy, guarantees, lottery
+from tests.support.sim import busy, guarantees, lottery, rollouts
 
 
 class ShopMutant(NodeMutant):
@@ -404,3 +404,25 @@ def a_torn_block_stays_in_the_history(patch: pytest.MonkeyPatch) -> None:
     """After a power loss or a full disk, a node appends to the part of a block that it has written."""
     original = store.intact_part
     patch.setattr(store, "intact_part", lambda segment, first: (original(segment, first)[0], len(segment)))
+
+
+class GateMutant(NodeMutant):
+    """A bug that a rollout with a version gate must find."""
+
+    __slots__ = ()
+
+    def run(self, seed: int) -> None:
+        rollouts.run_rollout(seed, "gated")
+
+
+@mutant("G22", budget=5, kind=GateMutant)
+def a_gate_waits_only_for_the_leader(patch: pytest.MonkeyPatch) -> None:
+    """A leader takes its own version for that of all members, and opens a gate during the rollout."""
+    original = Versions.announced.fget
+
+    def announced(versions: Versions):
+        members = original(versions)
+        own = [each for each in members if each.node == versions._raft.id]
+        return own * len(members)
+
+    patch.setattr(Versions, "announced", property(announced))

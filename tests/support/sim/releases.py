@@ -97,6 +97,18 @@ CLEAR = {"    def facts": "    @command\n    def clear(self) -> None: ...\n\n   
 NEW_PRICES = {"100 + len": "200 + len"}
 """The edit that changes what a command does."""
 
+GATES = {"timed": "@command(every=1, when=lambda self: not self.has_new_prices)", "ordinary": "@command"}
+"""The decorators of the command that opens a version gate."""
+
+GATE = """\
+    has_new_prices: bool = False
+
+    {decorator}
+    def start_new_prices(self) -> None:
+        self.has_new_prices = True
+
+"""
+
 PRICES_IN_RECORDS = {
     "rows": ("    size: Size = Size.SMALL\n", "Row(key", ", price=price, text=text"),
     "cards": ("(BaseModel):\n    key: int\n", "Card(key=key", ", price=price, text=text"),
@@ -224,9 +236,15 @@ def releases(**sources: str) -> Iterator[dict[str, ModuleType]]:
         yield modules
 
 
-def sources_of(change: Change, *, changes_command: bool = False, prices: str = "field") -> dict[str, str]:
+def sources_of(
+    change: Change, *, changes_command: bool = False, prices: str = "field", gate: str = ""
+) -> dict[str, str]:
     """Returns the arguments of :func:`releases` for the modules ``old`` and ``new``. See ``Plan`` for the options."""
     new = edit(SOURCE, {**change.new, **(NEW_PRICES if changes_command else {})})
+    if gate:
+        opening = GATE.format(decorator=GATES[gate])
+        gated = "(200 if self.has_new_prices else 100) + len"
+        new = edit(new, {"200 + len": gated, "    def facts": f"{opening}    def facts"})
     sources = {"new_records": SOURCE[: SOURCE.index("class Card")], "old": edit(SOURCE, change.old), "new": new}
     if prices == "field":
         return sources

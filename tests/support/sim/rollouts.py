@@ -1,4 +1,4 @@
-"""The oracle for G19: plays a rollout of a correct class with state checks and without, and compares the two runs."""
+"""The oracle for G19 and G22: plays a rollout of a correct class with state checks and without, and compares them."""
 
 import asyncio
 import itertools
@@ -12,6 +12,7 @@ from random import Random
 from types import ModuleType
 from typing import NamedTuple
 
+from pyraft_lite import UpgradeNeededError
 from pyraft_lite.core.errors import RaftError, TransferError
 from pyraft_lite.objects.hosting import serving
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
@@ -23,7 +24,7 @@ from pyraft_lite.testing.world.machines import Machine
 from tests.support.sim.depot_harness import status
 from tests.support.sim.harness import changed, until
 from tests.support.sim.ledger import no_traceback
-from tests.support.sim.releases import CHANGES, NEW_PRICES, releases, sources_of
+from tests.support.sim.releases import CHANGES, GATES, NEW_PRICES, releases, sources_of
 
 MAX_HOLD = 2.5
 """Seconds for which checks may hold commands."""
@@ -70,6 +71,7 @@ class Plan(NamedTuple):
         is_busy: A client calls all the time, not only between the steps.
         prices: Where the prices are: in a "field" of their own, in the "records" whose fields change, or in
             "large records", where all but the first lie beyond the first slice.
+        gate: The new prices are behind a version gate, which a "timed" or an "ordinary" command opens.
     """
 
     change: str
@@ -78,9 +80,12 @@ class Plan(NamedTuple):
     is_busy: bool
     steps: list[Step]
     prices: str = "field"
+    gate: str = ""
 
     @property
     def kind(self) -> str:
+        if self.gate:
+            return "gated"
         actions = {step.action for step in self.steps}
         return next((kind for kind, allowed in CLEAN_ACTIONS.items() if actions <= allowed), "rough")
 
@@ -88,6 +93,8 @@ class Plan(NamedTuple):
         change = self.change
         if self.changes_command:
             change += ", and change a command"
+        if self.gate:
+            change += f" behind a gate ({self.gate})"
         return f"{change} ({self.kind}, prices in {self.prices}); steps: {', '.join(map(str, self.steps))}"
 
 
@@ -140,7 +147,7 @@ def draw_plan(seed: int, kind: str = "") -> Plan:
     """Returns the rollout of a seed. Half of the seeds have a change after which nodes fill in defaults.
 
     Args:
-        kind: The roughest kind of plan to draw. By default, the seed chooses it.
+        kind: The roughest kind of plan to draw, or "gated". By default, the seed chooses it.
     """
     random = Random(f"rollout {seed}")
     names = [name for name, each in CHANGES.items() if each.has_default == bool(seed % 2)]
@@ -158,14 +165,30 @@ def draw_plan(seed: int, kind: str = "") -> Plan:
             steps.append(Step("lead", node if random.random() < 0.6 else random.randrange(size)))
         if random.random() < 0.6:
             steps.append(Step(random.choice(mishaps), *random.sample(range(size), 2)))
+    may_gate = not kind
     kind = kind or random.choice(("plain", "moved", "rough", "rough"))
-    if kind != "rough":
+    if kind in CLEAN_ACTIONS:
         steps = [step._replace(action="stop") if step.action == "kill" else step for step in steps]
         steps = [step for step in steps if step.action in CLEAN_ACTIONS[kind]]
     changes_command = CHANGES[name].new == NEW_PRICES or random.random() < (0.4 if kind == "rough" else 0.7)
     is_busy = random.random() < 0.5
     prices = random.choice(("field", "records", "large records"))
-    return Plan(name, changes_command, size, is_busy, steps, prices)
+    plan = Plan(name, changes_command, size, is_busy, steps, prices)
+    if kind == "gated" or (may_gate and kind == "rough" and random.random() < 0.25):
+        return add_gate(plan, random)
+    return plan
+
+
+def add_gate(plan: Plan, random: Random) -> Plan:
+    """Gates the new prices, finishes the rollout even after a rollback, and adds crashes around the opening."""
+    # Removing the last old member would open the gate, and an interrupted migration has limits of its own.
+    steps = [step for step in plan.steps if step.action not in ("remove", "replace", "migrate")]
+    if any(step.other == "old" for step in steps):
+        steps += [Step("kill", node, "new") for node in random.sample(range(plan.size), plan.size)]
+    last_upgrade = max(at for at, step in enumerate(steps) if step.other == "new")
+    steps.insert(random.randint(1, last_upgrade), Step("blackout", 0))
+    steps += [Step(action, 0) for action in ("crash", "await_gate", "blackout")]
+    return plan._replace(changes_command=True, steps=steps, gate=random.choice([*GATES]))
 
 
 def run_rollout(seed: int, kind: str = "") -> Record:
@@ -179,9 +202,12 @@ def run_rollout(seed: int, kind: str = "") -> Record:
 
 def compare_modes(plan: Plan, seed: int = 0) -> Record:
     """The same as :func:`run_rollout`, for any plan."""
-    sources = sources_of(CHANGES[plan.change], changes_command=plan.changes_command, prices=plan.prices)
+    sources = sources_of(CHANGES[plan.change], changes_command=plan.changes_command, prices=plan.prices, gate=plan.gate)
     with releases(**sources) as modules:
         off, repair = (Rollout(plan, modules, mode).play(seed) for mode in ("off", "repair"))
+    for record in (off, repair):
+        if plan.gate and record.outcome != "kept":
+            raise Violation("G22", f"{record.outcome}, changed: {record.changed_prices[:5]}; {plan}")
     if harms := find_harms(plan, off, repair):
         raise Violation("G19", f"{'; '.join(harms)}; {plan}")
     if repair.outcome == "silent" and not find_exemption(plan, repair):
@@ -216,7 +242,7 @@ def find_harms(plan: Plan, off: Record, repair: Record) -> list[str]:
         "cut without checks": cut,
     }
     found = [f"{what}: {sorted(facts)[:5]}" for what, facts in harms.items() if facts]
-    if plan.changes_command:  # Its nodes do diverge, and the checks protect the leader's results.
+    if plan.changes_command and not plan.gate:  # Its nodes do diverge, and the checks protect the leader's results.
         return found
     if repair.is_rewritten:
         found.append("false alarm: a node has reported rewritten data")
@@ -242,6 +268,7 @@ class Rollout:
         flags = {"state_checks": mode, "trailing_logs": 10_000}
         self._programs = {name: changed(partial(serving.run, modules[name].Shop), **flags) for name in ("old", "new")}
         self._keys = itertools.count(1)
+        self._upgraded: set[int] = set()
         self._has_raised_limit = False
         self._is_refusal_due = False
 
@@ -271,6 +298,8 @@ class Rollout:
                 except TimeoutError:
                     raise Violation("Liveness", f"the step {step} does not finish; {world.describe()}") from None
                 await asyncio.sleep(1.5)
+                if self._plan.gate:
+                    await self._try_gate(step)
             for task in tasks:
                 task.cancel()
                 with suppress(asyncio.CancelledError):
@@ -279,6 +308,22 @@ class Rollout:
         record.elections = self._count_elections()
         record.surviving = {fact for each in world.machines for fact in each.fsm.state.facts()}
         record.served = {*world.leader.fsm.state.facts()}
+
+    async def _try_gate(self, step: Step) -> None:
+        """Tries to open an ordinary gate, and checks that no gate is open before the last upgrade."""
+        if step.other == "new":
+            self._upgraded.add(step.node)
+        elif step.other == "old":
+            self._upgraded.remove(step.node)
+        if self._plan.gate == "ordinary" and not self._is_gate_open():
+            async with self._modules["new"].Shop.connect(self._world.target, timeout=100) as shop:
+                with suppress(UpgradeNeededError):
+                    await shop.start_new_prices()
+        if self._is_gate_open() and len(self._upgraded) < self._plan.size:
+            raise Violation("G22", f"the gate is open too soon, after {step}; {self._plan}")
+
+    def _is_gate_open(self) -> bool:
+        return any(getattr(each.fsm.state, "has_new_prices", False) for each in self._world.machines if each.raft)
 
     async def _settle(self) -> None:
         """Waits until no node differs. Decides between copies of a field if the status asks for that."""
@@ -400,6 +445,12 @@ class Rollout:
 
     async def crash(self, _: Machine, __: Machine) -> None:
         await self.kill(await self._leader(), "")
+
+    async def blackout(self, _: Machine, __: Machine) -> None:
+        await self._restart_all()
+
+    async def await_gate(self, _: Machine, __: Machine) -> None:
+        await self._world.wait_for(self._is_gate_open)
 
     async def lead(self, node: Machine, _: Machine | None = None) -> None:
         leader = await self._leader()
