@@ -142,7 +142,7 @@ def test_a_call_that_needs_the_new_cluster_version_waits_for_the_missing_member(
         async with kind.connect(world.target, timeout=10) as client:
             started, timeout = clock(), size(4, 10)
             with (
-                pytest.raises(UpgradeNeededError, match=f"start, upgrade or remove {absent.address}$"),
+                pytest.raises(UpgradeNeededError, match=f"start, upgrade or remove {absent.address}(;|$)"),
                 call_timeout(timeout),
             ):
                 await call(client)

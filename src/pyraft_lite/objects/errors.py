@@ -6,6 +6,19 @@ from typing import Self
 from pyraft_lite.clients.reasons import Reason
 from pyraft_lite.objects.bytecode import is_at_raise
 
+STORED_KEY_CONFLICT = (
+    "its idempotency key was used with a different command or different arguments: use one key per call"
+)
+"""Sessions store this text, so it must be the same in all releases. Callers get ``KEY_CONFLICT`` instead."""
+
+KEY_HAS_RUN = "a call with this idempotency key has already run"
+
+KEY_CONFLICT = (
+    f"{KEY_HAS_RUN}, with a different command or different arguments: if this is its retry, for example after a "
+    "rename, do not send it with a new key; otherwise use one key per call"
+)
+"""Explains ``KEY_REUSED`` to a caller. Nodes store only a fingerprint, so they cannot name the first call."""
+
 
 class OutcomeUnknownError(Exception):
     """The client does not know whether a command ran.
@@ -35,9 +48,10 @@ class CommandError(Exception):
 
 
 class UpgradeNeededError(Exception):
-    """A node runs a version that lacks the method or cannot decode its arguments, so the call did not run.
+    """A node runs a version that lacks the method or cannot decode its arguments, so this call was rejected.
 
-    Retry the call when the rolling upgrade has finished.
+    Retry the call when the rolling upgrade has finished. If it has an :func:`~pyraft_lite.idempotency_key`, keep that
+    key: a previous call with it may have run.
     """
 
     reason: str = Reason.OTHER
@@ -52,10 +66,13 @@ class UpgradeNeededError(Exception):
 
 
 class IdempotencyKeyError(Exception):
-    """A command did not run because of its idempotency key.
+    """A call was rejected because of its idempotency key.
 
-    Either the key was already used for a different command or different arguments, or the nodes have reached their
-    limit of stored keys.
+    Either a call with that key has already run, with a different command or different arguments, or the nodes have
+    reached their limit of stored keys.
+
+    A retry also counts as a different call if its command was renamed. Do not send it with a new key, which would run
+    the command twice.
     """
 
 

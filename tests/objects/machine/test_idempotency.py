@@ -84,7 +84,7 @@ def test_a_key_with_other_arguments_or_another_command_is_an_error(connection):
     with connection as till, idempotency_key(uuid4()):
         count, _ = till.charge(5)
         for call in (partial(till.charge, 6), partial(till.buy, Basket())):
-            with pytest.raises(IdempotencyKeyError, match=r"did not run, since .* use one key per call"):
+            with pytest.raises(IdempotencyKeyError, match=r"rejected, since .* has already run.* use one key per call"):
                 call()
         assert (till.charge(amount=5, padding=0)[0], len(till.all())) == (count, count)
 

@@ -7,6 +7,7 @@ from math import inf
 import msgspec
 
 from grpc_lite.logs import LimitedLog
+from pyraft_lite.objects.errors import STORED_KEY_CONFLICT
 from pyraft_lite.objects.messages import (
     KEY_REUSED,
     KEYS_FULL,
@@ -98,8 +99,11 @@ class IdempotencyKeys:
         is_json_retry = use.json_fingerprint != 0 and use.json_fingerprint == command.json_fingerprint
         if is_same_call or is_json_retry:
             return self._responses.get(command.key) or _encode(Response(error=RESPONSE_DROPPED))
-        text = "its idempotency key was used with a different command or different arguments: use one key per call"
-        return _encode(Response(error=KEY_REUSED, details=(text,)))
+        return _encode(Response(error=KEY_REUSED, details=(STORED_KEY_CONFLICT,)))
+
+    def has_run(self, key: bytes) -> bool:
+        """Returns whether a call with this key is on record."""
+        return key in self._uses
 
     def keep(self, command: KeyedCommand, time: float, response: bytes) -> None:
         """Records that a command has run."""

@@ -36,6 +36,7 @@ These do not ask the rule:
 
 - A worker reuses a response for a tenth of a second, and only until its host applies an entry or replaces its state:
   see ``hosting/workers/recent.py``.
+- :meth:`Replica.has_run` only adds a warning to the text of a rejection.
 - ``raftadmin dump`` and ``log`` show any state, so that an operator can inspect a node that differs. The history is
   exported as it was recorded.
 - Snapshots, including those for a backup or a peer's repair, go through ``StateGuard.allow_snapshot``, which rejects
@@ -208,6 +209,10 @@ class Replica:
         if not self.may_serve("linearizable"):  # A leader that differs may have stepped down by now.
             return None
         return self.machine.keys.response_to(command, self.machine.time)
+
+    def has_run(self, key: bytes) -> bool:
+        """Returns whether this node has run a call with this idempotency key. False proves nothing: it may lag."""
+        return self.machine.keys.has_run(key)
 
     # -- on the state thread ------------------------------------------------------------------------------------------
 

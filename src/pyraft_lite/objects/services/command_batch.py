@@ -10,7 +10,7 @@ from pyraft_lite.clients.reasons import Reason
 from pyraft_lite.core.errors import LeadershipLostError, RaftError
 from pyraft_lite.objects.messages import Failure, Outcome
 from pyraft_lite.objects.responses import limit_response
-from pyraft_lite.objects.services.rejections import to_failure
+from pyraft_lite.objects.services.rejections import explain_reused_key, to_failure
 from pyraft_lite.runtime import Applied
 
 BEHIND_INTERRUPTION = "the outcome is unknown, since the command ran behind one that was interrupted"
@@ -48,7 +48,7 @@ class CommandBatch:
             self.finish(number, LeadershipLostError(BEHIND_INTERRUPTION))
         else:
             assert isinstance(outcome.response, bytes)
-            response = limit_response(outcome.response, "command")
+            response = limit_response(explain_reused_key(outcome.response), "command")
             self.index = outcome.index  # Entries are applied in order.
             self._size += len(response)
             if number and self._size > MAX_MESSAGE_BYTES // 2:

@@ -17,6 +17,7 @@ from pyraft_lite.objects import messages
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.codec.calls.forms import MAX_DEPTH
 from pyraft_lite.objects.codec.calls.json_values import canonical, parse
+from pyraft_lite.objects.errors import KEY_CONFLICT, KEY_HAS_RUN
 from pyraft_lite.objects.messages import KEY_REUSED, KEYS_FULL, KeyedCommand, decode_response
 from pyraft_lite.objects.replica.watching import MAX_WATCHES
 from pyraft_lite.objects.services.json_methods import JsonMethod
@@ -32,7 +33,7 @@ MAX_THREADS = 2
 LARGE = 16 * 1024
 """Bytes from which even a plain value is converted on a thread, so that heartbeats do not wait."""
 
-_KEY_ERRORS = {KEY_REUSED: StatusCode.ALREADY_EXISTS, KEYS_FULL: StatusCode.RESOURCE_EXHAUSTED}
+_KEY_ERRORS = KEY_REUSED, KEYS_FULL
 
 T = TypeVar("T")
 
@@ -64,9 +65,12 @@ class JsonService:
         known = self._replica.methods.get(request.method)
         if self._raft.state is not State.LEADER and not (known and known.is_local):
             raise NotLeaderError  # The leader validates the call. Its version may have different methods.
-        method = await self._find(request.method)
+        with self._reporting_used_key(request):
+            method = await self._find(request.method)
         if method.method.is_command:
-            return await _outcome(method, await self._command(method, request))
+            with self._reporting_used_key(request):
+                response = await self._command(method, request)
+            return await _outcome(method, response)
         query = messages.Command(0, 0, 0, request.method, await self._validate(method, request.arguments))
         return await _outcome(method, await self._service.query(encode(query), context))
 
@@ -85,6 +89,18 @@ class JsonService:
         """Returns whether a retry after an error could run a command twice."""
         known = self._replica.methods.get(request.method)
         return not (request.idempotency_key or error.had_no_effect or (known and not known.is_command))
+
+    @contextmanager
+    def _reporting_used_key(self, request: pb.CallRequest) -> Iterator[None]:
+        """Adds to a rejection that the call's key has run, for example before a deploy deleted the command."""
+        try:
+            yield
+        except CallError as error:
+            key = request.idempotency_key
+            if not key or not self._replica.has_run(messages.digest_of_key(key)):
+                raise
+            code, details = error.status
+            raise CallError(code, f"{details}; {KEY_HAS_RUN}", error.reason) from None
 
     async def _find(self, name: str) -> JsonMethod:
         methods = await self._methods()
@@ -138,8 +154,10 @@ class JsonService:
 
 async def _outcome(method: JsonMethod, data: bytes) -> pb.Outcome:
     response = decode_response(data)
-    if response.error in _KEY_ERRORS:
-        raise CallError(_KEY_ERRORS[response.error], f"{method.method.name} did not run, since {response.details[0]}")
+    if response.error == KEY_REUSED:
+        raise CallError(StatusCode.ALREADY_EXISTS, f"{method.method.name} was rejected, since {KEY_CONFLICT}")
+    if response.error == KEYS_FULL:
+        raise CallError(StatusCode.RESOURCE_EXHAUSTED, f"{method.method.name} did not run, since {response.details[0]}")
     if response.error or method.method.returns_classes:  # Code of the application may run.
         return await asyncio.to_thread(method.outcome, response)
     return await _convert(lambda _: method.outcome(response), data)

@@ -39,7 +39,7 @@ from pyraft_lite.objects.replica.watching import WatchedQueries
 from pyraft_lite.objects.responses import limit_response
 from pyraft_lite.objects.routes import EXACT_CLASS
 from pyraft_lite.objects.services.command_batch import BEHIND_INTERRUPTION, CommandBatch
-from pyraft_lite.objects.services.rejections import to_call_error, to_failure
+from pyraft_lite.objects.services.rejections import explain_reused_key, to_call_error, to_failure
 from pyraft_lite.runtime import Raft, State
 from pyraft_lite.runtime.fsm_runner import TURN_TIME
 
@@ -132,7 +132,7 @@ class ObjectService:
         applied = await self._raft.apply(entry)
         if not self.replica.is_final(applied.index):
             raise LeadershipLostError(BEHIND_INTERRUPTION)
-        return cast(bytes, applied.response)
+        return explain_reused_key(cast(bytes, applied.response))
 
     async def command(self, request: bytes, context: object) -> bytes:
         return limit_response(await self.apply(_decode_command(request)), "command")

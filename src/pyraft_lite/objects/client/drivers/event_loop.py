@@ -10,6 +10,7 @@ from grpc_lite.status import CallError
 from pyraft_lite.objects.client.call import Call, Done, Failed, Retry, Step
 from pyraft_lite.objects.client.contexts import CALL_TIMEOUT, Deadline
 from pyraft_lite.objects.client.direct.attempt import DirectAttempt
+from pyraft_lite.objects.client.key_errors import add_key_advice
 from pyraft_lite.objects.client.resources import Resources
 from pyraft_lite.objects.client.sending import Sender
 from pyraft_lite.objects.client.session import ClientSession, ThreadCall
@@ -34,6 +35,7 @@ class EventLoopDriver:
                 return await self.run_once(own, call, self.state.fallback.first(call.method, call.arguments))
             except Exception as error:
                 if not await _wait_for_restart(call, error):
+                    add_key_advice(error, call.key)
                     raise
 
     async def run_once(self, own: Resources, call: Call, arguments: bytes) -> ExactResponse:
@@ -79,6 +81,7 @@ class EventLoopDriver:
                 response = await self._continue(own, attempt, outcome)
             except Exception as error:
                 if not await _wait_for_restart(call, error):
+                    add_key_advice(error, call.key)
                     raise
         if response is None:
             response = await self.run(own, call)

@@ -18,6 +18,7 @@ from pyraft_lite.objects.client.direct.loop_link import LoopLink
 from pyraft_lite.objects.client.drivers.event_loop import EventLoopDriver
 from pyraft_lite.objects.client.drivers.first_attempt import cancel, first_response, may_bypass_loop, prepare
 from pyraft_lite.objects.client.interface import Client, WaitOnLoop
+from pyraft_lite.objects.client.key_errors import add_key_advice
 from pyraft_lite.objects.messages import ExactResponse
 from pyraft_lite.objects.methods import Method
 
@@ -106,7 +107,7 @@ class LoopCaller:
             self._relayed_commands += 1
         try:
             if method.is_command and (self._direct_commands or self._waiting):
-                with call_timeout(await self._wait_for_turn(timeout)):
+                with call_timeout(await self._wait_for_turn(timeout, key)):
                     response = await self._wait(self.client.respond(method, arguments, key))
             else:
                 response = await self._wait(self.client.respond(method, arguments, key))
@@ -116,7 +117,7 @@ class LoopCaller:
         self._handled_failure = failure
         return response
 
-    async def _wait_for_turn(self, timeout: float) -> float:
+    async def _wait_for_turn(self, timeout: float, key: Key | None) -> float:
         """Waits for the commands that took the direct path, and returns the rest of the timeout."""
         deadline = system.monotonic() + timeout
         self._waiting += 1
@@ -126,7 +127,9 @@ class LoopCaller:
                     self._has_drained.clear()
                     await self._has_drained.wait()
         except TimeoutError:
-            raise TimeoutError(f"the call was not sent: previous commands got no response in {timeout:g} s") from None
+            error = TimeoutError(f"the call was not sent: previous commands got no response in {timeout:g} s")
+            add_key_advice(error, key)
+            raise error from None
         finally:
             self._waiting -= 1
         return max(round(deadline - system.monotonic(), 3), MIN_TIMEOUT)
