@@ -60,7 +60,8 @@ def test_the_documented_steps_erase_a_value_from_all_files(tmp_path, monkeypatch
     old_backup, new_backup = tmp_path / "old.backup", tmp_path / "new.backup"
     next_day = tmp_path / "next-day"
     monkeypatch.setenv("NEXT_DAY", str(next_day))
-    with Cluster(tmp_path, names) as cluster:
+    # Like a large state, this one gets no idle snapshots, which would hide a missing step.
+    with Cluster(tmp_path, names, ["--state_checks=off"]) as cluster:
         for name in names:
             cluster.launch(name)
         cluster.wait_until_healthy()
