@@ -145,7 +145,7 @@ groups:
         expr: raft_state_rewritten == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} of {{ $labels.job }} changed acknowledged data when it replayed its log"
+          summary: "{{ $labels.instance }} of {{ $labels.job }} serves data that differs from what clients were told"
           next_step: Run "raftadmin HOST:PORT status" to see the fields and commands. Then undo the change, or accept it.
           runbook: runbooks.md#rewritten-data
 

@@ -8,7 +8,6 @@ import pytest
 from pyraft_lite import OverloadedError, Settings
 from tests.runtime.raft_cluster import Journal
 from tests.runtime.single_node import single_node
-from tests.support.timing import until
 
 
 async def batches(*commands):

@@ -102,7 +102,8 @@ def test_a_repair_does_not_erase_a_field_that_the_leader_lacks(change):
             assert findings(follower).is_ready
         assert (await status(world)).health == ClusterResponse.HEALTHY
         await operator.install("old", canary)
-        await operator.check_complete()
+        await world.wait_for(lambda: not any(map(operator.lacking, world.machines)))
+        assert "rewritten acknowledged data: prices" in (await status(world)).verdict  # The second price has changed.
 
     roll_out(tell, change, changes_command=True)
 

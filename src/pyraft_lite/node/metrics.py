@@ -394,7 +394,7 @@ STATE_CHECK_METRICS: Sequence[Definition[_Checks]] = (
     ),
     Definition(
         "raft_state_rewritten",
-        "1 if a replay has changed acknowledged data, until an operator accepts that; otherwise 0.",
+        "1 if a replay or a new leader has changed acknowledged data, until an operator accepts that; otherwise 0.",
         lambda checks: any(map(is_rewrite, checks.findings.differences)),
     ),
     Definition(

@@ -142,13 +142,16 @@ class FieldCopies:
                 guarded.append(name)
         return guarded
 
-    def find_other_copies(self, other: "FieldCopies", fields: Iterable[str], found: Slice) -> set[str]:
+    def find_other_copies(
+        self, other: "FieldCopies", fields: Iterable[str], found: Slice, omitted: Collection[str] = ()
+    ) -> set[str]:
         """Returns those fields of the replicated class in which the states have different copies, or records with some.
 
         Args:
             found: The slice that tells which classes of records each field contains.
+            omitted: The fields of records that its digests leave out.
         """
-        owners = {owner_of(name) for name in self._find_different(other)}
+        owners = {owner_of(name) for name in self._find_different(other) if name not in omitted}
         return {name for name in fields if owners & find_owners([name], [found])}
 
     def _find_different(self, other: "FieldCopies") -> list[str]:

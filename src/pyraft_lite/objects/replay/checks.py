@@ -55,9 +55,9 @@ class ReplayChecks(Host):
         self._seconds += system.monotonic() - now
         walk = comparison.finished
         if walk is not None and not walk.different and walk.index > self._report.matched:
-            says_less = self._has_compared_snapshot and walk.skipped  # Logged digests skip each class that has changed.
+            says_less = self._has_compared_snapshot and walk.incomplete
             if not says_less:
-                self._note_match(walk.index, walk.skipped)
+                self._note_match(walk.index, walk.incomplete)
         self._note_difference()
 
     def compare_with(self, snapshot: Path, index: int) -> None:

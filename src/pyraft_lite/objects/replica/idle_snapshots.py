@@ -66,6 +66,6 @@ def _last_command(comparison: Comparison) -> int:
 def _is_small_and_equal(comparison: Comparison) -> bool:
     """Returns whether a cheap round of checks has found all fields equal since the last command."""
     walk = comparison.finished
-    if walk is None or walk.skipped or comparison.difference is not None:
+    if walk is None or walk.incomplete or comparison.difference is not None:
         return False
     return _last_command(comparison) < walk.index and sum(walk.round.costs.values()) <= BUDGET

@@ -139,6 +139,11 @@ class ClassInfo:
         return set()
 
     @property
+    def allows_extras(self) -> bool:
+        """Whether instances keep values under names that are not fields, in ``extra_slots``."""
+        return False
+
+    @property
     def is_frozen(self) -> bool:
         """Whether the class is declared as immutable."""
         return False

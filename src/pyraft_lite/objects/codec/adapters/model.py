@@ -37,6 +37,10 @@ class ModelInfo(ClassInfo):
         return issubclass(kind, getattr(sys.modules.get(MODEL_MODULE), "BaseModel", ())) and hasattr(kind, "model_dump")
 
     @property
+    def allows_extras(self) -> bool:
+        return bool(self.kind.model_config.get("extra") == "allow")
+
+    @property
     def origin(self) -> Any:
         return getattr(self.kind, "__pydantic_generic_metadata__", {}).get("origin") or self.kind
 
@@ -76,7 +80,7 @@ class ModelInfo(ClassInfo):
 
     def build_all(self, columns: Mapping[str, list[Any]]) -> list[Any]:
         kind = self.kind
-        has_more_than_fields = kind.__private_attributes__ or kind.model_config.get("extra") == "allow"
+        has_more_than_fields = kind.__private_attributes__ or self.allows_extras
         if has_more_than_fields or kind.__pydantic_root_model__ or self.has_shadowed_fields:
             return self._build_each(columns)
         return super().build_all(columns)
@@ -85,7 +89,7 @@ class ModelInfo(ClassInfo):
         super().fill(target, attributes, unset)
         kind = type(target)
         given, extra, private = map(attributes.get, self.internals)
-        if kind.model_config.get("extra") == "allow":
+        if self.allows_extras:
             extra = extra or {}
         if kind.__private_attributes__:
             private = {} if private is None else private

@@ -1,25 +1,24 @@
 """Defines which parts of a value count in a digest. They are the same on all Python versions, and after a restart."""
 
 import copyreg
-import sys
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Callable, Sequence, Set
+from collections.abc import Callable, Mapping, Sequence, Set
 from contextlib import suppress
 from datetime import timezone
-from enum import Enum, EnumType, Flag
-from functools import lru_cache, partial
+from enum import Enum, Flag
+from functools import partial
 from ipaddress import IPv6Address, IPv6Interface, IPv6Network
 from operator import attrgetter
 from pathlib import PurePath
 from types import FunctionType
 from typing import Any, NamedTuple
 
-from fastcrc import crc64
 from msgspec import UNSET
 
 from pyraft_lite.objects.codec.libraries import is_standard
 from pyraft_lite.objects.codec.records import attributes_of, fields_of, generic_of, info_of, is_cache, qualify
 from pyraft_lite.objects.codec.standard import LEAVES, MAPPINGS, SEQUENCES, unfrozen
+from pyraft_lite.objects.codec.state.definitions import Imitation, compared_fields, is_frozen
 from pyraft_lite.objects.codec.state.foreign import PublicValue, StoredForms, is_foreign, public_value_of
 from pyraft_lite.objects.codec.state.reduction import NEW_OBJECT, reduce_data, reducer_for
 
@@ -53,6 +52,7 @@ class Rule(NamedTuple):
         parts: Returns the parts of an instance, except the items of a container.
         container: The standard container that the class is or extends.
         origin: Distinguishes classes with the same name.
+        length: If not 0, only so many items of a named tuple count.
     """
 
     name: str
@@ -61,6 +61,7 @@ class Rule(NamedTuple):
     parts: Callable[[Any], Sequence[Any]] | None
     container: type | None = None
     origin: str = ""
+    length: int = 0
 
 
 def canonical(kind: type) -> type:
@@ -69,11 +70,14 @@ def canonical(kind: type) -> type:
     return found
 
 
-def rule_for(kind: Any, met: Met, omitted: Set[str] = frozenset()) -> Rule | None:
+def rule_for(
+    kind: Any, met: Met, omitted: Set[str] = frozenset(), imitations: Mapping[type, Imitation] = {}
+) -> Rule | None:
     """Returns the rule for a canonical class, if it is a standard type or a record. Adds the class to ``met``.
 
     Args:
         omitted: Fields of records that do not count, such as ``Order.note``.
+        imitations: The classes to digest as a different version of the program does.
     """
     name = kind.__qualname__
     if kind in _LEAVES:
@@ -81,7 +85,7 @@ def rule_for(kind: Any, met: Met, omitted: Set[str] = frozenset()) -> Rule | Non
     if kind in (*SEQUENCES, *MAPPINGS):  # The factory of a defaultdict is code, which a new version may replace.
         return Rule(name, 5, kind not in _IMMUTABLE, _getter(["maxlen"]) if kind is deque else None, kind)
     if issubclass(kind, type | FunctionType):
-        return Rule("definition", 15, False, partial(_definition_parts, met))
+        return Rule("definition", 15, False, partial(_definition_parts, met, imitations))
     if kind is partial:
         return Rule(name, 5, True, _getter(["func", "args", "keywords"]))
     met.setdefault(kind, set())
@@ -90,6 +94,8 @@ def rule_for(kind: Any, met: Met, omitted: Set[str] = frozenset()) -> Rule | Non
     is_mutable = _is_mutable(kind)
     info = info_of(kind)
     fields = [each for each in compared_fields(kind) if qualify(kind, each) not in omitted]
+    if kind in imitations:
+        fields = [*imitations[kind].fields]
     if info.is_model and info.has_shadowed_fields:  # Reading a deprecated field would issue a warning.
         return Rule(name, 8, is_mutable, partial(_raw_attributes, [*fields, *info.extra_slots]))
     if info.is_model:
@@ -126,35 +132,12 @@ def rule_for_other(kind: Any, root: type, attributes: set[str], forms: StoredFor
     return Rule(name, 20, is_mutable, lambda value: [_state_of(value, value.__getstate__(), attributes)], container)
 
 
-def compared_fields(kind: Any) -> list[str]:
-    """Returns the declared fields that count, sorted by name."""
-    return sorted(fields_of(kind).keys() - info_of(kind).uncompared)
-
-
-@lru_cache(1024)
-def version_of(definition: Any) -> int:
-    """Returns a checksum of the aliases of a class or function, and of its bases, fields or members."""
-    module = getattr(sys.modules.get(definition.__module__), "__dict__", {})
-    names: list[Any] = sorted(name for name, each in [*module.items()] if each is definition)
-    if isinstance(definition, type):
-        names += [compared_fields(definition), getattr(definition, "_fields", ()), _is_frozen(definition)]
-        names += [each.__name__ for each in definition.__mro__]
-    if isinstance(definition, EnumType):
-        members: Any = definition.__members__.items()
-        names += [(name, each.name, isinstance(each.value, int) and each.value) for name, each in members]
-    return crc64.xz(ascii(names).encode())
-
-
 def _container_of(kind: type) -> type | None:
     return next((each for each in kind.__mro__ if each in (*SEQUENCES, *MAPPINGS)), None)
 
 
 def _is_mutable(kind: type) -> bool:
-    return not (issubclass(kind, _IMMUTABLE) or _is_frozen(kind))
-
-
-def _is_frozen(kind: Any) -> bool:
-    return info_of(kind).is_frozen or "frozen" in kind.__setattr__.__name__
+    return not (issubclass(kind, _IMMUTABLE) or is_frozen(kind))
 
 
 def _getter(names: Sequence[str]) -> Callable[[Any], Sequence[Any]]:
@@ -170,9 +153,11 @@ def _getter(names: Sequence[str]) -> Callable[[Any], Sequence[Any]]:
     return get
 
 
-def _definition_parts(met: Met, value: Any) -> list[str]:
+def _definition_parts(met: Met, imitations: Mapping[type, Imitation], value: Any) -> list[str]:
     definition = canonical(value)
     met.setdefault(definition, set())
+    if definition in imitations:
+        return [imitations[definition].name]
     return [definition.__qualname__]
 
 

@@ -16,24 +16,21 @@ import msgspec
 from fastcrc import crc64
 from msgspec import UNSET
 
-from pyraft_lite.objects.codec.classes import Names, lineage_of
-from pyraft_lite.objects.codec.records import attributes_of, fields_of, is_cache
+from pyraft_lite.objects.codec.classes import lineage_of
+from pyraft_lite.objects.codec.records import attributes_of, fields_of, info_of, is_cache
 from pyraft_lite.objects.codec.standard import MAPPINGS, SCALARS, SEQUENCES
 from pyraft_lite.objects.codec.state.codec import StateCodec
-from pyraft_lite.objects.codec.state.digest_parts import (
-    NEW_RULE,
-    Met,
-    Rule,
-    canonical,
+from pyraft_lite.objects.codec.state.definitions import (
+    Imitation,
     compared_fields,
-    rule_for,
-    rule_for_other,
+    imitate,
+    is_defined_alike,
+    origin_of,
     version_of,
 )
+from pyraft_lite.objects.codec.state.digest_parts import NEW_RULE, Met, Rule, canonical, rule_for, rule_for_other
 from pyraft_lite.objects.codec.state.encoder import _pack_any
 from pyraft_lite.objects.codec.state.foreign import StoredForms
-
-_ROOT = "(root)"
 
 _FORMS = "(stored forms):objects of a library"
 """The entry of a last part's ``versions`` that has the checksum of its ``StoredForms``, and whether it is complete."""
@@ -57,6 +54,11 @@ _REPEATS = 16  # The most that a walk may cost, as a multiple of the cost of its
 
 _SCALAR = Rule("", 0, False, None)
 _SETS = (set, frozenset)
+
+Imitations = Mapping[str, Mapping[type, Imitation]]
+"""For some fields of a state, the classes to digest as a different version does: see ``definitions.py``."""
+
+_NO_IMITATIONS: Imitations = {}
 
 _Steps = Iterator[Any]
 """Yields None where a slice may end, or nested steps, which run first. So deep values need no recursion."""
@@ -96,10 +98,20 @@ class Round:
         unfinished: The fields that the next slice covers.
     """
 
-    def __init__(self, state: object, *, is_spot: bool = False, omitted: Set[str] = frozenset()) -> None:
+    def __init__(
+        self,
+        state: object,
+        *,
+        is_spot: bool = False,
+        omitted: Set[str] = frozenset(),
+        imitations: Imitations = _NO_IMITATIONS,
+    ) -> None:
         self.state = state
+        self.is_spot = is_spot
+        self.imitations = imitations
         self._walks = {
-            name: _Walk(state, _owner_of(type(state), name), is_spot, omitted) for name in _fields_of_root(state)
+            name: _Walk(state, _owner_of(type(state), name), is_spot, omitted, imitations.get(name, {}))
+            for name in _fields_of_root(state)
         }
         self._allowed = 0
         self.costs = dict.fromkeys(self._walks, 0)
@@ -182,23 +194,24 @@ def _has_changed(name: str, own: Part, theirs: Part, owner: type, root: type) ->
     """Returns whether a class or function of the other node is defined differently here, or not at all."""
     if name in own.versions:
         return own.versions[name] != theirs.versions[name]
-    names, (module, qualified) = Names(owner), name.split(":", 1)
-    try:
-        found = names.find(root.__module__ if module == _ROOT else module, qualified)
-        return names.has_lost or _name_of(found, owner, root) != name or version_of(found) != theirs.versions[name][0]
-    except Exception:  # The name means something else here, or an annotation is invalid.
-        return True
+    return not is_defined_alike(name, theirs.versions[name][0], owner, root)
+
+
+def find_imitations(theirs: Slice, kind: type, known: Imitations) -> Imitations:
+    """Returns the ``known`` imitations, and those with which this node can compare more of a different node's slice."""
+    imitations = {**known}
+    for name, part in theirs.parts.items():
+        found = {own: each for own, each in imitations.pop(name, {}).items() if each.origin not in part.versions}
+        for origin, (version, _) in part.versions.items():
+            found |= imitate(origin, version, _owner_of(kind, name), kind)
+        if found:
+            imitations[name] = found
+    return imitations
 
 
 def _owner_of(kind: type, field: str) -> type:
     """Returns the base that declares a field. Names are relative to it, so its nodes agree with those of a subclass."""
     return next((each for each in reversed(lineage_of(kind)) if field in fields_of(each)), kind)
-
-
-def _name_of(definition: Any, owner: type, root: type) -> str:
-    """The modules of the owner and the root have no names here, since a node may run either as ``__main__``."""
-    modules = {root.__module__: _ROOT, owner.__module__: ""}
-    return f"{modules.get(definition.__module__, definition.__module__)}:{definition.__qualname__}"
 
 
 def _fields_of_root(state: object) -> list[str]:
@@ -223,9 +236,12 @@ class _Walk:
     A shared object is digested wherever it occurs. A reference to an enclosing object is digested as its depth.
     """
 
-    def __init__(self, root: object, owner: type, is_spot: bool, omitted: Set[str]) -> None:
+    def __init__(
+        self, root: object, owner: type, is_spot: bool, omitted: Set[str], imitations: Mapping[type, Imitation]
+    ) -> None:
         self._is_spot = is_spot
         self._omitted = omitted
+        self._imitations = imitations
         self.cost = 0
         self.held: Part | None = None  # Reported within a large set, where each node is at different elements.
         self._root, self._owner = root, owner
@@ -240,10 +256,12 @@ class _Walk:
         self._small_sets = 0  # A slice must not end within a small set.
 
     def part(self, is_last: bool = False) -> Part:
-        versions = {
-            _name_of(each, self._owner, type(self._root)): (version_of(each), crc64.xz(_pack_any(sorted(attributes))))
-            for each, attributes in self._met.items()
-        }
+        versions = {}
+        for each, attributes in self._met.items():
+            origin, version = origin_of(each, self._owner, type(self._root)), version_of(each)
+            if each in self._imitations:
+                origin, version = self._imitations[each].origin, self._imitations[each].version
+            versions[origin] = version, crc64.xz(_pack_any(sorted(attributes)))
         if is_last and self.forms.checksum is not None:
             versions[_FORMS] = self.forms.checksum, int(self.forms.is_complete)
         return Part(self._digest, dict(sorted(versions.items())), is_last)
@@ -292,6 +310,8 @@ class _Walk:
         is_new = is_new and id(value) not in self._entered
         self._entered[id(value)] = value
         rule = self._rule(type(value))
+        if rule.length:
+            value = _shorten(value, rule.length)
         self.cost += 2 * _CALL
         if rule.is_mutable:  # A snapshot does not preserve the identity of tuples, and a cycle has a mutable object.
             self._ancestors[id(value)] = depth
@@ -341,10 +361,16 @@ class _Walk:
         if kind not in self._rules:
             if (base := canonical(kind)) is not kind:
                 return self._rule(base)
-            origin = _name_of(kind, self._owner, type(self._root))
-            rule = rule_for(kind, self._met, self._omitted)
+            origin = origin_of(kind, self._owner, type(self._root))
+            rule = rule_for(kind, self._met, self._omitted, self._imitations)
             if rule is None:
                 rule = rule_for_other(kind, type(self._root), self._met[kind], self.forms)
+            imitation = self._imitations.get(kind)
+            if imitation is not None:
+                origin = imitation.origin
+                rule = rule._replace(name=imitation.name)
+                if imitation.omitted and issubclass(kind, tuple):
+                    rule = rule._replace(length=len(info_of(kind).fields) - len(imitation.omitted))
             self._rules[kind] = rule._replace(origin=origin)
         return self._rules[kind]
 
@@ -384,6 +410,8 @@ class _Walk:
             return [[self._ancestors[id(each)]] if id(each) in self._ancestors else next(rest) for each in values]
         if values and (not levels or (self.held and rule.is_mutable)):
             raise _LimitError
+        if rule.length:
+            values = [_shorten(each, rule.length) for each in values]
         size = sum(map(len, values)) if rule.container or rule.name == "bytearray" else 0
         self._spend(_CALL + rule.cost * len(values) + (size if rule.container else size // _BYTES))
         parts: list[Any] = [*map(rule.parts, values)] if rule.parts else [()] * len(values)
@@ -406,6 +434,10 @@ def _keys_or_items(rule: Rule, value: Any, is_spot: bool) -> Iterable[Any]:
     if rule.container in MAPPINGS and not is_standard:
         return map(itemgetter(0), value.items())  # A snapshot has this order.
     return value if rule.container else ()
+
+
+def _shorten(value: tuple[Any, ...], length: int) -> tuple[Any, ...]:
+    return tuple(islice(value, length))
 
 
 def _drain(items: list[Any]) -> Iterator[list[Any]]:

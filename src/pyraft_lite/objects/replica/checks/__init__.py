@@ -38,6 +38,7 @@ The modules
 ``comparison``  applies these entries on each node, and records which fields differ
 ``arbitration`` decides whose state wins, without I/O
 ``leadership``  holds calls while the leader changes, asks the other voters, and carries out that decision
+``succession``  chooses the successor of a leader that steps down
 ``repair``      fetches the leader's state, unless that would erase data
 ``rewrites``    reports a winning state that contradicts the log
 ``peers``       the requests between the nodes

@@ -3,14 +3,15 @@
 import logging
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from textwrap import shorten
 
 import msgspec
 
 from grpc_lite import system
 from pyraft_lite.core.entry import Entry
-from pyraft_lite.objects.codec.state.digests import SECONDS_PER_COST, Round, Slice, compare
+from pyraft_lite.objects.codec.records import info_of
+from pyraft_lite.objects.codec.state.digests import SECONDS_PER_COST, Imitations, Round, Slice, compare, find_imitations
 from pyraft_lite.objects.machine.field_copies import FieldCopies, find_owners
 from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.messages import Check, CheckEntry, Digests, Overrule
@@ -35,6 +36,11 @@ REST = 50
 MAX_REST = 60.0
 """The longest such wait, in seconds."""
 
+WHOLE = -1
+"""The ``round`` of a spot check that covers the whole state. Up to 0.14.0, nodes take it for a missed round."""
+
+_USE_A_GATE = 'to change what a command does, use a version gate: see "Change a command" in the manual'
+
 INTERRUPTION = "(interruption)"
 """Stands among the wrong fields of a node for whatever an interrupted command has left."""
 
@@ -49,6 +55,7 @@ class Walk:
         index, term: The entry at which it started.
         slices: The share and the digests of each check so far.
         skipped: The fields that are no longer compared, each with the reason.
+        partial: The same for those that are compared across versions of a class. They can differ, but are never equal.
         different: The fields that differ.
         is_waiting: The leader's digests of the last slice are not in the log yet.
     """
@@ -58,8 +65,20 @@ class Walk:
     round: Round
     slices: list[tuple[int, Slice]] = field(default_factory=list)
     skipped: dict[str, str] = field(default_factory=dict)
+    partial: dict[str, str] = field(default_factory=dict)
     different: set[str] = field(default_factory=set)
     is_waiting: bool = False
+
+    @property
+    def incomplete(self) -> dict[str, str]:
+        """The fields that may differ unnoticed, each with the reason."""
+        return self.partial | self.skipped
+
+    def note_imitations(self) -> None:
+        for name, imitations in self.round.imitations.items():
+            for each in imitations.values():
+                if each.changes_digest:
+                    self.partial[name] = f"the nodes have different versions of {each.name}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +106,8 @@ class Comparison:
         wrong: The fields that have differed since the node was last known to be right.
         other_copies: Those among them of which the leader has a different copy: see ``field_copies.py``.
         difference: How this node differs; None if it does not, as far as it knows.
-        contradiction: How the replay at startup has contradicted the logged digests, while the node differs; or "".
+        contradiction: How its commands have contradicted the logged digests, while the node differs; or "".
+        has_other_past: No leader with this release has checked all of the state since different code may have run.
         logged: The latest digest in the log of each whole field.
         logged_term: The term of the last digests that this node has compared.
         history: The latest differences, including the current one.
@@ -111,6 +131,8 @@ class Comparison:
         self._credit = 0.0  # Seconds that this node may still spend on older checks.
         self.rests_until = 0.0
         self._logged_release = self.release
+        self.has_other_past = True
+        self._imitations: dict[int, Imitations] = {}  # Only those of one term.
         self._first_entry = 0  # The index of the first of ``entries``.
         self.reset("")
         Round(machine.state)  # The first one may run the constructor, whose failure must not stop a running node.
@@ -182,6 +204,15 @@ class Comparison:
             return None
         return latest.slice
 
+    @property
+    def omitted(self) -> set[str]:
+        """The fields of records that those digests leave out, since a different node lacks them."""
+        latest = self._latest
+        if latest is None:
+            return set()
+        imitations = [each for by_class in latest.walk.round.imitations.values() for each in by_class.values()]
+        return {name for each in imitations for name in each.omitted}
+
     def known_slices(self) -> list[Slice]:
         """Returns the slices of the latest check's round, the current round and the last finished one."""
         latest = self._latest
@@ -195,7 +226,7 @@ class Comparison:
         walk = self.finished
         if walk is None:
             return
-        again = Round(walk.round.state, is_spot=is_spot)
+        again = Round(walk.round.state, is_spot=is_spot, imitations=walk.round.imitations)
         for share, before in [*walk.slices]:
             if self.finished is not walk or not self.is_unchanged or self.difference:
                 return
@@ -203,6 +234,12 @@ class Comparison:
             yield changed
             if is_spot:
                 return
+
+    def imitate(self, theirs: Slice, term: int) -> bool:
+        """Digests records as a different node does, in the next checks of a term. Returns whether that changes any."""
+        found = find_imitations(theirs, type(self.machine.state), self._imitations.get(term, {}))
+        self._imitations = {term: found}
+        return bool(found)
 
     # -- entries ------------------------------------------------------------------------------------------------------
 
@@ -216,7 +253,9 @@ class Comparison:
         elif isinstance(check, Digests):
             self.machine.interruptions.note_digests(check.check)
             self._logged_release = check.release
+            self.has_other_past |= check.release != self.release
             if check.release == self.release:
+                self._imitations = {}
                 is_member = entry.index <= self.machine.host.replays_to or self._last_index() - entry.index <= CURRENT
                 self.machine.field_copies.mark_seen(FieldCopies(check.filled), entry.index, is_member=is_member)
             self._compare(entry, check)
@@ -228,7 +267,7 @@ class Comparison:
         now = system.monotonic()
         self._credit = min(self._credit + (now - self.checked_at) * LAGGING_SHARE, MAX_CREDIT)
         self.checked_at = now
-        is_spot = check.round is None
+        is_spot = check.round in (None, WHOLE)
         walk = self._find_walk(entry, check)
         if walk is None or self._must_skip(entry.index, check):
             if not is_spot:
@@ -238,7 +277,10 @@ class Comparison:
         if not is_spot:
             self.walk = walk
         spent = sum(walk.round.costs.values())
-        found = self._advance(walk.round, check.share)
+        if check.round == WHOLE:  # It does not recur, so it needs no rest.
+            found = walk.round.advance(check.share)
+        else:
+            found = self._advance(walk.round, check.share)
         walk.slices.append((check.share, found))
         walk.is_waiting = True
         estimate = (sum(walk.round.costs.values()) - spent) * SECONDS_PER_COST  # In the simulator, work takes no time.
@@ -247,11 +289,18 @@ class Comparison:
 
     def _find_walk(self, entry: Entry, check: Check) -> Walk | None:
         """Returns the round that a check starts or continues; None if this node does not take part in it."""
-        if not check.round:
-            return Walk(entry.index, entry.term, Round(self.machine.state, is_spot=check.round is None))
-        if self.walk is not None and self.walk.index == check.round:
-            return self.walk
-        return None
+        if check.round in (0, None, WHOLE):
+            imitations = self._imitations.get(entry.term, {})
+            return Walk(
+                entry.index, entry.term, Round(self.machine.state, is_spot=check.round is None, imitations=imitations)
+            )
+        walk = self.walk
+        if walk is None or walk.index != check.round:
+            return None
+        imitates_previous_leader = walk.round.imitations and walk.term != entry.term
+        if imitates_previous_leader:
+            return None
+        return walk
 
     def _must_skip(self, index: int, check: Check) -> bool:
         """Returns whether this node lags, and has used up its time for older checks."""
@@ -276,14 +325,22 @@ class Comparison:
 
     def _compare(self, entry: Entry, logged: Digests) -> None:
         """Compares the leader's digests with those that this node has computed at the same check."""
-        latest = self._latest
-        if latest is None or latest.index != logged.check or latest.term != entry.term:
-            return
-        walk = latest.walk
         try:
             theirs = msgspec.msgpack.decode(logged.slice, type=Slice)
         except msgspec.DecodeError:  # From a later release, or from ``raftadmin apply_log``.
             return
+        renamed = _rename_fields(theirs, type(self.machine.state))
+        if logged.release != self.release and self.mode != "off":
+            self.imitate(theirs, entry.term)
+        latest = self._latest
+        if latest is None or latest.index != logged.check or latest.term != entry.term:
+            return
+        if logged.release != self.release:
+            latest = self._start_over(latest)
+            self._latest = latest
+        walk = latest.walk
+        walk.partial |= dict.fromkeys(renamed, "only one of the nodes has this field")
+        walk.note_imitations()
         different, skipped = compare(latest.slice, theirs, type(walk.round.state))
         walk.is_waiting = False
         self.compared = logged.check
@@ -291,36 +348,51 @@ class Comparison:
         different = [name for name in different if name not in walk.skipped]
         if different:
             self._note_mismatch(entry, logged, latest, different)
-        elif not (walk.different or walk.skipped):
+        elif not (walk.different or walk.incomplete):
             self.matched = logged.check
         done = {name for name, part in theirs.parts.items() if part.is_last}
         self.logged |= {name: theirs.parts[name].digest for name in done}
         self.logged_term = entry.term
-        equal = done - walk.skipped.keys() - walk.different
+        equal = done - walk.incomplete.keys() - walk.different
         self._equal_at |= dict.fromkeys(equal, walk.index)
         if walk is self.walk and len(done) == len(theirs.parts):
             self._finish_round(entry, logged, walk)
+
+    def _start_over(self, latest: _Latest) -> _Latest:
+        """Computes a first slice again if its digests have shown how to imitate the leader, and no command has run."""
+        walk = latest.walk
+        imitations = self._imitations.get(latest.term, {})
+        if imitations == walk.round.imitations or len(walk.slices) > 1 or latest.last_runs != self.machine.last_runs:
+            return latest
+        share, _ = walk.slices[0]
+        walk.round = Round(self.machine.state, is_spot=walk.round.is_spot, imitations=imitations)
+        found = walk.round.advance(share)
+        walk.slices = [(share, found)]
+        return replace(latest, slice=found)
 
     def _note_mismatch(self, entry: Entry, logged: Digests, latest: _Latest, fields: list[str]) -> None:
         """Records that these fields differ from the leader's digests, with the likely cause."""
         latest.walk.different.update(fields)
         copied: set[str] = set()
         if logged.filled is not None:
-            copied = self.machine.field_copies.find_other_copies(FieldCopies(logged.filled), fields, latest.slice)
+            leaders = FieldCopies(logged.filled)
+            copied = self.machine.field_copies.find_other_copies(leaders, fields, latest.slice, self.omitted)
         self.other_copies |= copied
         cause = ""
         if copied:
             cause = "a node has filled in a default after an upgrade or a rollback"
         self.diverge(fields, logged.check, cause, is_rollout=logged.release != self.release)
-        if entry.index <= self.machine.host.replays_to:
-            self._note_contradiction([name for name in fields if name not in copied], latest.last_runs)
+        self._note_contradiction([name for name in fields if name not in copied], latest.last_runs, entry.index)
 
     def _finish_round(self, entry: Entry, logged: Digests, walk: Walk) -> None:
         """Takes the leader's ids for the equal fields, and closes a difference that the round no longer shows."""
         self.walk = None
         self.finished = walk
+        if walk.term == entry.term and logged.release == self.release:
+            self.has_other_past = False
         if walk.term == entry.term and logged.filled is not None:
-            unequal = find_owners([*walk.different, *walk.skipped], (found for _, found in walk.slices))
+            unequal = find_owners([*walk.different, *walk.incomplete], (found for _, found in walk.slices))
+            unequal |= {kind.__qualname__ for name in walk.partial for kind in walk.round.imitations.get(name, ())}
             self.machine.field_copies.adopt(FieldCopies(logged.filled), unequal)
         difference = self.difference
         if difference is None or walk.different:
@@ -328,14 +400,16 @@ class Comparison:
         if all(self._equal_at.get(name, 0) > difference.last for name in self.wrong):
             self.resolve("equal again")
 
-    def _note_contradiction(self, fields: Sequence[str], last_runs: dict[str, int]) -> None:
-        """Notes that these fields differ in the replay, unless no finished command can be the cause."""
+    def _note_contradiction(self, fields: Sequence[str], last_runs: dict[str, int], found_at: int) -> None:
+        """Notes that these fields differ from the logged digests, unless no finished command can be the cause."""
         if not fields or self.contradiction or INTERRUPTION in self.wrong:
             return
         equal_at = min(self._equal_at.get(name, self._origin) for name in fields)
         commands = [name for name, index in last_runs.items() if index > equal_at]
         if commands:
             self.contradiction = f"{_abridge(fields)} changed (commands: {_abridge(commands)})"
+            if found_at <= self.machine.host.replays_to:
+                self.contradiction += " in a replay"
 
     def note_interruption(self, index: int, command: str, node: str = "this node") -> None:
         """Records that ``node`` has interrupted a command, so that the replicas may differ."""
@@ -363,9 +437,21 @@ class Comparison:
             self.difference = difference
             self.history.append(difference)
             self.count += 1
-            logger.error("the state of this node has diverged: %s", difference.text)
+            text = difference.text
+            if difference.is_rollout and difference.commands:
+                text += f"; {_USE_A_GATE}"
+            logger.error("the state of this node has diverged: %s", text)
         for observer in self._observers:
             observer()
+
+
+def _rename_fields(theirs: Slice, kind: type) -> list[str]:
+    """Gives the fields in an older version's slice their current names, and returns the names that have changed."""
+    renamed, _ = info_of(kind).changes
+    found = {old: new for old, new in renamed.items() if old in theirs.parts and new not in theirs.parts}
+    for old, new in found.items():
+        theirs.parts[new] = theirs.parts.pop(old)
+    return [*found.values()]
 
 
 def _describe_difference(fields: Sequence[str], first: int, last: int, commands: Sequence[str]) -> str:

@@ -99,7 +99,7 @@ class StateGuard(Guard):
             return Outcome.DIFFERENT, difference.text
         if finished is None:
             return Outcome.NOT_COMPARED, self._obstacle or "it has not finished a round of checks yet"
-        reasons = "; ".join(f"{name}: {why}" for name, why in finished.skipped.items())
+        reasons = "; ".join(f"{name}: {why}" for name, why in finished.incomplete.items())
         if reasons:
             return Outcome.NOT_COMPARED, reasons
         return Outcome.EQUAL, ""
@@ -159,6 +159,7 @@ class StateGuard(Guard):
             slice=comparison.slice_at(index),
             is_outrun=bool(comparison.machine.interruptions.refusal),
             filled=comparison.machine.field_copies.to_report(),
+            has_other_past=comparison.has_other_past,
         )
 
     async def state(self, request: Fetch) -> AsyncIterator[bytes]:

@@ -4,7 +4,6 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager, suppress
-from math import inf
 
 import msgspec
 
@@ -17,16 +16,11 @@ from pyraft_lite.objects.replica.checks.comparison import Comparison
 from pyraft_lite.objects.replica.checks.peers import RETRY_INTERVAL, Peers, Question, Report
 from pyraft_lite.objects.replica.checks.rewrites import Rewrites
 from pyraft_lite.objects.replica.checks.rounds import WITHOUT_COMMAND, Rounds
+from pyraft_lite.objects.replica.checks.succession import STEP_DOWN_TIMEOUT, Succession
 from pyraft_lite.runtime import Raft, State
 
 ANSWER_TIMEOUT = 1.0
 """Seconds that a new leader waits for a report on which its decision depends."""
-
-STEP_DOWN_TIMEOUT = 2.0
-"""Seconds that a leader holds commands while it waits for a successor with its state."""
-
-MATCH_TIMEOUT = 0.5
-"""Seconds that it still waits once a successor matches in all fields that their releases can compare."""
 
 HANDOVER_TIME = 0.4
 """Seconds that it holds commands after its choice. A removal may wait much longer, for a new voter that catches up."""
@@ -281,40 +275,11 @@ class Leadership:
         with ExitStack() as hold:
             await self._stepping_down.acquire()
             hold.callback(self._stepping_down.release)
-            successor = await self._choose(candidates) or successor
+            succession = Succession(self._raft, self._comparison, self._peers, self._rounds, self._may_succeed)
+            successor = await succession.choose(candidates) or successor
             release_early = asyncio.get_running_loop().call_later(HANDOVER_TIME, hold.close)
             hold.callback(release_early.cancel)
             yield successor
-
-    async def _choose(self, candidates: list[Server]) -> str:
-        """Returns the id of the candidate whose state is closest to this node's; "" if none answers in time."""
-        reports: dict[Server, Report] = {}
-
-        def note(server: Server, report: Report) -> bool:
-            reports[server] = report
-            return self._may_succeed(report)
-
-        with suppress(TimeoutError, RaftError):  # For example a full disk. The next leader's own check remains.
-            if self._raft.stop_requested_at == inf:  # A node that stops has no time for its backlog.
-                await self._raft.read_index()
-            async with asyncio.timeout(STEP_DOWN_TIMEOUT) as limit, self._rounds.lock:
-                check = await self._rounds.spot_check()
-                question = Question(await self._rounds.publish(check), is_urgent=True)
-                async with self._peers.ask_all(candidates, question, STEP_DOWN_TIMEOUT, note) as answers:
-                    async for server, report in answers:
-                        if report is not None and not report.differs and report.matched >= check:
-                            return server.id
-                        if report is not None:
-                            soon = asyncio.get_running_loop().time() + MATCH_TIMEOUT
-                            limit.reschedule(min(limit.when() or inf, soon))
-        for server, report in reports.items():
-            if self._may_succeed(report):
-                return server.id
-        if reports:
-            reasons = ", ".join(f"{server.id} differs" for server in reports)
-            raise TransferError(f"cannot transfer leadership, since no voter is known to have this state: {reasons}")
-        logger.warning("stepping down, though no voter has compared its state with this node's in time")
-        return ""
 
     def _may_succeed(self, report: Report) -> bool:
         return arbitration.may_succeed(self._own_state(), report)

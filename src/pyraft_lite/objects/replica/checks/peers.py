@@ -44,6 +44,7 @@ class Report(msgspec.Struct, array_like=True, frozen=True):
         slice: The node's digests, if the entry is a check that it has computed.
         is_outrun: The node has interrupted a command that may have been acknowledged.
         filled: See ``FieldCopies.to_report``. None from release 0.12.0.
+        has_other_past: See ``Comparison``. Releases up to 0.14.0 do not say.
     """
 
     wrong: frozenset[str]
@@ -53,6 +54,7 @@ class Report(msgspec.Struct, array_like=True, frozen=True):
     slice: Slice | None
     is_outrun: bool = False
     filled: dict[str, int] | None = None
+    has_other_past: bool = False
 
     @property
     def differs(self) -> bool:

@@ -1,8 +1,8 @@
-"""Reports that a replay has changed acknowledged data, until an operator deletes the file ``rewritten`` (G16).
+"""Reports that acknowledged data has changed, until an operator deletes the file ``rewritten`` (G16).
 
-A node that was killed replays its log with the code that it has now. If the result contradicts the logged digests, and
-no node has a better state, the leader serves it anyway: otherwise a power failure would become an outage. All nodes
-then agree again, so only the file remembers the change.
+A node runs commands with the code that it has, in a replay or as a follower. If the result contradicts the logged
+digests, and no node has a better state, a new leader serves it anyway: otherwise a crash would become an outage. All
+nodes then agree again, so only the file remembers the change.
 """
 
 import asyncio
@@ -38,11 +38,11 @@ class Rewrites:
             self._report_until_deleted(self._file.read_text("utf-8", "replace").strip(), self._file.stat().st_mtime)
 
     async def record(self, contradiction: str, last_command: int) -> None:
-        """Records that this leader keeps its replayed state. Call it before the leader admits a command.
+        """Records that this leader keeps such a state. Call it before the leader admits a command.
 
         The message names the index of the last command, because a snapshot at any later one may be rewritten.
         """
-        text = f"{contradiction} in a replay up to entry {last_command}"
+        text = f"{contradiction} up to entry {last_command}"
         if self.pending is not None:  # A recovery has to start at the first rewrite.
             logger.error("this node has rewritten acknowledged data again: %s", text)
             return

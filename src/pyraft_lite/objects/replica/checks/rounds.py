@@ -9,9 +9,9 @@ import msgspec
 
 from grpc_lite import system
 from pyraft_lite.core.errors import RaftError
-from pyraft_lite.objects.codec.state.digests import Round, choose_share
+from pyraft_lite.objects.codec.state.digests import SECONDS_PER_COST, Round, choose_share
 from pyraft_lite.objects.messages import Check, Digests
-from pyraft_lite.objects.replica.checks.comparison import Comparison, Walk
+from pyraft_lite.objects.replica.checks.comparison import WHOLE, Comparison, Walk
 from pyraft_lite.objects.replica.checks.peers import Peers, Question
 from pyraft_lite.runtime import Raft
 
@@ -23,6 +23,9 @@ URGENT_INTERVAL = 0.005
 
 ROUND_INTERVAL = 1.0
 """Least seconds between the starts of two rounds."""
+
+MAX_WHOLE_COST = 3_000_000
+"""The largest state that a single check may cover. A larger one would not reach a successor in time anyway."""
 
 WITHOUT_COMMAND = "the state has changed without a command"
 
@@ -91,7 +94,7 @@ class Rounds:
         comparison = self._comparison
         walk = comparison.walk
         term = self._raft.term
-        if walk is not None and not walk.is_waiting and not self.is_urgent:
+        if walk is not None and not (walk.is_waiting or walk.round.imitations or self.is_urgent):
             share = await self._thread.begin(choose_share, walk.round, self._costs)
             check = Check(share, walk.index, self._is_hurried)
         elif comparison.is_unchanged and not (walk or self.is_wanted or self.is_urgent):
@@ -142,8 +145,17 @@ class Rounds:
         self._looked_at = system.monotonic()
         return True
 
-    async def spot_check(self) -> int:
-        """Logs a check of the first slice, and returns its index. The caller holds the lock."""
+    @property
+    def allows_whole_check(self) -> bool:
+        """The state is small enough. Its number of objects counts too, since it may have grown since the last round."""
+        comparison = self._comparison
+        measured = max(sum(self._costs.values()), sum(_costs_of(comparison.walk).values()))
+        return max(measured, comparison.machine.snapshot_time / SECONDS_PER_COST) <= MAX_WHOLE_COST
+
+    async def spot_check(self, *, is_whole: bool = False) -> int:
+        """Logs a check of the first slice, or of the whole state, and returns its index. The caller holds the lock."""
+        if is_whole:
+            return await self._append(Check(MAX_WHOLE_COST, WHOLE, is_urgent=True))
         return await self._append(Check(await self._thread.run(self._first_share), None))
 
     async def publish(self, index: int) -> int:
@@ -157,6 +169,8 @@ class Rounds:
         if own is None or comparison.needs_repair:
             raise RaftError("this node has no digests that others may rely on")
         filled = comparison.machine.field_copies.to_stored()
+        for name in comparison.omitted:  # Its copy cannot explain a difference.
+            filled.pop(name, None)
         return await self._append(Digests(index, msgspec.msgpack.encode(own), comparison.release, filled))
 
     def _first_share(self) -> int:

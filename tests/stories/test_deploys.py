@@ -1,0 +1,83 @@
+"""A version that changes a rule without a gate keeps the acknowledged results, or the status says so (G16)."""
+
+import pytest
+
+from pyraft_lite.objects.replica.checks import rounds
+from pyraft_lite.objects.replica.checks.comparison import WHOLE, Comparison
+from pyraft_lite.objects.replica.checks.repair import Repair
+from tests.support.sim.releases import CHANGES, Change, releases, sources_of
+from tests.support.sim.rollouts import Plan, Rollout, Step
+
+pytestmark = pytest.mark.usefixtures("quick_formation")
+
+LEADER_LAST = [Step("lead", 2), Step("stop", 0, "new"), Step("stop", 1, "new"), Step("stop", 2, "new")]
+UNUSED = Change("", new={"    points: int = 0\n": "    points: int = 0\n    tier: str = 'basic'\n"})
+RENAMED = Change(
+    "",
+    new={
+        "    prices: dict": "    renamed_fields = {'prices': 'fees'}\n    prices = property(lambda self: self.fees)\n"
+        "    fees: dict"
+    },
+)
+
+
+def deploy(change, steps=LEADER_LAST, *, changes_command=True, prices="large records", size=3):
+    with releases(**sources_of(change, changes_command=changes_command, prices=prices)) as modules:
+        return Rollout(Plan("", changes_command, size, True, steps, prices), modules, "repair").play(0)
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        "change a command",
+        "add a field to a record",
+        "remove a field from a model",
+        "move a class",
+        "extend a named tuple",
+    ],
+)
+def test_clean_stops_keep_results_beyond_the_first_slice(change):
+    assert deploy(CHANGES[change]).outcome == "kept"
+
+
+def test_results_in_a_renamed_field_are_kept():
+    assert deploy(RENAMED, prices="field").outcome == "kept"
+
+
+def test_rollback_of_a_finished_deploy_keeps_results():
+    rollback = [Step("stop", each, "old") for each in range(3)]
+    assert deploy(UNUSED, LEADER_LAST + rollback).outcome == "kept"
+
+
+def test_replay_with_a_new_field_reports_changed_results():
+    assert deploy(UNUSED, [Step("lead", 0), Step("kill", 0, "new")], prices="records", size=1).outcome == "degraded"
+
+
+def test_state_that_does_not_move_in_time_is_reported(monkeypatch, caplog):
+    repair = Repair._repair
+
+    async def repair_within_a_release(self, difference):
+        if self._comparison._logged_release == self._comparison.release:
+            await repair(self, difference)
+
+    monkeypatch.setattr(Repair, "_repair", repair_within_a_release)
+    record = deploy(UNUSED)
+    assert record.changed_prices
+    assert record.outcome == "degraded"
+    assert "use a version gate" in caplog.text
+
+
+@pytest.mark.parametrize(("limit", "whole_checks"), [(rounds.MAX_WHOLE_COST, 1), (1000, 0)])
+def test_harmless_deploy_moves_no_state(limit, whole_checks, monkeypatch, caplog):
+    found, compute = set(), Comparison._compute
+
+    def note(self, entry, check):
+        if check.round == WHOLE and self._logged_release != self.release:
+            found.add(entry.index)
+        compute(self, entry, check)
+
+    monkeypatch.setattr(Comparison, "_compute", note)
+    monkeypatch.setattr(rounds, "MAX_WHOLE_COST", limit)
+    assert deploy(UNUSED, changes_command=False).outcome == "kept"
+    assert "diverged" not in caplog.text
+    assert len(found) == whole_checks
