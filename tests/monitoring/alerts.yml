@@ -67,7 +67,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: raft, instance: a, severity: critical}
             exp_annotations:
-              summary: a of raft changed acknowledged data when it replayed its log
+              summary: a of raft serves data that differs from what clients were told
               next_step: Run "raftadmin HOST:PORT status" to see the fields and commands. Then undo the change, or accept it.
               runbook: runbooks.md#rewritten-data
       - alertname: RaftDataRewritten

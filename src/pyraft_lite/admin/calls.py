@@ -68,7 +68,8 @@ def call(
 
     VALUE is text if the parameter accepts text, and otherwise JSON. In NAME:=VALUE, it is always JSON.
 
-    The exit code is 1 if the method did not run, 3 if it ran but raised an exception, and 4 if that is unknown.
+    The exit code is 1 if this call did not run, 3 if it ran but raised an exception, and 4 if that is unknown. After
+    code 1, a previous call with the same idempotency key may still have run.
     """
     if idempotency_key == "":
         raise click.BadParameter("it must not be empty", param_hint="--idempotency_key")

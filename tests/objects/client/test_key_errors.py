@@ -79,10 +79,10 @@ async def test_a_retry_that_is_not_sent_is_told_to_keep_its_key():
 @pytest.mark.parametrize("send", [Sender.send, Sender._send_single])
 async def test_a_client_that_shows_the_text_of_the_node_learns_it_too(address, monkeypatch, send):
     monkeypatch.setattr(Sender, "send", send)
-    monkeypatch.setattr("pyraft_lite.objects.client.interface.check_key_conflict", lambda *_: None)
+    monkeypatch.setattr("pyraft_lite.objects.methods.Method.result_of", lambda _, __, response: response.details[0])
     async with Bank.connect(address, WAIT_TIMEOUT) as bank:
-        with idempotency_key("top_up"), pytest.raises(IdempotencyKeyError, match="has already run"):
-            await bank.add_credit(5)
+        with idempotency_key("top_up"):
+            assert "has already run" in await bank.add_credit(5)
 
 
 def test_the_stored_response_keeps_its_released_text():

@@ -9,7 +9,6 @@ from functools import cached_property, partial
 from typing import Any, Protocol, Self
 
 from pyraft_lite.objects.client.contexts import Key
-from pyraft_lite.objects.client.key_errors import check_key_conflict
 from pyraft_lite.objects.client.withdrawals import Withdrawals
 from pyraft_lite.objects.messages import ExactResponse
 from pyraft_lite.objects.methods import Method
@@ -92,7 +91,6 @@ class Responder(ABC):
                 yield await self._result_of(method, response)
 
     async def _result_of(self, method: Method, response: ExactResponse) -> Any:
-        check_key_conflict(method, response)
         decoding: asyncio.Future[Any] | None = None
         if response.is_packed and len(response.result) > LARGE_RESULT:  # Others take a single call of C code.
             with suppress(RuntimeError):  # No thread can start.

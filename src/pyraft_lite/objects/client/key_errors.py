@@ -5,17 +5,9 @@ report a failure, or send the call again with a new key.
 """
 
 from pyraft_lite.objects.client.contexts import Key
-from pyraft_lite.objects.errors import KEY_CONFLICT, IdempotencyKeyError, UpgradeNeededError
-from pyraft_lite.objects.messages import KEY_REUSED, ExactResponse
-from pyraft_lite.objects.methods import Method
+from pyraft_lite.objects.errors import UpgradeNeededError
 
 _ADVICE = "a previous call with this idempotency key may have run, so retry only with the same key"
-
-
-def check_key_conflict(method: Method, response: ExactResponse) -> None:
-    """Raises IdempotencyKeyError if a different call has run with the same key."""
-    if response.error == KEY_REUSED:
-        raise IdempotencyKeyError(f"{method.name} was rejected, since {KEY_CONFLICT}")
 
 
 def add_key_advice(error: Exception, key: Key | None) -> None:

@@ -66,7 +66,8 @@ def test_shared_fields_decide(header, seed):
     declared = shared + added
     if not is_tuple:
         random.shuffle(declared)
-    after = source(header, declared, *lines, name=random.choice(["Row", "Line"]), sizes="S M L")
+    sizes = random.choice(["S M L", {"S": 1, "MEDIUM": 2, "L": 3, "M": 2}])
+    after = source(header, declared, *lines, name=random.choice(["Row", "Line"]), sizes=sizes)
     with releases(old=source(header, before), new=after) as modules:
         old, new = modules.values()
         logged = [*slices(fill(old, before))]

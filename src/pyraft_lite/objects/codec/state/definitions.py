@@ -32,6 +32,7 @@ class Imitation(NamedTuple):
         origin, version: The name and the checksum of the class in that version.
         fields: The fields that count, by their names here, in the order of that version's digest.
         omitted: The other ones, such as ``Order.note``.
+        members: The names in that version of the renamed members of an enum.
         changes_digest: False if the class has only moved, or gained enum members.
     """
 
@@ -39,6 +40,7 @@ class Imitation(NamedTuple):
     version: int
     fields: Sequence[str]
     omitted: Set[str]
+    members: Mapping[str, str]
     changes_digest: bool
 
     @property
@@ -63,11 +65,18 @@ class _Definition(NamedTuple):
     def without(self, names: Set[str], old_names: Mapping[str, str]) -> "_Definition":
         """Returns the definition without some fields or members, and with the old names of the other fields."""
         fields = sorted(old_names.get(each, each) for each in self.fields if each not in names)
-        members = [each for each in self.members if each[0] not in names]
+        renamed = self.renamed_members(names)
+        dropped = (names - renamed.keys()) | {*renamed.values()}
+        kept = [each for each in self.members if each[0] not in dropped]
+        members = [(renamed.get(name, name), renamed.get(target, target), value) for name, target, value in kept]
         items = self.items
         if isinstance(items, tuple):
             items = tuple(each for each in items if each not in names)
         return self._replace(fields=fields, items=items, members=members)
+
+    def renamed_members(self, added: Set[str]) -> dict[str, str]:
+        """Returns the old name of each added member that has one: an alias that is not new."""
+        return {target: name for name, target, _ in reversed(self.members) if target in added and name not in added}
 
 
 def compared_fields(kind: Any) -> list[str]:
@@ -128,7 +137,9 @@ def imitate(origin: str, version: int, owner: type, root: type) -> Mapping[type,
                 by_old_name = {old_names.get(each, each): each for each in own.fields if each not in added}
                 fields = [by_old_name[each] for each in sorted(by_old_name)]
                 omitted = {qualify(kind, each) for each in added if each in info_of(kind).fields}
-                return {kind: Imitation(origin, version, fields, omitted, bool(is_renamed or omitted or old_names))}
+                members = own.renamed_members(added)
+                changes_digest = bool(is_renamed or omitted or old_names or members)
+                return {kind: Imitation(origin, version, fields, omitted, members, changes_digest)}
     return {}
 
 

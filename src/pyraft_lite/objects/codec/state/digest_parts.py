@@ -89,6 +89,9 @@ def rule_for(
     if kind is partial:
         return Rule(name, 5, True, _getter(["func", "args", "keywords"]))
     met.setdefault(kind, set())
+    if kind in imitations and imitations[kind].members and not issubclass(kind, Flag | int):
+        old_names = imitations[kind].members
+        return Rule(name, 5, False, lambda member: (old_names.get(member._name_, member._name_),))
     if issubclass(kind, Enum):  # Combined flags have no name, and Python renames members of HTTPStatus.
         return Rule(name, 5, False, _getter(["_value_" if issubclass(kind, Flag | int) else "_name_"]))
     is_mutable = _is_mutable(kind)
