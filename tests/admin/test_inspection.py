@@ -189,7 +189,9 @@ def test_a_follower_is_asked_and_a_broken_stream_does_not_look_complete(capsysbi
         await world.form()
         await write(world, "x" * 1000, times=30_000)
         with pytest.raises(RaftError, match="the output is incomplete"):
-            await from_best_member(Target(world.target, None, 10), "dump", partial(inspection._print, call))
+            await from_best_member(
+                Target(world.target, None, 10), "dump", lambda node, index, _: inspection._print(call, node, index)
+            )
 
     play(story, [NODE])
     assert capsysbinary.readouterr().out.endswith(b"\n(incomplete)\n")

@@ -17,6 +17,7 @@ SOURCES = Path(__file__).parents[2] / "src"
 TESTS = {
     ("addresses.py", "FILE secret"): test_secret.test_a_caller_without_the_secret_reaches_no_rpc,
     ("tls_secret.py", "FILE secret"): test_secret.test_a_caller_without_the_secret_reaches_no_rpc,
+    ("advice.py", "FILE check"): test_interrupted_replay.test_a_later_base_avoids_the_call,
     ("backup.py", "<host:port> snapshot"): test_commands.test_a_snapshot_replaces_the_backup_that_a_node_cannot_send,
     ("check.py", "is in use"): test_backup.test_check_says_what_there_is_and_changes_nothing,
     ("follower.py", "add_voter {shlex"): test_commands.test_the_log_adds_an_empty_node,

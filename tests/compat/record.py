@@ -182,6 +182,18 @@ def record_history(release: Path) -> None:
         pack(cluster.directory, release / "history.tar.xz")
 
 
+def record_leaders(release: Path) -> None:
+    """Leaves an export with a call from each of two leaders."""
+    with TemporaryDirectory() as directory, LocalCluster(Shop, Path(directory), 2) as cluster:
+        first = cluster.leader()
+        with Shop.connect(cluster.addresses) as shop:
+            shop.place(Order(name="first leader"))
+            cluster.operate(first, "LeadershipTransfer")
+            cluster.wait_for(lambda: cluster.leader() != first, "the other node leads")
+            shop.place(Order(name="second leader"))
+        export_history(cluster, release / "leaders.backup")
+
+
 def pack(directory: Path, archive: Path) -> None:
     with tarfile.open(archive, "w:xz") as packed:
         packed.add(directory / "a", "a")
@@ -218,6 +230,7 @@ def main(version: str) -> None:
         record_orders(cluster, release)
         pack(cluster.directory, release / "orders.tar.xz")
     record_history(release)
+    record_leaders(release)
     write_secret(release / "throwaway.secret")
 
 

@@ -1,12 +1,18 @@
 """Stored histories still replay, and 0.13.0, which keeps none, accepts data that has one."""
 
+import os
+import subprocess
+import sys
 from importlib import import_module
+
+import pytest
 
 from pyraft_lite.testing import check_replay
 from tests.compat.orders import Order, Shop
 from tests.compat.record import ADDRESS, export_history, object_cluster
 from tests.compat.test_compat import at_recorded_address, releases
-from tests.compat.test_mixed_cluster import MixedCluster, sources_of
+from tests.compat.test_mixed_cluster import PATIENT, MixedCluster, sources_of
+from tests.docs.walk_through import ROOT
 from tests.support.archives import unpack
 
 
@@ -40,6 +46,38 @@ def test_a_node_continues_a_stored_history(file, tmp_path):
     assert (report.first, report.unknown) == (1, 0)
     with orders.Shop.in_memory(replay=export) as shop:
         assert [each.name for each in shop.placed()[0].values()] == ["base", "export", "directory", "today"]
+
+
+@releases("leaders.backup")
+def test_a_stored_export_has_the_responses_of_both_leaders(file):
+    report = check_replay(orders_of(file).Shop, file)
+    assert (report.commands, report.unknown, report.unverified) == (2, 0, 0)
+
+
+@pytest.mark.parametrize("release", ["3dd708b", "7c8f327f"], ids=["0.13", "0.14"])
+def test_a_mixed_cluster_exports_a_history_that_0_14_replays_too(release, tmp_path, tmp_path_factory):
+    export = tmp_path / "export"
+    cluster = MixedCluster(tmp_path / "nodes", sources_of(release, tmp_path), Shop, size=3)
+    cluster.old = {"c"}
+    cluster.flags += PATIENT
+    with cluster, Shop.connect(cluster.addresses, 60) as shop:
+        for name in cluster.nodes:
+            cluster.lead(name)
+            shop.place(Order(name=name))
+        cluster.wait_until_equal()
+        export_history(cluster, export)
+    report = check_replay(Shop, export)
+    assert (report.commands, report.unknown, report.unverified) == (3, 0, 1)
+    assert report.leaders[-1].startswith("an unknown version")
+
+    program = f"""
+from pyraft_lite.testing import check_replay
+from tests.compat.orders import Shop
+report = check_replay(Shop, {str(export)!r})
+assert report.commands == 3 and not hasattr(report, "leaders")
+"""
+    path = os.pathsep.join(map(str, (sources_of("7c8f327f", tmp_path_factory.mktemp("reader")), ROOT)))
+    subprocess.run([sys.executable, "-c", program], env=os.environ | {"PYTHONPATH": path}, check=True)
 
 
 def test_0_13_opens_a_directory_with_a_history_and_restores_an_export(tmp_path):

@@ -7,7 +7,7 @@ import signal
 import stat
 import sys
 import tempfile
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
@@ -21,6 +21,7 @@ from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.status import CallError
 from pyraft_lite.admin.comparison import DIFFERENT, EQUAL
 from pyraft_lite.admin.entrance import Target, reach, reach_leader
+from pyraft_lite.admin.leader_responses import leader_responses
 from pyraft_lite.admin.status_table import ask_all
 from pyraft_lite.clients.backoff import Backoff
 from pyraft_lite.clients.leader_channel import RAFT_LEADER, RETRIED
@@ -30,7 +31,7 @@ from pyraft_lite.pb.raft_admin_pb2 import AwaitResponse, BarrierRequest
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
 from pyraft_lite.pb.raft_backup_pb2 import BackupRequest
 from pyraft_lite.pb.raft_backup_pb2_grpc import RaftBackupStub
-from pyraft_lite.pb.raft_status_pb2 import ClusterRequest, ClusterResponse, NodeRequest, NodeResponse
+from pyraft_lite.pb.raft_status_pb2 import ClusterRequest, ClusterResponse, Member, NodeRequest, NodeResponse
 from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.program.flags import UserPath
 from pyraft_lite.program.logs import escape_control
@@ -101,8 +102,11 @@ async def save_stale(target: Target, file: Path, history: bool = False) -> None:
             note = f"it may lack the last writes, since it was taken from {state.id} without confirmation by a quorum"
             if (later := state.last_index - state.commit_index) > 0:
                 note += f"; the node's log has more entries ({later}), which only a recovery with peers.json keeps"
+            listed = {each.id: Member(id=each.id, address=other.address, node=each) for other, each in ranked}
+            others = [each for each in listed.values() if each.id != state.id]
+            responses = leader_responses(target, others) if history else None
             try:
-                await _receive(node, state.commit_index, file, stale_note(note), history=history)
+                await _receive(node, state.commit_index, file, stale_note(note), responses=responses)
             except CallError as error:
                 if node is ranked[-1][0]:
                     raise
@@ -119,7 +123,10 @@ async def save(target: Target, file: Path, history: bool = False) -> None:
         CallError: No node could send it.
         StorageError: The file cannot be written.
     """
-    receive = partial(_receive, file=file, history=history)
+
+    async def receive(node: GrpcConnection, index: int, others: Sequence[Member]) -> None:
+        await _receive(node, index, file, responses=leader_responses(target, others) if history else None)
+
     source = await from_best_member(target, "backup", receive, file, by_history=history)
     click.echo(f"{file} holds the state {'and the history ' if history else ''}of {source}", err=True)
 
@@ -127,7 +134,7 @@ async def save(target: Target, file: Path, history: bool = False) -> None:
 async def from_best_member(
     target: Target,
     noun: str,
-    receive: Callable[[GrpcConnection, int], Awaitable[None]],
+    receive: Callable[[GrpcConnection, int, Sequence[Member]], Awaitable[None]],
     file: Path = Path("stale.backup"),
     *,
     by_history: bool = False,
@@ -139,7 +146,7 @@ async def from_best_member(
 
     Args:
         noun: Names the data in messages.
-        receive: Takes a connection to the member, and an index that follows all acknowledged writes.
+        receive: Takes a connection to the member, an index that follows all acknowledged writes, and the other members.
         file: The stale backup to suggest if there is no quorum.
         by_history: The longest unbroken history counts first, unless its member differs.
     """
@@ -159,7 +166,7 @@ async def from_best_member(
     for number, member in enumerate(members, 1):
         try:
             with await reach(member, target) as node:
-                await receive(node, index)
+                await receive(node, index, [each for each in status.members if each.id != member.id])
         except CallError as error:
             if number == len(members):
                 raise
@@ -224,8 +231,14 @@ async def _acknowledged(leader: GrpcConnection, timeout: float, check: Callable[
     return outcome.index
 
 
-async def _receive(node: GrpcConnection, index: int, file: Path, prefix: bytes = b"", *, history: bool = False) -> None:
-    """Writes the backup of a node to ``file``, as :func:`_open` explains."""
+async def _receive(
+    node: GrpcConnection, index: int, file: Path, prefix: bytes = b"", *, responses: AsyncIterator[bytes] | None = None
+) -> None:
+    """Writes the backup of a node to ``file``, as :func:`_open` explains.
+
+    With the ``responses`` of the other members, the backup includes the node's history.
+    """
+    history = responses is not None
     parts = aiter(RaftBackupStub(node).Read(BackupRequest(index=index, history=history)))
     head = await anext(parts)
     if history and not head.has_history:
@@ -238,16 +251,23 @@ async def _receive(node: GrpcConnection, index: int, file: Path, prefix: bytes =
         click.progressbar(length=size, file=sys.stderr, hidden=not sys.stderr.isatty()) as progress,
     ):
         written.write(prefix)
+        if responses is not None:  # Only now has the node fixed the end of its export, which they must cover.
+            async for data in responses:
+                await _write(written, data, is_stream)
         async for part in parts:
             data = part.data  # Each access copies it.
-            if is_stream:  # Its reader may be slow.
-                await asyncio.to_thread(written.write, data)
-            else:
-                written.write(data)
-                begin_writeback(written, len(data))
+            await _write(written, data, is_stream)
             progress.update(len(data))
         written.flush()
         _sync(written)
+
+
+async def _write(file: BinaryIO, data: bytes, is_stream: bool) -> None:
+    if is_stream:  # Its reader may be slow.
+        await asyncio.to_thread(file.write, data)
+    else:
+        file.write(data)
+        begin_writeback(file, len(data))
 
 
 @contextmanager

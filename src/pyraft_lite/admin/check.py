@@ -13,6 +13,7 @@ from pyraft_lite.core.configuration import Configuration
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.core.messages import SnapshotMeta
 from pyraft_lite.history.reader import open_history
+from pyraft_lite.history.versions import LeadingVersions
 from pyraft_lite.program.flags import nodes_in
 from pyraft_lite.program.output import format_time
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore
@@ -82,6 +83,11 @@ def _check_history(path: Path) -> Iterator[str]:
         for base in history.bases:
             history.read_base(base)
             yield f"  base: the state after entry {base.last}, of {format_time(base.time)}: {base.reason}"
+        versions = LeadingVersions()
+        for record in history.records(1):
+            versions.add(record.entry, record.leader)
+        for line in versions.describe():
+            yield f"  leader: {line}"
 
 
 def _temporary_directory() -> "tempfile.TemporaryDirectory[str]":

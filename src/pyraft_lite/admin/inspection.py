@@ -46,7 +46,7 @@ def log(target: Target, since: float | None, output: str) -> None:
 def _run(target: Target, noun: str, call: Call) -> None:
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # The reader may hang.
     try:
-        run_process(from_best_member(target, noun, partial(_print, call)))
+        run_process(from_best_member(target, noun, lambda node, index, _: _print(call, node, index)))
     except CallError as error:
         if error.code() is not grpc.StatusCode.UNIMPLEMENTED:
             raise

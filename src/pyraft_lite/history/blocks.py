@@ -3,6 +3,9 @@
     "HST1" | first index u64 | last index u64 | size of the content u32 | content | CRC-32 of all that u32
 
 The content is zlib-compressed MessagePack: one array each for the terms, types, times, data and responses.
+
+If the node applied the entries as the leader of their term, its ``Version`` follows within the content, as a
+MessagePack map. Release 0.14 ignores it, as it does anything after the zlib stream.
 """
 
 import struct
@@ -26,6 +29,13 @@ _HEAD, _CHECKSUM = struct.Struct(">4sQQI"), struct.Struct(">I")
 _decode = msgspec.msgpack.Decoder(tuple[list[int], list[EntryType], list[int], list[bytes], list[bytes]]).decode
 
 
+class Version(msgspec.Struct, frozen=True):
+    """The version of a node's class: its ``version=``, and the digest of its source in hexadecimal."""
+
+    name: str
+    release: str
+
+
 class Block(NamedTuple):
     """An intact block, which ends at the offset ``end`` of its file."""
 
@@ -40,15 +50,37 @@ class Block(NamedTuple):
         entries = map(Entry, range(self.first, self.last + 1), terms, types, data, repeat(b""), times)
         return zip(entries, responses, strict=True)
 
+    def leader(self) -> Version | None:
+        """Returns the version of the node, if it wrote this block as the leader."""
+        stream = zlib.decompressobj()
+        stream.decompress(self.content)
+        if not stream.unused_data:
+            return None
+        return msgspec.msgpack.decode(stream.unused_data, type=Version)
 
-def encode_block(entries: Sequence[Entry], responses: Sequence[bytes | None], *, compress: bool = True) -> bytes:
-    """Encodes consecutive entries."""
+    def without_data(self, leader: Version) -> bytes:
+        """Encodes this block again, with empty data in each entry."""
+        terms, types, times, data, responses = _decode(zlib.decompress(self.content))
+        columns = terms, types, times, [b""] * len(data), responses
+        return _pack(self.first, self.last, columns, leader, compress=True)
+
+
+def encode_block(
+    entries: Sequence[Entry], responses: Sequence[bytes | None], *, compress: bool = True, leader: Version | None = None
+) -> bytes:
+    """Encodes consecutive entries. ``leader`` is the version of the node, if it applied them as their leader."""
     indexes, terms, types, data, _, times = zip(*entries, strict=True)
     if min(times) < 0:  # Go's zero time, which the first entry has, exceeds 64 bits.
         times = tuple(max(time, 0) for time in times)
     kept = [each if each and len(each) <= MAX_RESPONSE else UNKNOWN for each in responses]
-    content = zlib.compress(msgspec.msgpack.encode((terms, types, times, data, kept)), level=int(compress))
-    block = _HEAD.pack(_MAGIC, indexes[0], indexes[-1], len(content)) + content
+    return _pack(indexes[0], indexes[-1], (terms, types, times, data, kept), leader, compress=compress)
+
+
+def _pack(first: int, last: int, columns: Sequence[object], leader: Version | None, *, compress: bool) -> bytes:
+    content = zlib.compress(msgspec.msgpack.encode(columns), level=int(compress))
+    if leader is not None:
+        content += msgspec.msgpack.encode(leader)
+    block = _HEAD.pack(_MAGIC, first, last, len(content)) + content
     return block + _CHECKSUM.pack(zlib.crc32(block))
 
 

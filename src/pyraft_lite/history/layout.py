@@ -7,7 +7,8 @@
     <first>.entries                the segment that still grows
 
 An export has them under ``history/``, ahead of an ordinary backup. There, the files of bases have the suffix ``.base``,
-so that no release can mistake one for the snapshot of a truncated backup.
+so that no release can mistake one for the snapshot of a truncated backup. Under ``leaders/``, an export has
+segments with the blocks that the other members wrote as leaders, without the data of the entries.
 """
 
 import re
@@ -16,6 +17,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 FOLDER = "history"
+LEADERS_FOLDER = "leaders"
 EXPORTED_SUFFIX = ".base"
 SNAPSHOT_FILES = ("meta.json", "state.bin")
 

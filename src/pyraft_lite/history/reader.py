@@ -6,16 +6,18 @@ from contextlib import contextmanager
 from functools import partial
 from io import BytesIO
 from pathlib import Path
+from typing import NamedTuple
 
 from pyraft_lite.core.configuration import Configuration
 from pyraft_lite.core.entry import Entry
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.core.messages import SnapshotMeta
-from pyraft_lite.history.blocks import has_further_block, intact_part, read_blocks
+from pyraft_lite.history.blocks import UNKNOWN, Version, has_further_block, intact_part, read_blocks
 from pyraft_lite.history.layout import (
     BASE_NAME,
     EXPORTED_SUFFIX,
     FOLDER,
+    LEADERS_FOLDER,
     SEGMENT_NAME,
     Base,
     Segment,
@@ -27,11 +29,25 @@ from pyraft_lite.storage.files import trying_to
 from pyraft_lite.storage.snapshots import DamagedSnapshotError, check_state, parse_description
 
 
+class Record(NamedTuple):
+    """An entry with its response.
+
+    Attributes:
+        leader: The version of its leader, if that has recorded the entry.
+        is_verified: The response is the leader's.
+    """
+
+    entry: Entry
+    response: bytes
+    leader: Version | None
+    is_verified: bool
+
+
 class History:
     """The bases and the intact entries of a history.
 
     Args:
-        files: Returns the content of each file, by its name within the history.
+        files: Returns the content of each file, by its name within the history, or in ``leaders/``.
 
     Attributes:
         path: The export, or the node's directory.
@@ -49,11 +65,14 @@ class History:
         self.corrupt: list[str] = []
         self.is_torn = False
         self._names: dict[Segment, str] = {}
+        self._leader_names: dict[Segment, str] = {}
         reasons = {}
         for name, read in files.items():  # In the order of an export, in which a compressed one is read once.
             folder, _, file = name.rpartition("/")
             if found := SEGMENT_NAME.fullmatch(name):
                 self._add_segment(name, read(), int(found[1]), int(found[2] or 0))
+            elif folder == LEADERS_FOLDER and (found := SEGMENT_NAME.fullmatch(file)):
+                self._add_leader_segment(name, read(), int(found[1]))
             elif BASE_NAME.fullmatch(folder) and file == "reason":
                 reasons[folder] = read().decode(errors="replace")
             elif BASE_NAME.fullmatch(folder):
@@ -69,6 +88,12 @@ class History:
             self.is_torn = True
         if segment.size:
             self._names[segment] = name
+
+    def _add_leader_segment(self, name: str, data: bytes, first: int) -> None:
+        segment = Segment(first, *intact_part(data, first))
+        self._leader_names[segment] = name
+        if segment.size < len(data):
+            self.corrupt.append(name)
 
     @property
     def end(self) -> int:
@@ -91,12 +116,31 @@ class History:
 
     def entries(self, first: int) -> Iterator[tuple[Entry, bytes]]:
         """Yields the entries from an index on, of which some may be missing, with their responses."""
-        for segment in self.segments:
+        return ((each.entry, each.response) for each in self._read_records(self._names, first))
+
+    def records(self, first: int) -> Iterator[Record]:
+        """The same as :meth:`entries`, but with the leader's response wherever the export has it."""
+        from_leaders = self._read_records(self._leader_names, first)
+        led = next(from_leaders, None)
+        for own in self._read_records(self._names, first):
+            while led is not None and led.entry.index < own.entry.index:
+                led = next(from_leaders, None)
+            if led is None or (led.entry.index, led.entry.term) != (own.entry.index, own.entry.term):
+                yield own
+            else:
+                yield Record(own.entry, led.response or own.response, led.leader, led.is_verified)
+
+    def _read_records(self, names: Mapping[Segment, str], first: int) -> Iterator[Record]:
+        for segment, name in sorted(names.items()):
             if segment.last < first:
                 continue
-            for block in read_blocks(self._files[self._names[segment]](), segment.first):
-                if block.last >= first:
-                    yield from (each for each in block.decode() if each[0].index >= first)
+            for block in read_blocks(self._files[name](), segment.first):
+                if block.last < first:
+                    continue
+                leader = block.leader()
+                for entry, response in block.decode():
+                    if entry.index >= first:
+                        yield Record(entry, response, leader, leader is not None and response != UNKNOWN)
 
     def read_base(self, base: Base) -> tuple[SnapshotMeta, bytes | None]:
         """Returns a base and its verified state; None for the empty state."""
@@ -122,8 +166,17 @@ def open_history(path: Path) -> Iterator[History | None]:
     if path.is_dir():
         yield _open_directory(path)
         return
-    with open_backup(path, warn=lambda _: None) as (meta, _), tarfile.open(path) as archive:
+    with (
+        open_backup(path, warn=lambda _: None) as (meta, _),
+        tarfile.open(path) as archive,
+        tarfile.open(path) as leaders,  # A replay reads both folders at once, and a compressed file is slow to rewind.
+    ):
         files = {
+            member.name: partial(_extract, leaders, member)
+            for member in archive
+            if member.name.startswith(f"{LEADERS_FOLDER}/")
+        }
+        files |= {
             member.name.removeprefix(f"{FOLDER}/").removesuffix(EXPORTED_SUFFIX): partial(_extract, archive, member)
             for member in archive
             if member.name.startswith(f"{FOLDER}/")

@@ -3,23 +3,24 @@
 import asyncio
 import logging
 import shutil
+from bisect import bisect_left
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 from math import inf
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from grpc_lite import system
 from pyraft_lite.core.entry import Entry
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.core.messages import SnapshotMeta
 from pyraft_lite.history import retention
-from pyraft_lite.history.blocks import UNKNOWN, encode_block
+from pyraft_lite.history.blocks import UNKNOWN, Version, encode_block
 from pyraft_lite.history.export import Export
 from pyraft_lite.history.layout import BEFORE_CHANGE, Base, folders_in, oldest_unbroken
 from pyraft_lite.history.store import HistoryStore, delete_history
-from pyraft_lite.runtime import Raft
+from pyraft_lite.runtime import Raft, State
 from pyraft_lite.runtime.api import HistoryReach
 from pyraft_lite.runtime.snapshots import run_to_end
 
@@ -41,8 +42,16 @@ _READ_BYTES = 64 * 1024
 logger = logging.getLogger("node")
 
 
+class _Batch(NamedTuple):
+    """Consecutive entries with their responses. While it applied them, the node led ``led_term``, unless that is 0."""
+
+    entries: list[Entry]
+    responses: list[Any]
+    led_term: int
+
+
 @asynccontextmanager
-async def recording(raft: Raft, directory: Path, seconds: float, release: int) -> AsyncIterator["Recorder | None"]:
+async def recording(raft: Raft, directory: Path, seconds: float, version: Version) -> AsyncIterator["Recorder | None"]:
     """Keeps a history within the context; see :class:`Recorder`. With 0 seconds, deletes it instead."""
     if not seconds:
         for path in filter(Path.exists, folders_in(directory)):
@@ -52,7 +61,7 @@ async def recording(raft: Raft, directory: Path, seconds: float, release: int) -
                 logger.warning("cannot delete the history in %s: %s", path, error)
         yield None
         return
-    recorder = Recorder(raft, directory, seconds, release)
+    recorder = Recorder(raft, directory, seconds, version)
     raft.supervise("recording the history", recorder.run())
     try:
         yield recorder
@@ -67,20 +76,21 @@ class Recorder:
         raft: The node, which has just started.
         directory: Its data directory.
         seconds: How far back a replay should be able to start.
-        release: Identifies the code of the state machine.
+        version: Identifies the code of the state machine.
 
     Attributes:
         reach: How far back the history is unbroken; None if there is none.
     """
 
-    def __init__(self, raft: Raft, directory: Path, seconds: float, release: int) -> None:
+    def __init__(self, raft: Raft, directory: Path, seconds: float, version: Version) -> None:
         self.reach: HistoryReach | None = None
-        self._raft, self._directory, self._seconds, self._release = raft, directory, seconds, f"{release:016x}"
+        self._raft, self._directory, self._seconds, self._release = raft, directory, seconds, version.release
+        self._version = version
         self._started_with = raft.latest_snapshot
         self._expires_from = _end_of_grace(self._started_with, seconds)
         self._replays_to = raft.last_index
         self._store: HistoryStore | None = None  # None until the first write, and after an error.
-        self._batches: list[tuple[list[Entry], list[Any]]] = []  # Of consecutive entries, with their responses.
+        self._batches: list[_Batch] = []
         self._waiting_bytes = self._batch_bytes = 0
         self._recorded = 0  # The applied index at the last write.
         self._outgrown = -1  # The index of the last base whose entries did not fit.
@@ -93,11 +103,12 @@ class Recorder:
     def _note(self, entries: Sequence[Entry], responses: Sequence[Any], size: int) -> None:
         if self._waiting_bytes > MAX_WAITING:
             return
-        is_next = self._batches and entries[0].index == self._batches[-1][0][-1].index + 1
-        if not is_next or self._batch_bytes > BLOCK_BYTES:
-            self._batches.append(([], []))
+        led_term = self._raft.term if self._raft.state is State.LEADER else 0
+        is_next = self._batches and entries[0].index == self._batches[-1].entries[-1].index + 1
+        if not is_next or led_term != self._batches[-1].led_term or self._batch_bytes > BLOCK_BYTES:
+            self._batches.append(_Batch([], [], led_term))
             self._batch_bytes = 0
-        batch_entries, batch_responses = self._batches[-1]
+        batch_entries, batch_responses, _ = self._batches[-1]
         batch_entries += entries
         batch_responses += responses
         size += sum(map(len, filter(None, responses)))
@@ -116,8 +127,11 @@ class Recorder:
             await self._flush()
 
     @asynccontextmanager
-    async def exporting(self) -> AsyncIterator[Export]:
+    async def exporting(self, *, verify: bool = True) -> AsyncIterator[Export]:
         """Provides a history with all applied entries. Within the context, only a short disk deletes any of it.
+
+        Args:
+            verify: First read all files, and delete the corrupt parts.
 
         Raises:
             RaftError: There is none, or it has turned out to be shorter than :attr:`reach` said.
@@ -127,7 +141,7 @@ class Recorder:
             async with self._lock:
                 await self._flush()
                 promised = self.reach
-                await self._flush(is_export=True)
+                await self._flush(verify=verify, seal=True)
                 if self._store is None or self.reach is None:
                     raise RaftError(f"{self._raft.id} has no history: {self._problem or 'try again'}")
                 if promised is not None and self.reach.index > promised.index:
@@ -139,16 +153,16 @@ class Recorder:
         finally:
             self._exports -= 1
 
-    async def _flush(self, *, is_export: bool = False) -> None:
+    async def _flush(self, *, verify: bool = False, seal: bool = False) -> None:
         try:
             store, self._store = self._store, None  # If this task is cancelled, the files are read again.
             if store is None:
                 store = await run_to_end(partial(self._open, self._raft.last_index))
-            if is_export:
+            if verify:
                 await run_to_end(store.drop_corrupt)
             await self._write_waiting(store)
             await run_to_end(partial(self._maintain, store, self._raft.latest_snapshot, self._last_repaired()))
-            if is_export:
+            if seal:
                 await run_to_end(store.seal)
         except Exception as error:  # The history is worth less than the node.
             self.reach, self._batches, self._waiting_bytes = None, [], 0
@@ -178,26 +192,33 @@ class Recorder:
         self._recorded = self._raft.applied_index
         if not store.bases:
             return
-        for entries, responses in batches:
-            await self._copy_from_log(store, entries[0].index - 1)
-            await run_to_end(partial(self._append, store, entries, responses, compress=compress))
+        for batch in batches:
+            await self._copy_from_log(store, batch.entries[0].index - 1)
+            await run_to_end(partial(self._append, store, batch, compress=compress))
         await self._copy_from_log(store, self._recorded)
 
     async def _copy_from_log(self, store: HistoryStore, last: int) -> None:
         """Copies the entries that a crash, a repair or an error has left out, as far as the log still has them."""
         while entries := self._raft.read_log(store.end + 1, last, _READ_BYTES):
-            await run_to_end(partial(self._append, store, entries, [UNKNOWN] * len(entries), compress=True))
+            batch = _Batch(list(entries), [UNKNOWN] * len(entries), led_term=0)
+            await run_to_end(partial(self._append, store, batch, compress=True))
 
     # -- on a thread --------------------------------------------------------------------------------------------------
 
-    def _append(self, store: HistoryStore, entries: Sequence[Entry], responses: list[Any], *, compress: bool) -> None:
+    def _append(self, store: HistoryStore, batch: _Batch, *, compress: bool) -> None:
         """A start applies entries again, perhaps with different code. Their callers never saw those responses."""
+        entries, responses, led_term = batch
         first, last = entries[0].index, entries[-1].index
         replayed = len(range(first, min(self._replays_to, last) + 1))
         responses[:replayed] = [UNKNOWN] * replayed
         known = len(range(first, store.end + 1))
-        if last > store.end:
-            store.append(first + known, last, encode_block(entries[known:], responses[known:], compress=compress))
+        led_from = len(entries)
+        if led_term:  # A new leader first applies the entries of its predecessors.
+            led_from = bisect_left(entries, led_term, lo=known, key=lambda entry: entry.term)
+        for start, stop, leader in ((known, led_from, None), (led_from, len(entries), self._version)):
+            if start < stop:
+                block = encode_block(entries[start:stop], responses[start:stop], compress=compress, leader=leader)
+                store.append(first + start, first + stop - 1, block)
 
     def _open(self, last_index: int) -> HistoryStore:
         path, beside_snapshots = folders_in(self._directory)

@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n pyraft_lite/pb/raft_backup.proto\"/\n\rBackupRequest\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0f\n\x07history\x18\x02 \x01(\x08\"=\n\nBackupPart\x12\x0c\n\x04size\x18\x01 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\x12\x13\n\x0bhas_history\x18\x03 \x01(\x08\x32\x33\n\nRaftBackup\x12%\n\x04Read\x12\x0e.BackupRequest\x1a\x0b.BackupPart0\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n pyraft_lite/pb/raft_backup.proto\"/\n\rBackupRequest\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0f\n\x07history\x18\x02 \x01(\x08\"=\n\nBackupPart\x12\x0c\n\x04size\x18\x01 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\x12\x13\n\x0bhas_history\x18\x03 \x01(\x08\"\x12\n\x10ResponsesRequest\"2\n\rResponsesPart\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\x12\x13\n\x0bis_complete\x18\x02 \x01(\x08\x32i\n\nRaftBackup\x12%\n\x04Read\x12\x0e.BackupRequest\x1a\x0b.BackupPart0\x01\x12\x34\n\rReadResponses\x12\x11.ResponsesRequest\x1a\x0e.ResponsesPart0\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -35,6 +35,10 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_BACKUPREQUEST']._serialized_end=83
   _globals['_BACKUPPART']._serialized_start=85
   _globals['_BACKUPPART']._serialized_end=146
-  _globals['_RAFTBACKUP']._serialized_start=148
-  _globals['_RAFTBACKUP']._serialized_end=199
+  _globals['_RESPONSESREQUEST']._serialized_start=148
+  _globals['_RESPONSESREQUEST']._serialized_end=166
+  _globals['_RESPONSESPART']._serialized_start=168
+  _globals['_RESPONSESPART']._serialized_end=218
+  _globals['_RAFTBACKUP']._serialized_start=220
+  _globals['_RAFTBACKUP']._serialized_end=325
 # @@protoc_insertion_point(module_scope)

@@ -39,6 +39,11 @@ class RaftBackupStub:
                 request_serializer=pyraft__lite_dot_pb_dot_raft__backup__pb2.BackupRequest.SerializeToString,
                 response_deserializer=pyraft__lite_dot_pb_dot_raft__backup__pb2.BackupPart.FromString,
                 _registered_method=True)
+        self.ReadResponses = channel.unary_stream(
+                '/RaftBackup/ReadResponses',
+                request_serializer=pyraft__lite_dot_pb_dot_raft__backup__pb2.ResponsesRequest.SerializeToString,
+                response_deserializer=pyraft__lite_dot_pb_dot_raft__backup__pb2.ResponsesPart.FromString,
+                _registered_method=True)
 
 
 class RaftBackupServicer:
@@ -51,6 +56,14 @@ class RaftBackupServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ReadResponses(self, request, context):
+        """Sends the responses that this node has recorded as the leader, as files for the export of another node's history.
+        Releases up to 0.14 lack this method.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_RaftBackupServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -58,6 +71,11 @@ def add_RaftBackupServicer_to_server(servicer, server):
                     servicer.Read,
                     request_deserializer=pyraft__lite_dot_pb_dot_raft__backup__pb2.BackupRequest.FromString,
                     response_serializer=pyraft__lite_dot_pb_dot_raft__backup__pb2.BackupPart.SerializeToString,
+            ),
+            'ReadResponses': grpc.unary_stream_rpc_method_handler(
+                    servicer.ReadResponses,
+                    request_deserializer=pyraft__lite_dot_pb_dot_raft__backup__pb2.ResponsesRequest.FromString,
+                    response_serializer=pyraft__lite_dot_pb_dot_raft__backup__pb2.ResponsesPart.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -87,6 +105,33 @@ class RaftBackup:
             '/RaftBackup/Read',
             pyraft__lite_dot_pb_dot_raft__backup__pb2.BackupRequest.SerializeToString,
             pyraft__lite_dot_pb_dot_raft__backup__pb2.BackupPart.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReadResponses(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/RaftBackup/ReadResponses',
+            pyraft__lite_dot_pb_dot_raft__backup__pb2.ResponsesRequest.SerializeToString,
+            pyraft__lite_dot_pb_dot_raft__backup__pb2.ResponsesPart.FromString,
             options,
             channel_credentials,
             insecure,

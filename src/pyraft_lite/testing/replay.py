@@ -1,10 +1,16 @@
 """Tests a new version of a class against the calls that a cluster has recorded."""
 
+import time
 import warnings
 from collections.abc import Callable
 from datetime import datetime
+from functools import partial
 from os import PathLike
 
+from pyraft_lite.objects.connection import InMemory
+from pyraft_lite.objects.memory import MemoryClient
+from pyraft_lite.objects.replay.advice import USE_GATE
+from pyraft_lite.objects.replay.plan import make_plan
 from pyraft_lite.objects.replay.report import NEW_FIELD, RecordedCall, ReplayReport
 from pyraft_lite.objects.replicated import Replicated
 
@@ -15,6 +21,7 @@ def check_replay(
     *,
     since: int | datetime | str | None = None,
     skip: Callable[[RecordedCall], object] | None = None,
+    restore: str | PathLike[str] | None = None,
 ) -> ReplayReport:
     """Checks that a class reproduces the outcome of each recorded call, and the state of the cluster.
 
@@ -26,6 +33,8 @@ def check_replay(
         since: The replay starts at the last base before this log index or time. The default is the oldest base.
         skip: Receives each call after ``since``, and returns True if it must not run. If that call changed the state
             of the cluster, the check fails, so pass a ``since`` at a later base instead.
+        restore: A backup of the same cluster, at which the replay starts instead of at a base. To test a version that
+            deletes a command, pass one from after the last call of that command.
 
     Raises:
         AssertionError: The class behaves differently or cannot load the newest snapshot, or the history has no calls.
@@ -34,13 +43,14 @@ def check_replay(
             has interrupted still does not finish.
     """
     __tracebackhide__ = True
-    memory = kind.in_memory(replay=history, since=since, skip=skip)
+    plan = make_plan(history, restore, since, None, skip, is_check=True)
+    memory = InMemory(kind, partial(MemoryClient, kind, time.time, restore, plan))
     with memory:
         report = memory.report
     if report.changes:
-        raise AssertionError(f"a call behaves differently: {report.changes[0]}\n{report}")
+        raise AssertionError(f"a call behaves differently: {report.changes[0]}\n{report}\n{USE_GATE}")
     if report.difference:
-        raise AssertionError(f"{report.difference}\n{report}")
+        raise AssertionError(f"{report.difference}\n{report}\n{USE_GATE}")
     if report.load_error:
         raise AssertionError(f"a node of this version could not start: {report.load_error}\n{report}")
     if not report.commands:

@@ -1,10 +1,11 @@
 """Replays of a bad deploy that a real node has recorded."""
 
 import gzip
+import re
 import shutil
 import tarfile
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -135,8 +136,71 @@ def test_the_test_before_a_deploy(site):
         check_replay(ClosedShop, site.yesterday)
     with pytest.raises(AssertionError, match=r"^the field orders differs .*expire"):
         check_replay(BadShop, site.yesterday)
-    with pytest.raises(RaftError, match=r"cannot replay entry \d+ \S+ buy\(\.\.\.\).*skip="):
+    with pytest.raises(RaftError, match=r"cannot replay entry \d+ \S+ buy\(\.\.\.\).*restore="):
         check_replay(PickyShop, site.yesterday)
+    with pytest.raises(RaftError, match=r"cannot replay entry \d+ \S+ buy\(\.\.\.\).*skip="):
+        replay(site.yesterday, PickyShop)
+
+
+def test_a_failed_check_names_the_version_gate(site):
+    advice = r"version gate: see docs/class-upgrades\.md#change-a-command"
+    for kind in (ClosedShop, BadShop):
+        with pytest.raises(AssertionError, match=advice):
+            check_replay(kind, site.yesterday)
+    with pytest.raises(RaftError, match=advice):
+        check_replay(Shop, site.export, since=datetime.now(UTC))
+
+
+class RefundingShop(Shop):
+    @command
+    def refund(self, item: str) -> None:
+        del self.orders[item]
+
+
+def test_a_check_starts_at_a_backup_after_a_deleted_command(tmp_path):
+    site = Site(tmp_path)
+    with site.running(RefundingShop) as shop:
+        shop.buy("tea")
+        shop.refund("tea")
+        assert site.back_up().returncode == 0
+        previous = site.export.rename(tmp_path / "previous.backup")
+        shop.buy("tea")
+        assert site.back_up().returncode == 0
+    with pytest.raises(RaftError, match=r"refund\(\.\.\.\).*pass restore= with a later backup"):
+        check_replay(Shop, site.export)
+    assert check_replay(Shop, site.export, restore=previous).commands == 1
+    assert replay(site.export, skip=lambda call: not call.has_outcome)[1].skipped == 1
+
+
+def test_calls_and_changes_have_their_outcomes_as_values(site):
+    calls = []
+    (change,) = replay(site.export, skip=calls.append)[1].changes
+    bought, rejected, *_ = calls
+    assert (bought.result, bought.error, bought.has_outcome, bought.is_verified) == (site.tea, None, True, True)
+    assert (rejected.result, type(rejected.error)) == (None, SoldOutError)
+    assert (change.call.result, change.new_result, type(change.new_error)) == (site.second_tea, None, SoldOutError)
+
+
+def test_until_includes_the_call_at_its_time(site):
+    calls = []
+    replay(site.yesterday, skip=calls.append)
+    for call in calls:
+        assert replay(site.yesterday, until=str(call).split()[1])[1].last >= call.index
+        for exact in (call.time, call.time.timestamp()):
+            assert replay(site.yesterday, until=exact)[1].last >= call.index
+        before = call.time - timedelta(microseconds=1)
+        assert replay(site.yesterday, until=before.isoformat(timespec="microseconds"))[1].last < call.index
+
+
+@pytest.mark.parametrize("until", ["1ms", "2999-01-01 10:00:00", "2999-01-01 at 10:00 UTC", "9999999999.5"])
+def test_the_report_says_that_until_lies_past_the_end(site, until):
+    assert replay(site.yesterday, until=until)[1].ended.endswith("lies past the last entry")
+
+
+def test_check_and_the_report_give_a_base_the_same_time(site):
+    listing = run_program("raftadmin", str(site.export), "check").stdout
+    ((index, time),) = re.findall(r"entry (\d+), of (\S+): the last before a change", listing)
+    assert str(replay(site.export, since=time)[1]).startswith(f"started after entry {index}, at {time}:")
 
 
 @pytest.mark.parametrize("position", [0, 1])
@@ -145,6 +209,8 @@ def test_a_corrupt_segment_fails_the_replay(site, tmp_path, position):
     flip_byte(sorted(data.glob("history/*-*.entries"))[-position], 30)
     with pytest.raises(RaftError, match="are missing or corrupt: use the history of a different node"):
         replay(data)
+    with pytest.raises(RaftError, match=r"--stale\), or pass restore="):
+        check_replay(Shop, data)
     assert "warning: the history" in run_program("raftadmin", str(data), "check").stdout
 
 
@@ -169,7 +235,8 @@ def test_a_compressed_export_is_checked_and_replayed_with_progress(site, tmp_pat
     [
         ({"since": "yesterday"}, ValueError, "since is 'yesterday': want a log index"),
         ({"since": "2999-01-01"}, ValueError, "is in the future"),
-        ({"until": 1.5e9}, ValueError, "until is 1500000000.0: want a log index"),
+        ({"until": 42.0}, ValueError, "until is 42.0: want a log index"),
+        ({"until": "-5m"}, ValueError, "until is '-5m': want a log index"),
         ({"until": 10**9}, RaftError, "is after the history"),
         ({"skip": "expire"}, TypeError, "want a function"),
     ],

@@ -392,9 +392,9 @@ def the_history_rounds_times(patch: pytest.MonkeyPatch) -> None:
     """``self.log.time`` has only whole seconds in a replay."""
     original = recorder.encode_block
 
-    def encode_block(entries, responses, *, compress=True) -> bytes:
+    def encode_block(entries, responses, **options) -> bytes:
         rounded = [each._replace(appended_at=round(each.appended_at, -9)) for each in entries]
-        return original(rounded, responses, compress=compress)
+        return original(rounded, responses, **options)
 
     patch.setattr(recorder, "encode_block", encode_block)
 

@@ -9,11 +9,12 @@ from grpc_lite.server.interface import CallContext
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.core.messages import SnapshotMeta
 from pyraft_lite.history.recorder import Recorder
-from pyraft_lite.pb.raft_backup_pb2 import BackupPart, BackupRequest
+from pyraft_lite.pb.raft_backup_pb2 import BackupPart, BackupRequest, ResponsesPart, ResponsesRequest
 from pyraft_lite.pb.raft_backup_pb2_grpc import RaftBackupServicer
 from pyraft_lite.runtime import Raft
 from pyraft_lite.storage import FileSnapshotStore
 from pyraft_lite.storage.backups import backup_parts
+from pyraft_lite.storage.files import CHUNK_BYTES
 
 STALL_TIMEOUT = 10.0
 """Seconds without a new commit after which a lagging node gives up."""
@@ -42,6 +43,16 @@ class BackupService(RaftBackupServicer):
             parts = filter(None, parts)  # A member may need no padding.
             while part := await asyncio.to_thread(next, parts, None):
                 yield BackupPart(data=part)
+
+    async def ReadResponses(self, request: ResponsesRequest, context: CallContext) -> AsyncIterator[ResponsesPart]:
+        if self._history is None:
+            raise RaftError(f"{self._raft.id} keeps no history")
+        async with self._history.exporting(verify=False) as export:
+            segments = export.leader_responses()
+            while (files := await asyncio.to_thread(next, segments, None)) is not None:
+                for start in range(0, len(files), CHUNK_BYTES):
+                    yield ResponsesPart(data=files[start : start + CHUNK_BYTES])
+                yield ResponsesPart(is_complete=True)
 
     async def _snapshot(self, index: int) -> SnapshotMeta:
         """Returns the newest snapshot. Takes one if it lacks the entry ``index``."""

@@ -14,6 +14,7 @@ from grpc_lite.status import CallError
 from pyraft_lite.clients.leader_channel import LeaderChannel
 from pyraft_lite.core.entry import Entry
 from pyraft_lite.core.errors import OtherNodeError, RaftError, StorageError
+from pyraft_lite.history.blocks import Version
 from pyraft_lite.history.recorder import recording
 from pyraft_lite.node.node import Node
 from pyraft_lite.node.options import NodeOptions
@@ -114,7 +115,8 @@ class NodeHost(Host):
             raft = node.raft
             self.replays_to = raft.last_index
             addresses = _cluster_addresses(raft, options)
-            history = recording(raft, options.directory, options.history, self._comparison.release)
+            version = Version(str(options.version), f"{self._comparison.release:016x}")
+            history = recording(raft, options.directory, options.history, version)
             node.history = await started.enter_async_context(history)
             guard = StateGuard(node, self._comparison, options)
             replica = Replica(raft, guard)

@@ -6,9 +6,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from pyraft_lite.core.entry import Entry
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.history.blocks import UNKNOWN
+from pyraft_lite.history.reader import Record
 from pyraft_lite.objects.base import Base
 from pyraft_lite.objects.codec.exceptions import unpack_exception
 from pyraft_lite.objects.codec.state.display import JsonWriter
@@ -18,7 +18,7 @@ from pyraft_lite.objects.execution.host import Host
 from pyraft_lite.objects.execution.watchdog import CallInterrupted, Watchdog
 from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.messages import Command, ExactResponse, Response, decode_response
-from pyraft_lite.objects.methods import Method
+from pyraft_lite.objects.replay.advice import START_LATER
 from pyraft_lite.objects.replay.interrupted import InterruptedCommands
 from pyraft_lite.objects.replay.report import MAX_CHANGES, ChangedCall, RecordedCall, ReplayReport
 
@@ -30,8 +30,25 @@ INTERRUPTED_LIMIT = 5.0
 
 
 class _Outcome(NamedTuple):
-    value: object
-    text: str
+    """A result or an exception. If this version cannot decode the result, ``undecoded`` has the response."""
+
+    result: object = None
+    error: Exception | None = None
+    undecoded: ExactResponse | None = None
+
+    @property
+    def value(self) -> object:
+        if self.error is not None:
+            return self.error
+        return self.undecoded or self.result
+
+    @property
+    def text(self) -> str:
+        if self.error is not None:
+            return f"raised {self.error!r:.{_MAX_TEXT}}"
+        if self.undecoded is not None:
+            return "returned a value that this version cannot decode"
+        return f"returned {self.result!r:.{_MAX_TEXT}}"
 
 
 class ReplayMachine(ObjectMachine):
@@ -42,17 +59,22 @@ class ReplayMachine(ObjectMachine):
         skipped_interruptions: The indexes of the skipped calls that a node had interrupted.
     """
 
-    def __init__(self, kind: type[Base], host: Host, report: ReplayReport, interrupted: InterruptedCommands) -> None:
+    def __init__(
+        self, kind: type[Base], host: Host, report: ReplayReport, interrupted: InterruptedCommands, *, is_check: bool
+    ) -> None:
         super().__init__(kind, ClusterVersion.FIRST, host)
         self.skip: Callable[[RecordedCall], object] | None = None
         self.skipped_interruptions: set[int] = set()
         self._report = report
         self._interrupted = interrupted
         self._recorded = UNKNOWN
+        self._is_verified = False
+        self._is_check = is_check
 
-    def replay(self, entry: Entry, recorded: bytes) -> None:
-        self._recorded = recorded
-        self.apply(entry)
+    def replay(self, record: Record) -> None:
+        self._recorded = record.response
+        self._is_verified = record.is_verified
+        self.apply(record.entry)
 
     def run_command(self, command: Command, index: int, time: float) -> bytes:
         if command.method in SWITCHES:
@@ -75,14 +97,17 @@ class ReplayMachine(ObjectMachine):
         except StorageError as error:
             call, reason = self._describe(command, index, time), str(error).rpartition("; ")[0]
             step = "use a version that accepts the call, or omit it with skip= and an earlier since="
+            if self._is_check:
+                step = f"keep accepting the call or, if no client sends it anymore, start after it: {START_LATER}"
             raise StorageError(f"cannot replay entry {call}: {reason}; {step}") from None
         report.commands += 1
         if self._recorded == UNKNOWN:
             report.unknown += 1
-        elif response != self._recorded and (change := self._find_change(self.methods[command.method], response)):
-            report.changed += 1
-            if len(report.changes) < MAX_CHANGES:
-                report.changes.append(ChangedCall(self._describe(command, index, time), *change))
+            return response
+        if not self._is_verified:
+            report.unverified += 1
+        if response != self._recorded:
+            self._compare(command, index, time, response)
         return response
 
     def _run_call(self, command: Command, index: int, time: float) -> bytes:
@@ -98,29 +123,40 @@ class ReplayMachine(ObjectMachine):
             arguments = self.methods[command.method].decode_arguments(bytes(command.arguments))
         except (KeyError, ValueError, UpgradeNeededError):
             arguments = None
-        return RecordedCall(index, datetime.fromtimestamp(time, UTC), command.method, arguments)
+        moment = datetime.fromtimestamp(time, UTC)
+        if self._recorded == UNKNOWN:
+            return RecordedCall(index, moment, command.method, arguments)
+        result, error, undecoded = self._outcome(command.method, decode_response(self._recorded))
+        has_outcome = undecoded is None
+        return RecordedCall(index, moment, command.method, arguments, result, error, has_outcome, self._is_verified)
 
-    def _find_change(self, method: Method, response: bytes) -> tuple[str, str] | None:
-        """Returns both outcomes if they differ. Their bytes also depend on tracebacks, sets and new fields."""
+    def _compare(self, command: Command, index: int, time: float, response: bytes) -> None:
+        """Reports a change if the outcomes differ. Their bytes also depend on tracebacks, sets and new fields."""
         old, new = decode_response(self._recorded), decode_response(response)
         if old.raised is not None and old.raised == new.raised and old.details == new.details:
-            return None
-        before, after = self._outcome(method, old), self._outcome(method, new)
+            return
+        before, after = self._outcome(command.method, old), self._outcome(command.method, new)
         if _are_equal(before.value, after.value):
-            return None
-        if before.text == after.text:  # They differ in what ``repr`` omits.
-            return before.text, f"{after.text} with different attributes"
-        return before.text, after.text
+            return
+        self._report.changed += 1
+        if len(self._report.changes) < MAX_CHANGES:
+            text = after.text
+            if text == before.text:  # They differ in what ``repr`` omits.
+                text += " with different attributes"
+            call = self._describe(command, index, time)
+            self._report.changes.append(ChangedCall(call, before.text, text, after.result, after.error))
 
-    def _outcome(self, method: Method, response: ExactResponse) -> _Outcome:
+    def _outcome(self, command: str, response: ExactResponse) -> _Outcome:
+        method = self.methods.get(command)
         if response.error:
-            error = unpack_exception(self._kind, response, method.function.__module__)
-            return _Outcome(error, f"raised {error!r:.{_MAX_TEXT}}")
+            home = method.function.__module__ if method else ""
+            return _Outcome(error=unpack_exception(self._kind, response, home))
+        if method is None:
+            return _Outcome(undecoded=response)
         try:
-            result = method.decode_result(msgspec.structs.replace(response, warning=""))
+            return _Outcome(method.decode_result(msgspec.structs.replace(response, warning="")))
         except CommandError:
-            return _Outcome(response, "returned a value that this version cannot decode")
-        return _Outcome(result, f"returned {result!r:.{_MAX_TEXT}}")
+            return _Outcome(undecoded=response)
 
 
 def _are_equal(old: object, new: object) -> bool:

@@ -25,12 +25,20 @@ class RecordedCall:
         time: Its ``self.log.now``.
         command: The name of the command.
         arguments: The arguments by name, or None if this version of the class cannot decode them.
+        result: The value that the call returned in the cluster, or None.
+        error: The exception that it raised there, or None.
+        has_outcome: False if the outcome is not recorded, or if this version cannot decode the result.
+        is_verified: The outcome is the leader's. Otherwise it is a follower's, whose version may have differed.
     """
 
     index: int
     time: datetime
     command: str
     arguments: dict[str, Any] | None
+    result: Any = field(default=None, repr=False, compare=False)
+    error: Exception | None = field(default=None, repr=False, compare=False)
+    has_outcome: bool = field(default=False, repr=False, compare=False)
+    is_verified: bool = field(default=False, repr=False, compare=False)
 
     def __str__(self) -> str:
         arguments = "..."
@@ -44,17 +52,22 @@ class ChangedCall:
     """A call whose outcome in a replay differs from the recorded one.
 
     Attributes:
-        call: The call.
+        call: The call, with the recorded ``result`` or ``error``.
         before: The recorded outcome, such as ``"returned 7"``.
         after: The new outcome, such as ``"raised SoldOut('tea')"``.
+        new_result: The value that the call has returned in the replay, or None.
+        new_error: The exception that it has raised in the replay, or None.
     """
 
     call: RecordedCall
     before: str
     after: str
+    new_result: Any = field(default=None, repr=False, compare=False)
+    new_error: Exception | None = field(default=None, repr=False, compare=False)
 
     def __str__(self) -> str:
-        return escape_control(f"{self.call}: {self.before}, now {self.after}")
+        mark = "" if self.call.is_verified else " (unverified)"
+        return escape_control(f"{self.call}: {self.before}, now {self.after}{mark}")
 
 
 @dataclass
@@ -75,11 +88,13 @@ class ReplayReport:
         matched: The last entry at which a check found the state equal to the cluster's, or 0.
         not_compared: The fields that could not be compared, each with the reason.
         load_error: Why the class cannot load the cluster's newest snapshot, or "".
+        unverified: The number of calls that it has compared with an outcome that may not be the leader's.
+        leaders: Which version of the class led for which entries and times, as lines of text.
 
     Notes:
-        The recorded outcomes are those of the node that wrote the history. In a rolling upgrade, the leader may have
-        told its callers something else. A node records none for responses over 64 KiB, for the second before a crash,
-        and for calls that it skipped in a repair or ran without a history.
+        A node records no outcome for responses over 64 KiB, for the second before a crash, and for calls that it
+        skipped in a repair or ran without a history. If a leader's response was lost on its way, the retry may have
+        received the outcome of a later leader with a different version.
 
         Outcomes are compared as ``raftadmin dump`` shows them, so a changed ``SecretStr`` goes unnoticed. A result with
         a ``set`` of strings can count as changed if its command has no return annotation.
@@ -101,6 +116,8 @@ class ReplayReport:
     matched: int = 0
     not_compared: dict[str, str] = field(default_factory=dict)
     load_error: str = ""
+    unverified: int = 0
+    leaders: list[str] = field(default_factory=list)
 
     def __str__(self) -> str:
         lines = [
@@ -108,6 +125,7 @@ class ReplayReport:
             f"ended with entry {self.last}, {self.ended}",
             f"calls: {self.commands} run, {self.skipped} skipped",
         ]
+        lines += [f"leader: {each}" for each in self.leaders]
         if self.difference:
             lines.append(f"first difference: {self.difference}")
         elif self.matched:
@@ -117,6 +135,8 @@ class ReplayReport:
         if self.load_error:
             lines.append(f"cannot load the newest snapshot: {self.load_error}")
         lines += [f"not compared: {name}: {reason}" for name, reason in self.not_compared.items()]
+        if self.unverified:
+            lines.append(f"unverified: {self.unverified} of the recorded outcomes may not be the leader's")
         lines.append(f"outcomes: {self.changed} changed, {self.unknown} unknown")
         lines += [f"  {change}" for change in self.changes[:_PRINTED_CHANGES]]
         if self.changed > _PRINTED_CHANGES:

@@ -8,12 +8,14 @@ from pathlib import Path
 
 from grpc_lite import system
 from pyraft_lite.core.configuration import Configuration
-from pyraft_lite.core.entry import NANOSECONDS, Entry, EntryType
+from pyraft_lite.core.entry import NANOSECONDS, EntryType
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.core.messages import SnapshotMeta
 from pyraft_lite.history import layout
-from pyraft_lite.history.reader import History, open_history
+from pyraft_lite.history.reader import History, Record, open_history
+from pyraft_lite.history.versions import LeadingVersions
 from pyraft_lite.objects.base import Base
+from pyraft_lite.objects.replay.advice import START_LATER, USE_GATE
 from pyraft_lite.objects.replay.checks import ReplayChecks
 from pyraft_lite.objects.replay.interrupted import InterruptedCommands
 from pyraft_lite.objects.replay.machine import ReplayMachine
@@ -47,6 +49,7 @@ class Replay:
             self._since = plan.until
         self.report = ReplayReport()
         self._checks = ReplayChecks(self.report)
+        self._versions = LeadingVersions()
 
     async def run(self) -> None:
         """Raises StorageError if the history lacks entries, or the class cannot load the base or run a call."""
@@ -65,6 +68,7 @@ class Replay:
             reason = await self._apply(history)
         if self._plan.since is not None and self._since is not None:
             reason += f"; no entry came after {self._since.text}, so nothing was undone"
+        self.report.leaders = self._versions.describe()
         self.report.ended = self._now(reason)
         self.position = replace(self.position, index=self.report.last)
 
@@ -73,14 +77,20 @@ class Replay:
             return f"before any call: {reason}"
         return f"at {format_time(self.machine.applied_time)}: {reason}"
 
+    def _at_base(self, base: layout.Base, reason: str) -> str:
+        """Gives the time at which the base was taken, as ``raftadmin check`` does."""
+        if not self.machine.applied_time:
+            return self._now(reason)
+        return f"at {format_time(base.time)}: {reason}"
+
     def _start(self, history: History) -> str:
         """Loads the first state, and says which one it is."""
         if self._plan.base is not None:
             self._start_at_backup(history, self._plan.base)
             return self._now(f"the backup {self._plan.base}")
         if self._since is not None:
-            self._start_before(history, self._since)
-            return self._now(f"the last base before {self._since.text}")
+            base = self._start_before(history, self._since)
+            return self._at_base(base, f"the last base before {self._since.text}")
         oldest = history.bases[0]
         earlier = [each for each in history.bases if not self._until.is_before(each.last, each.time)] or [oldest]
         base = layout.oldest_unbroken(earlier, history.segments, earlier[-1].last) or oldest
@@ -88,17 +98,19 @@ class Replay:
             base = oldest
         self._load(history, *history.read_base(base))
         if base is oldest:
-            return self._now("the oldest base")
-        return self._now(f"the first base after a gap; until={oldest.last} opens the oldest one")
+            return self._at_base(base, "the oldest base")
+        if self._plan.is_check:
+            return self._at_base(base, "the first base after a gap")
+        return self._at_base(base, f"the first base after a gap; until={oldest.last} opens the oldest one")
 
-    def _start_before(self, history: History, since: Point) -> None:
+    def _start_before(self, history: History, since: Point) -> layout.Base:
         oldest = history.bases[0]
         for base in reversed(history.bases):
             if base is oldest or not since.is_before(base.last, base.time):
                 self._load(history, *history.read_base(base))
                 if not since.is_before(base.last, self.machine.applied_time):  # The log's clock decides.
-                    return
-        start = f"it starts after entry {oldest.last}, at {format_time(self.machine.applied_time)}"
+                    return base
+        start = f"it starts after entry {oldest.last}, at {format_time(oldest.time)}"
         raise StorageError(f"the history does not reach back to {since.text}: {start}")
 
     def _start_at_backup(self, history: History, path: Path) -> None:
@@ -112,9 +124,8 @@ class Replay:
 
     def _load(self, history: History, meta: SnapshotMeta, state: bytes | None) -> None:
         self.position = meta
-        self.machine = ReplayMachine(
-            self._kind, self._checks, self.report, InterruptedCommands(history, meta.index + 1)
-        )
+        interrupted = InterruptedCommands(history, meta.index + 1)
+        self.machine = ReplayMachine(self._kind, self._checks, self.report, interrupted, is_check=self._plan.is_check)
         if state is not None:
             try:
                 self.machine.install(*self.machine.load(state))
@@ -127,27 +138,32 @@ class Replay:
         """Returns why the replay has ended."""
         report, until = self.report, self._until
         progress = _Progress(report, int(min(until.last, history.end)))
-        for entry, response in history.entries(report.first):
+        for record in history.records(report.first):
+            entry = record.entry
             if report.last == until.last:
                 break
             if entry.index != report.last + 1:
                 raise self._gap(entry.index - 1)
-            if entry.appended_at / NANOSECONDS > until.time:
+            if until.is_before(entry.index, entry.appended_at / NANOSECONDS):
                 return f"it reached {until.text}"
-            self._apply_entry(entry, response, history)
+            self._apply_entry(record, history)
             if system.monotonic() > progress.next_turn:
                 await progress.take_turn()
         if report.last == until.last:
             return f"it reached {until.text}"
         if report.last < history.end:
             raise self._gap(history.end)
+        if self._plan.until is not None:
+            return f"{self._explain_end(history)}; {until.text} lies past the last entry"
         return self._explain_end(history)
 
-    def _apply_entry(self, entry: Entry, response: bytes, history: History) -> None:
+    def _apply_entry(self, record: Record, history: History) -> None:
+        entry = record.entry
+        self._versions.add(entry, record.leader)
         if self._since is None or self._since.is_before(entry.index, entry.appended_at / NANOSECONDS):
             self._since, self.machine.skip = None, self._plan.skip
         if entry.type is EntryType.COMMAND:
-            self.machine.replay(entry, response)
+            self.machine.replay(record)
         elif entry.type is EntryType.CONFIGURATION:
             members = Configuration.decode(entry.data)
             self.position = replace(self.position, configuration=members, configuration_index=entry.index)
@@ -165,6 +181,8 @@ class Replay:
 
     def _not_reproduced(self, since: Point, difference: str, history: History) -> StorageError:
         text = f"this version does not reproduce the state up to {since.text}: {difference}"
+        if self._plan.is_check:
+            return StorageError(f"{text}; {USE_GATE}; if a previous deploy made the change, {START_LATER}")
         steps = f"use the version that ran at {format_time(self.machine.applied_time)}"
         steps += "; if the bad version already ran then, pass a since= before its deploy"
         if later := next((each for each in history.bases if each.last >= self.report.last), None):
@@ -174,6 +192,8 @@ class Replay:
     def _gap(self, last: int) -> StorageError:
         text = f"the entries {self.report.last + 1} to {last} of the history are missing or corrupt"
         other_node = "use the history of a different node (raftadmin ADDRESS backup FILE --history --stale)"
+        if self._plan.is_check:
+            return StorageError(f"{text}: {other_node}, or {START_LATER}")
         after_gap = "a since= between the gap and the accident"
         return StorageError(f"{text}: {other_node}, until={self.report.last}, or {after_gap}")
 
