@@ -49,6 +49,12 @@ def test_rollback_of_a_finished_deploy_keeps_results():
     assert deploy(UNUSED, LEADER_LAST + rollback).outcome == "kept"
 
 
+def test_transfer_to_a_version_that_cannot_take_the_results_is_rejected():
+    steps = [Step("stop", 0, "new"), Step("lead", 0), Step("lead", 1), Step("stop", 1, "new"), Step("stop", 2, "new")]
+    record = deploy(CHANGES["add a field to a record"], steps, prices="records")
+    assert (record.outcome, len(record.rejections)) == ("kept", 1)
+
+
 def test_replay_with_a_new_field_reports_changed_results():
     assert deploy(UNUSED, [Step("lead", 0), Step("kill", 0, "new")], prices="records", size=1).outcome == "degraded"
 

@@ -35,6 +35,9 @@ ELECTION = 2.0
 LAG = 5.0
 """Seconds for which a lagging node applies nothing."""
 
+ROUND = 2.0
+"""Seconds after which a round of checks has covered a command."""
+
 SAMPLE = 0.05
 
 CLEAN_ACTIONS = {"plain": {"stop", "restart"}, "moved": {"stop", "restart", "lead"}}
@@ -107,6 +110,7 @@ class Record:
         surviving, served: Those that some node has in the end, and those that the leader has.
         exposed: Those that only nodes with an interrupted command had after a migration. G19 does not cover them:
             see the limits in docs/divergence.md.
+        unchecked: Those of the last ROUND before a leader crashed.
         pause: The longest call, in seconds.
         hold: The longest time for which leaders without a backlog admitted no command.
         planned, elections: The changes of leader that the steps have asked for, and all of them.
@@ -121,6 +125,7 @@ class Record:
     surviving: set[Fact] = field(default_factory=set)
     served: set[Fact] = field(default_factory=set)
     exposed: set[Fact] = field(default_factory=set)
+    unchecked: set[Fact] = field(default_factory=set)
     pause: float = 0.0
     hold: float = 0.0
     planned: int = 0
@@ -221,12 +226,11 @@ def find_exemption(plan: Plan, record: Record) -> str:
         return ""
     if record.has_chosen_copy:
         return "the operator chose a copy"
-    if plan.kind == "rough":
-        return "crashes or lag"
-    if plan.prices == "large records":
-        return "beyond the first slice"
-    if plan.change != "change a command":
-        return "a second change"
+    if record.unchecked.issuperset(record.changed_prices):
+        return "a leader crashed before its next round"
+    change = CHANGES[plan.change]
+    if record.unchecked and plan.prices != "field" and change.has_default:
+        return "a leader with more fields crashed"
     return ""
 
 
@@ -269,6 +273,7 @@ class Rollout:
         self._programs = {name: changed(partial(serving.run, modules[name].Shop), **flags) for name in ("old", "new")}
         self._keys = itertools.count(1)
         self._upgraded: set[int] = set()
+        self._times: dict[Fact, float] = {}
         self._has_raised_limit = False
         self._is_refusal_due = False
 
@@ -360,8 +365,12 @@ class Rollout:
         record, began = self._record, self._world.loop.now
         facts = await self._shop.sell(next(self._keys))
         record.acknowledged.update(facts)
+        self._times |= dict.fromkeys(facts, self._world.loop.now)
         if not self._is_refusal_due:
             record.pause = max(record.pause, self._world.loop.now - began)
+
+    def _note_crash(self) -> None:
+        self._record.unchecked |= {fact for fact, time in self._times.items() if time > self._world.loop.now - ROUND}
 
     async def _note_rewrite(self) -> None:
         if any((each.directory / "rewritten").exists() for each in self._world.machines):
@@ -436,6 +445,8 @@ class Rollout:
 
     async def kill(self, node: Machine, release: str) -> None:
         await self._plan_change(node)
+        if node is self._world.leader:
+            self._note_crash()
         node.kill()
         node.program = self._programs[release] if release else node.program
         await self._start(node)
@@ -532,6 +543,7 @@ class Rollout:
 
     async def _restart_all(self) -> None:
         self._record.planned += 1
+        self._note_crash()
         for node in self._world.machines:
             node.kill()
         await self._start(*self._world.machines)

@@ -19,9 +19,11 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TypeAlias
 
+import msgspec
+
 from pyraft_lite.core.configuration import Server
 from pyraft_lite.objects.codec.state.digests import Slice, compare
-from pyraft_lite.objects.machine.field_copies import FieldCopies, Relation, find_owners
+from pyraft_lite.objects.machine.field_copies import UNSEEN, FieldCopies, Relation, find_owners
 from pyraft_lite.objects.replica.checks.comparison import INTERRUPTION
 from pyraft_lite.objects.replica.checks.peers import Report
 
@@ -172,6 +174,9 @@ def may_succeed(own: OwnState, report: Report) -> bool:
     """
     if not report.differs:
         return True
+    if report.release != own.release and report.filled is not None:  # Its release may lack the fields that it omits.
+        listed = FieldCopies(FieldCopies.from_report(report.filled).ids, unlisted=UNSEEN)
+        report = msgspec.structs.replace(report, filled=listed.to_report())
     return _compare_copies(own, report) in (Relation.POORER, Relation.CONFLICT)
 
 
