@@ -1,10 +1,11 @@
 """Replays of a bad deploy that a real node has recorded."""
 
 import gzip
+import pickle
 import re
 import shutil
 import tarfile
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -179,6 +180,25 @@ def test_calls_and_changes_have_their_outcomes_as_values(site):
     assert (bought.result, bought.error, bought.has_outcome, bought.is_verified) == (site.tea, None, True, True)
     assert (rejected.result, type(rejected.error)) == (None, SoldOutError)
     assert (change.call.result, change.new_result, type(change.new_error)) == (site.second_tea, None, SoldOutError)
+
+
+class LimitError(Exception):
+    def __init__(self, item, limit):
+        super().__init__(f"at most {limit} of {item}")
+
+
+class LimitedShop(Shop):
+    @command
+    def buy(self, item: str) -> str:
+        raise LimitError(item, 0)
+
+
+def test_a_report_can_be_serialized_although_its_exceptions_cannot(site):
+    report = replay(site.yesterday, LimitedShop)[1]
+    assert pickle.loads(pickle.dumps(report)) == report
+    change = asdict(report)["changes"][0]
+    assert list(change) == ["call", "before", "after"]
+    assert list(change["call"]) == ["index", "time", "command", "arguments"]
 
 
 def test_until_includes_the_call_at_its_time(site):

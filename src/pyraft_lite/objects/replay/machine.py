@@ -20,7 +20,14 @@ from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.messages import Command, ExactResponse, Response, decode_response
 from pyraft_lite.objects.replay.advice import START_LATER
 from pyraft_lite.objects.replay.interrupted import InterruptedCommands
-from pyraft_lite.objects.replay.report import MAX_CHANGES, ChangedCall, RecordedCall, ReplayReport
+from pyraft_lite.objects.replay.report import (
+    MAX_CHANGES,
+    ChangedCall,
+    OutcomeValues,
+    RecordedCall,
+    ReplayReport,
+    with_values,
+)
 
 _SKIPPED = msgspec.msgpack.encode(Response(error="CommandError", details=("a replay has skipped this call",)))
 _MAX_TEXT = 1000
@@ -123,12 +130,12 @@ class ReplayMachine(ObjectMachine):
             arguments = self.methods[command.method].decode_arguments(bytes(command.arguments))
         except (KeyError, ValueError, UpgradeNeededError):
             arguments = None
-        moment = datetime.fromtimestamp(time, UTC)
+        call = RecordedCall(index, datetime.fromtimestamp(time, UTC), command.method, arguments)
         if self._recorded == UNKNOWN:
-            return RecordedCall(index, moment, command.method, arguments)
+            return call
         result, error, undecoded = self._outcome(command.method, decode_response(self._recorded))
-        has_outcome = undecoded is None
-        return RecordedCall(index, moment, command.method, arguments, result, error, has_outcome, self._is_verified)
+        values = OutcomeValues(result, error, is_known=undecoded is None, is_verified=self._is_verified)
+        return with_values(call, values)
 
     def _compare(self, command: Command, index: int, time: float, response: bytes) -> None:
         """Reports a change if the outcomes differ. Their bytes also depend on tracebacks, sets and new fields."""
@@ -143,8 +150,8 @@ class ReplayMachine(ObjectMachine):
             text = after.text
             if text == before.text:  # They differ in what ``repr`` omits.
                 text += " with different attributes"
-            call = self._describe(command, index, time)
-            self._report.changes.append(ChangedCall(call, before.text, text, after.result, after.error))
+            change = ChangedCall(self._describe(command, index, time), before.text, text)
+            self._report.changes.append(with_values(change, OutcomeValues(after.result, after.error)))
 
     def _outcome(self, command: str, response: ExactResponse) -> _Outcome:
         method = self.methods.get(command)

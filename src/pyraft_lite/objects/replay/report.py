@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any
+from typing import Any, NamedTuple, TypeVar
 
 from pyraft_lite.program.logs import escape_control
 from pyraft_lite.program.output import format_time
@@ -16,8 +16,32 @@ NEW_FIELD = "this version has added it"
 _PRINTED_CHANGES = 10
 
 
+class OutcomeValues(NamedTuple):
+    """An outcome as objects of the application."""
+
+    result: Any = None
+    error: Exception | None = None
+    is_known: bool = False
+    is_verified: bool = False
+
+
+class _HasValues:
+    """Keeps an outcome out of a dataclass's fields: ``asdict`` and ``pickle`` fail on many exceptions."""
+
+    _values = OutcomeValues()
+
+
+_Call = TypeVar("_Call", bound=_HasValues)
+
+
+def with_values(call: _Call, values: OutcomeValues) -> _Call:
+    """Attaches an outcome to a new, frozen ``call``, and returns that call."""
+    object.__setattr__(call, "_values", values)
+    return call
+
+
 @dataclass(frozen=True, slots=True)
-class RecordedCall:
+class RecordedCall(_HasValues):
     """A call of a command in a history.
 
     Attributes:
@@ -25,20 +49,32 @@ class RecordedCall:
         time: Its ``self.log.now``.
         command: The name of the command.
         arguments: The arguments by name, or None if this version of the class cannot decode them.
-        result: The value that the call returned in the cluster, or None.
-        error: The exception that it raised there, or None.
-        has_outcome: False if the outcome is not recorded, or if this version cannot decode the result.
-        is_verified: The outcome is the leader's. Otherwise it is a follower's, whose version may have differed.
     """
 
     index: int
     time: datetime
     command: str
     arguments: dict[str, Any] | None
-    result: Any = field(default=None, repr=False, compare=False)
-    error: Exception | None = field(default=None, repr=False, compare=False)
-    has_outcome: bool = field(default=False, repr=False, compare=False)
-    is_verified: bool = field(default=False, repr=False, compare=False)
+
+    @property
+    def result(self) -> Any:
+        """The value that the call returned in the cluster, or None."""
+        return self._values.result
+
+    @property
+    def error(self) -> Exception | None:
+        """The exception that the call raised in the cluster, or None."""
+        return self._values.error
+
+    @property
+    def has_outcome(self) -> bool:
+        """False if the outcome is not recorded, if this version cannot decode the result, or in a copy of the call."""
+        return self._values.is_known
+
+    @property
+    def is_verified(self) -> bool:
+        """Whether the outcome is known to be the leader's. A follower's version may have differed."""
+        return self._values.is_verified
 
     def __str__(self) -> str:
         arguments = "..."
@@ -48,22 +84,28 @@ class RecordedCall:
 
 
 @dataclass(frozen=True, slots=True)
-class ChangedCall:
+class ChangedCall(_HasValues):
     """A call whose outcome in a replay differs from the recorded one.
 
     Attributes:
         call: The call, with the recorded ``result`` or ``error``.
         before: The recorded outcome, such as ``"returned 7"``.
         after: The new outcome, such as ``"raised SoldOut('tea')"``.
-        new_result: The value that the call has returned in the replay, or None.
-        new_error: The exception that it has raised in the replay, or None.
     """
 
     call: RecordedCall
     before: str
     after: str
-    new_result: Any = field(default=None, repr=False, compare=False)
-    new_error: Exception | None = field(default=None, repr=False, compare=False)
+
+    @property
+    def new_result(self) -> Any:
+        """The value that the call has returned in the replay, or None."""
+        return self._values.result
+
+    @property
+    def new_error(self) -> Exception | None:
+        """The exception that the call has raised in the replay, or None."""
+        return self._values.error
 
     def __str__(self) -> str:
         mark = "" if self.call.is_verified else " (unverified)"
