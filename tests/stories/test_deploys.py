@@ -40,6 +40,12 @@ def test_clean_stops_keep_results_beyond_the_first_slice(change):
     assert deploy(CHANGES[change]).outcome == "kept"
 
 
+def test_version_reveals_code_that_the_release_misses(monkeypatch):
+    monkeypatch.setattr("pyraft_lite.objects.replica.checks.comparison.release_of", lambda _: 1)
+    steps = [*LEADER_LAST[:3], Step("lead", 2), Step("lead", 2), LEADER_LAST[3]]
+    assert deploy(CHANGES["change a command"], steps).outcome == "kept"
+
+
 def test_results_in_a_renamed_field_are_kept():
     assert deploy(RENAMED, prices="field").outcome == "kept"
 

@@ -270,7 +270,9 @@ class Rollout:
     def __init__(self, plan: Plan, modules: dict[str, ModuleType], mode: str) -> None:
         self._plan, self._modules, self._mode = plan, modules, mode
         flags = {"state_checks": mode, "trailing_logs": 10_000}
-        self._programs = {name: changed(partial(serving.run, modules[name].Shop), **flags) for name in ("old", "new")}
+        self._programs = {
+            name: changed(partial(serving.run, modules[name].Shop), version=name, **flags) for name in ("old", "new")
+        }
         self._keys = itertools.count(1)
         self._upgraded: set[int] = set()
         self._times: dict[Fact, float] = {}

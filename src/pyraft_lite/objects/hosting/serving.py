@@ -87,7 +87,7 @@ class NodeHost(Host):
         self._kind = kind
         self._options = options
         self._machine = ObjectMachine(kind, ClusterVersion.FIRST, self)
-        self._comparison = Comparison(self._machine, options.state_checks, self._last_index)
+        self._comparison = Comparison(self._machine, options.state_checks, self._last_index, options.version)
 
     def is_proposer(self, term: int) -> bool:
         return self._node.raft.state is State.LEADER and self._node.raft.term == term

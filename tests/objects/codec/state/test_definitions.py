@@ -62,11 +62,11 @@ def test_shared_fields_decide(header, seed):
     is_tuple = "NamedTuple" in header
     if seed % 2 and not is_tuple:
         shared[0] = "y"
-        lines = [f"renamed_fields: ClassVar = {{{before[0]!r}: 'y'}}"]
+        lines = [f"renamed_fields: ClassVar = {{{before[0]!r}: 'y', 'older': 'y'}}"]
     declared = shared + added
     if not is_tuple:
         random.shuffle(declared)
-    sizes = random.choice(["S M L", {"S": 1, "MEDIUM": 2, "L": 3, "M": 2}])
+    sizes = random.choice(["S M L", "XS S M", {"S": 1, "MEDIUM": 2, "L": 3, "M": 2}])
     after = source(header, declared, *lines, name=random.choice(["Row", "Line"]), sizes=sizes)
     with releases(old=source(header, before), new=after) as modules:
         old, new = modules.values()

@@ -8,7 +8,7 @@ that definition, and the two can compare the fields that they share. The checksu
 
 import sys
 from collections.abc import Iterator, Mapping, Sequence, Set
-from enum import EnumType
+from enum import EnumType, Flag
 from functools import lru_cache
 from itertools import chain, combinations, islice
 from typing import Any, NamedTuple
@@ -21,8 +21,10 @@ from pyraft_lite.objects.codec.standard import MAPPINGS, SEQUENCES
 
 _ROOT = "(root)"
 
-_MAX_COMBINATIONS = 2000
-"""The most choices of scattered fields that a search tries: any 3 of 22 fields, or any 2 of 62."""
+_SEARCH_COST = 50_000
+"""The most definitions that a search tries, times their fields or members. That covers any 3 of 22 fields."""
+
+_MAX_NAMINGS = 16
 
 
 class Imitation(NamedTuple):
@@ -74,6 +76,12 @@ class _Definition(NamedTuple):
             items = tuple(each for each in items if each not in names)
         return self._replace(fields=fields, items=items, members=members)
 
+    def renumbered(self) -> "_Definition":
+        """Returns the definition with the values that ``auto()`` gives to its members."""
+        targets = dict.fromkeys(target for _, target, _ in self.members)
+        numbers = {target: number for number, target in enumerate(targets, 1)}
+        return self._replace(members=[(name, target, numbers[target]) for name, target, _ in self.members])
+
     def renamed_members(self, added: Set[str]) -> dict[str, str]:
         """Returns the old name of each added member that has one: an alias that is not new."""
         return {target: name for name, target, _ in reversed(self.members) if target in added and name not in added}
@@ -120,7 +128,7 @@ def imitate(origin: str, version: int, owner: type, root: type) -> Mapping[type,
     try:
         kind = _find(origin, owner, root)
         own = _describe(kind)
-        renamed, _ = info_of(kind).changes
+        namings = [*islice(_possible_namings(kind), _MAX_NAMINGS)]
     except Exception:  # As above, or it is a function.
         return {}
     name = origin.partition(":")[2]
@@ -128,19 +136,28 @@ def imitate(origin: str, version: int, owner: type, root: type) -> Mapping[type,
     if is_renamed:
         aliases = [each for each in own.aliases if each != kind.__name__]
         own = own._replace(aliases=aliases, bases=[name.rpartition(".")[2], *own.bases[1:]])
-    namings: list[dict[str, str]] = [{}]
-    if renamed and _is_plain_record(kind):
-        namings.append({new: old for old, new in renamed.items()})
-    for added in _possible_additions(kind):
-        for old_names in namings:
-            if own.without(added, old_names).version == version:
-                by_old_name = {old_names.get(each, each): each for each in own.fields if each not in added}
-                fields = [by_old_name[each] for each in sorted(by_old_name)]
-                omitted = {qualify(kind, each) for each in added if each in info_of(kind).fields}
-                members = own.renamed_members(added)
-                changes_digest = bool(is_renamed or omitted or old_names or members)
-                return {kind: Imitation(origin, version, fields, omitted, members, changes_digest)}
+    counts_by_name = bool(own.members) and not issubclass(kind, Flag | int)
+    choices = ((added, old_names) for added in _possible_additions(kind) for old_names in namings)
+    for added, old_names in islice(choices, _SEARCH_COST // (1 + len(own.fields) + len(own.members))):
+        older = own.without(added, old_names)
+        if older.version == version or (counts_by_name and older.renumbered().version == version):
+            by_old_name = {old_names.get(each, each): each for each in own.fields if each not in added}
+            fields = [by_old_name[each] for each in sorted(by_old_name)]
+            omitted = {qualify(kind, each) for each in added if each in info_of(kind).fields}
+            members = own.renamed_members(added)
+            changes_digest = bool(is_renamed or omitted or old_names or members)
+            return {kind: Imitation(origin, version, fields, omitted, members, changes_digest)}
     return {}
+
+
+def _possible_namings(kind: Any) -> Iterator[Mapping[str, str]]:
+    """Yields the old names that the other version may still use, by the new ones."""
+    yield {}
+    if _is_plain_record(kind):
+        renamed, _ = info_of(kind).changes
+        for size in range(len(renamed)):
+            for chosen in combinations(renamed, size or len(renamed)):  # All of them come first.
+                yield {renamed[old]: old for old in chosen}
 
 
 def _possible_additions(kind: Any) -> Iterator[Set[str]]:
@@ -159,8 +176,7 @@ def _possible_additions(kind: Any) -> Iterator[Set[str]]:
     sizes = range(1, len(names))
     adjacent = (names[start : start + size] for size in sizes for start in range(len(names) - size, -1, -1))
     scattered = chain.from_iterable(combinations(names, size) for size in sizes)
-    for choices in (adjacent, scattered):
-        yield from ({*each} for each in islice(choices, _MAX_COMBINATIONS))
+    yield from ({*each} for each in chain(adjacent, scattered))
 
 
 def _is_plain_record(kind: Any) -> bool:

@@ -201,9 +201,14 @@ def find_imitations(theirs: Slice, kind: type, known: Imitations) -> Imitations:
     """Returns the ``known`` imitations, and those with which this node can compare more of a different node's slice."""
     imitations = {**known}
     for name, part in theirs.parts.items():
-        found = {own: each for own, each in imitations.pop(name, {}).items() if each.origin not in part.versions}
+        owner = _owner_of(kind, name)
+        found = {
+            own: imitation
+            for own, imitation in imitations.pop(name, {}).items()
+            if part.versions.keys().isdisjoint((imitation.origin, origin_of(own, owner, kind)))
+        }
         for origin, (version, _) in part.versions.items():
-            found |= imitate(origin, version, _owner_of(kind, name), kind)
+            found |= imitate(origin, version, owner, kind)
         if found:
             imitations[name] = found
     return imitations

@@ -98,6 +98,7 @@ class Comparison:
     Args:
         mode: See ``NodeOptions.state_checks``.
         last_index: Returns the end of the log, as far as the node knows.
+        version: The application's own ``version=``, which may cover code that ``release_of`` misses.
 
     Attributes:
         walk: The round in progress, if this node takes part.
@@ -116,10 +117,11 @@ class Comparison:
         rests_until: When this node may start its next slice.
     """
 
-    def __init__(self, machine: ObjectMachine, mode: str, last_index: Callable[[], int]) -> None:
+    def __init__(self, machine: ObjectMachine, mode: str, last_index: Callable[[], int], version: str = "") -> None:
         self.machine = machine
         self._last_index = last_index
         self.mode = mode
+        self.version = version
         self.release = release_of(type(machine.state))
         self.history: deque[Difference] = deque(maxlen=20)
         self.count = 0

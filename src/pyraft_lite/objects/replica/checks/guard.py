@@ -160,6 +160,7 @@ class StateGuard(Guard):
             is_outrun=bool(comparison.machine.interruptions.refusal),
             filled=comparison.machine.field_copies.to_report(),
             has_other_past=comparison.has_other_past,
+            version=comparison.version,
         )
 
     async def state(self, request: Fetch) -> AsyncIterator[bytes]:

@@ -45,6 +45,7 @@ class Report(msgspec.Struct, array_like=True, frozen=True):
         is_outrun: The node has interrupted a command that may have been acknowledged.
         filled: See ``FieldCopies.to_report``. None from release 0.12.0.
         has_other_past: See ``Comparison``. Releases up to 0.14.0 do not say.
+        version: The same.
     """
 
     wrong: frozenset[str]
@@ -55,6 +56,7 @@ class Report(msgspec.Struct, array_like=True, frozen=True):
     is_outrun: bool = False
     filled: dict[str, int] | None = None
     has_other_past: bool = False
+    version: str | None = None
 
     @property
     def differs(self) -> bool:

@@ -74,7 +74,7 @@ class Succession:
 
         def rank(server: Server) -> tuple[bool, bool]:
             report = self._reports[server]
-            return report.differs, report.release != self._comparison.release
+            return report.differs, not self._has_same_code(report)
 
         qualified = [server for server, report in self._reports.items() if self._may_succeed(report)]
         return min(qualified, key=rank, default=None)
@@ -83,8 +83,11 @@ class Succession:
         self._reports[server] = report
         return self._may_succeed(report)
 
+    def _has_same_code(self, report: Report) -> bool:
+        return report.release == self._comparison.release and report.version in (None, self._comparison.version)
+
     def _has_run_same_code(self, report: Report) -> bool:
-        return report.release == self._comparison.release and not report.has_other_past
+        return self._has_same_code(report) and not report.has_other_past
 
     def _covers_all(self, check: int) -> bool:
         found = self._comparison.slice_at(check)
@@ -117,6 +120,8 @@ class Succession:
             return None
         comparison = self._comparison
         is_whole = not self._covers_all(spot_check) and self._rounds.allows_whole_check
+        if not (is_whole or self._covers_all(spot_check) or self._has_same_code(report)):
+            logger.info("%s has a different version, but the state is too large to compare all of it now", best.id)
         imitates = await comparison.machine.state_thread.run(comparison.imitate, report.slice, self._raft.term)
         if not (is_whole or imitates):
             return None
