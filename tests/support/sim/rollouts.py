@@ -525,7 +525,9 @@ class Rollout:
         self._record.acknowledged.update(await self._shop.migrate())
         await asyncio.sleep(3 * (node.host < other.host))  # Without a pause, the log has no digests after it.
         await self._restart_all()
-        await asyncio.sleep(8)
+        await asyncio.sleep(0.5)
+        self._note_exposed()  # Before a leader with a default in some field repairs the others.
+        await asyncio.sleep(7.5)
         differences = [each.guard.comparison.difference for each in self._rafts]
         if any(each and "--max_command_time" in each.obstacle for each in differences):
             self._has_raised_limit = True
@@ -541,7 +543,8 @@ class Rollout:
         for each in self._world.machines:
             facts = interrupted if each.fsm.interruptions.found else finished
             facts.update(each.fsm.state.facts())
-        self._record.exposed |= interrupted - finished
+        if finished:
+            self._record.exposed |= interrupted - finished
 
     async def _restart_all(self) -> None:
         self._record.planned += 1
