@@ -6,6 +6,7 @@ from .clients.load import Load as Load
 from .clients.load import LoadError as LoadError
 from .clients.load import LoadResult as LoadResult
 from .clients.load import Responses as Responses
+from .clients.request_ids import request_id as request_id
 from .core.configuration import Configuration as Configuration
 from .core.configuration import Server as Server
 from .core.configuration import Suffrage as Suffrage

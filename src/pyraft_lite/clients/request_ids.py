@@ -1,0 +1,52 @@
+"""The id that all attempts of a call share, so that a state machine can deduplicate them."""
+
+from typing import Any
+
+import grpc
+
+from grpc_lite import system
+from grpc_lite.metadata import Metadata, MetadataLike, metadata_pairs
+from grpc_lite.server.interface import CallContext
+
+REQUEST_ID = "raft-request-id"
+
+MIN_LENGTH = 16
+"""Shorter ids, such as counters, would collide between clients."""
+
+MAX_LENGTH = 128
+
+DEFAULT_TIMEOUT = 60.0
+"""Seconds for a call that has an id but no timeout. State machines expire ids, so a call must not retry forever."""
+
+
+def with_request_id(metadata: MetadataLike) -> Metadata:
+    """Returns the metadata with a random request id, unless it already has one."""
+    pairs = metadata_pairs(metadata)
+    if any(name.lower() == REQUEST_ID for name, _ in pairs):
+        return pairs
+    return (*pairs, (REQUEST_ID, system.token_hex(16)))
+
+
+def request_id(context: "CallContext | grpc.aio.ServicerContext[Any, Any]") -> bytes:
+    """Returns the ``raft-request-id`` metadata of a call, to pass to :meth:`Raft.apply` as ``extensions``.
+
+    The library does not deduplicate commands. The state machine does, by the id in ``Entry.extensions``.
+
+    Raises:
+        ValueError: The call does not have exactly one id of 16 to 128 characters. A node reports this error to the
+            client as INVALID_ARGUMENT.
+    """
+    metadata: Any = context.invocation_metadata() or ()
+    ids: list[str] = [value for name, value in metadata if name == REQUEST_ID]
+    if not ids:
+        problem = "is missing"
+    elif len(ids) > 1:
+        problem = f"occurs {len(ids)} times"
+    elif not MIN_LENGTH <= len(ids[0]) <= MAX_LENGTH:
+        problem = f"has length {len(ids[0])}"
+    else:
+        return ids[0].encode()
+    raise ValueError(
+        f"the metadata {REQUEST_ID} {problem}: send one unique value of {MIN_LENGTH} to {MAX_LENGTH} characters, "
+        "the same in every attempt, or use LeaderChannel(request_ids=True)"
+    )
