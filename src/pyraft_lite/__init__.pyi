@@ -64,6 +64,8 @@ from .program.security import tls_flags as tls_flags
 from .program.security import tls_from_environment as tls_from_environment
 from .runtime.api import Applied as Applied
 from .runtime.config import Config as Config
+from .runtime.disk_fsm import DiskFSM as DiskFSM
+from .runtime.disk_fsm import DiskSnapshot as DiskSnapshot
 from .runtime.fsm import FSM as FSM
 from .runtime.fsm import FSMSnapshot as FSMSnapshot
 from .runtime.fsm import Sink as Sink

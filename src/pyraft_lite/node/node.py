@@ -53,6 +53,7 @@ from pyraft_lite.program.process import allow_open_files
 from pyraft_lite.program.signals import on_stop_signals
 from pyraft_lite.program.systemd import notify
 from pyraft_lite.runtime import FSM, Raft, State
+from pyraft_lite.runtime.disk_fsm import DiskFSM
 from pyraft_lite.runtime.home_loop import HomeLoop
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore, set_aside
 from pyraft_lite.transport.grpc_transport import GrpcTransport
@@ -111,7 +112,7 @@ class Node:
 
     Args:
         options: The node's identity, addresses and other options.
-        fsm: The state machine to replicate. It must be empty.
+        fsm: The state machine to replicate: an empty :class:`FSM`, or a :class:`DiskFSM`, which the node opens.
 
     Attributes:
         raft: The node's :class:`Raft`, available once the context is entered.
@@ -127,7 +128,7 @@ class Node:
 
     raft: Raft
 
-    def __init__(self, options: NodeOptions, fsm: FSM) -> None:
+    def __init__(self, options: NodeOptions, fsm: FSM | DiskFSM) -> None:
         check_type("options", options, NodeOptions)
         self._options = options
         self._fsm = fsm

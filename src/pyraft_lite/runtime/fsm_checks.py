@@ -9,6 +9,7 @@ from collections.abc import Callable
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any, BinaryIO
 
+from pyraft_lite.runtime.disk_fsm import DiskFSM
 from pyraft_lite.runtime.fsm import FSM, FSMSnapshot
 
 logger = logging.getLogger("raft")
@@ -16,7 +17,7 @@ logger = logging.getLogger("raft")
 LAZY_TYPES = frozenset({CoroutineType, GeneratorType, AsyncGeneratorType})
 """The results of calls that have not run their function's body."""
 
-_PLAIN_DEF = "must be a plain def, without async or yield"
+PLAIN_DEF = "must be a plain def, without async or yield"
 
 
 def check_fsm(fsm: FSM) -> None:
@@ -24,17 +25,19 @@ def check_fsm(fsm: FSM) -> None:
 
     A missing method gets only a warning: a program may need no snapshots, or use Raft only to elect a leader.
     """
-    if isinstance(fsm, type) and _needs_instance(fsm):
+    if isinstance(fsm, type) and (issubclass(fsm, DiskFSM) or _needs_instance(fsm)):
         raise TypeError(f"the state machine is the class {fsm.__name__}: pass an instance, such as {fsm.__name__}()")
     kind = type(fsm).__name__
     for name in ("apply", "snapshot", "restore"):
         if not has_method(fsm, name):
             effect = "this node rejects commands" if name == "apply" else "snapshots fail, and the log keeps growing"
+            if name == "apply" and has_method(fsm, "apply_batch"):
+                effect += "; to use apply_batch, make it a subclass of DiskFSM"
             logger.warning("the state machine %s has no %s method: %s", kind, name, effect)
-        elif _is_lazy(getattr(fsm, name)):
+        elif is_lazy(getattr(fsm, name)):
             if name != "snapshot":
-                raise TypeError(f"{kind}.{name} {_PLAIN_DEF}")
-            logger.warning("%s.snapshot %s: snapshots fail, and the log keeps growing", kind, _PLAIN_DEF)
+                raise TypeError(f"{kind}.{name} {PLAIN_DEF}")
+            logger.warning("%s.snapshot %s: snapshots fail, and the log keeps growing", kind, PLAIN_DEF)
 
 
 def has_method(owner: object, name: str) -> bool:
@@ -49,7 +52,7 @@ def check_finished(name: str, result: Any) -> None:
     if type(result) in LAZY_TYPES:
         if isinstance(result, CoroutineType):
             result.close()  # Otherwise Python also warns that it was never awaited.
-        raise TypeError(f"{name} {_PLAIN_DEF}: the {type(result).__name__} that it returned never runs")
+        raise TypeError(f"{name} {PLAIN_DEF}: the {type(result).__name__} that it returned never runs")
 
 
 def check_response(response: Any) -> None:
@@ -89,7 +92,8 @@ def restore_snapshot(fsm: FSM, source: BinaryIO) -> None:
     logger.warning("ignoring the %s that restore returned: it must replace the state of self", type(result).__name__)
 
 
-def _is_lazy(method: object) -> bool:
+def is_lazy(method: object) -> bool:
+    """Returns whether a call of the method does not run its body."""
     tests = inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction
     return any(test(method) for test in tests)
 

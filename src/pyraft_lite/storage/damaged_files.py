@@ -16,9 +16,10 @@ from pathlib import Path
 
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.storage.files import lock_directory, make_directory, rename, sync_directory
+from pyraft_lite.storage.marks import DISK_FSM
 from pyraft_lite.storage.snapshots import snapshot_names
 
-NAMES = ("snapshots", "data.mdb", "lock.mdb", "journal")
+NAMES = (DISK_FSM, "snapshots", "data.mdb", "lock.mdb", "journal")
 """In this order, so that an earlier version, which does not complete the move, refuses the rest."""
 
 KEPT = 3

@@ -1,0 +1,191 @@
+"""Runs a state machine that keeps its state on disk (G23).
+
+Its database is a cache of the node's snapshot and log. The mark says which part of them it holds. The runner applies
+only entries that are durable on this node, so no crash leaves the database ahead of the log.
+"""
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager, suppress
+from typing import BinaryIO, cast
+
+from grpc_lite import system
+from pyraft_lite.core.entry import Entry, EntryType, Position
+from pyraft_lite.core.errors import RaftError, ShutdownError, StorageError
+from pyraft_lite.core.events import Event
+from pyraft_lite.core.log import RaftLog
+from pyraft_lite.core.messages import SnapshotMeta
+from pyraft_lite.runtime import disk_checks
+from pyraft_lite.runtime.config import Config
+from pyraft_lite.runtime.disk_fsm import DiskFSM
+from pyraft_lite.runtime.fsm import FSM, FSMSnapshot, call_fsm
+from pyraft_lite.runtime.fsm_checks import check_fsm
+from pyraft_lite.runtime.fsm_runner import ENTRY_COST, FsmRunner
+from pyraft_lite.storage import FileSnapshotStore, JournaledStore
+from pyraft_lite.storage.files import make_directory, trying_to
+from pyraft_lite.storage.marks import DISK_FSM, format_mark, parse_mark
+
+SAMPLES = 256
+"""How many entries a start reads to estimate the size of the log that it skips."""
+
+logger = logging.getLogger("raft")
+
+
+def new_runner(
+    config: Config,
+    fsm: FSM | DiskFSM,
+    store: JournaledStore,
+    snapshots: FileSnapshotStore,
+    read_entries: Callable[[int, int, int], Sequence[Entry]],
+    post: Callable[[Event], None],
+) -> FsmRunner:
+    """Checks a state machine, and returns the runner for its kind."""
+    if not isinstance(fsm, DiskFSM):
+        check_fsm(fsm)
+        return FsmRunner(fsm, snapshots, read_entries, post, on_loop=config.apply_on_loop)
+    if config.apply_on_loop:
+        raise ValueError(f"apply_on_loop must be False for the DiskFSM {type(fsm).__name__}: it has its own thread")
+    disk_checks.check_methods(fsm)
+    return DiskRunner(fsm, store, snapshots, read_entries, post)
+
+
+class DiskRunner(FsmRunner):
+    """Runs a :class:`DiskFSM`. Overrides each method that would call it as an ``FSM``."""
+
+    replays_log = False
+
+    def __init__(
+        self,
+        fsm: DiskFSM,
+        store: JournaledStore,
+        snapshots: FileSnapshotStore,
+        read_entries: Callable[[int, int, int], Sequence[Entry]],
+        post: Callable[[Event], None],
+    ) -> None:
+        super().__init__(cast(FSM, fsm), snapshots, read_entries, post, on_loop=False)
+        self.can_apply = True
+        self._database = fsm
+        self._disk_id = store.disk_id
+        self._directory = store.directory / DISK_FSM
+        self._log: RaftLog
+        self._stored = Position()  # The last entry in the database.
+        self._is_open = False
+
+    @asynccontextmanager
+    async def starting(self) -> AsyncIterator[None]:
+        try:
+            await self._on_thread(self._start)
+            yield
+        except BaseException:
+            await self.close(ShutdownError())
+            raise
+
+    def resume(self, log: RaftLog, commit: Position) -> Sequence[Position]:
+        index, term = self._stored
+        if log.term(index) != term:
+            raise self._rejection(f"includes entry {index} of term {term}, which this node's log lacks")
+        self._log = log
+        # Without the size of the skipped entries, a node that restarts often would never compact its log.
+        skipped = range(self.applied_index + 1, index + 1)
+        step = len(skipped) // SAMPLES + 1
+        self.applied_bytes = step * sum(log.entries(each, each, 0)[0].size + ENTRY_COST for each in skipped[::step])
+        self.applied_index = self._commit_index = index
+        if index:
+            logger.info("the database in %s continues after entry %d", self._directory, index)
+        return self._stored, commit
+
+    def holds(self, meta: SnapshotMeta) -> bool:
+        return self._stored.index >= meta.index
+
+    def notice_write(self) -> None:
+        self._wake()
+
+    async def preload(self, state: BinaryIO, name: str) -> None:
+        """Does nothing: a staged backup has no index yet, and must leave no trace on the disk."""
+
+    async def freeze(self) -> tuple[int, FSMSnapshot]:
+        if self._failed:  # Otherwise the caller would keep the lock that close waits for.
+            raise ShutdownError
+        return await super().freeze()
+
+    async def release(self, frozen: FSMSnapshot) -> None:
+        with suppress(RaftError):  # It is logged, and the state is intact.
+            await asyncio.to_thread(call_fsm, "release a snapshot", disk_checks.call, frozen, "release")
+
+    async def close(self, error: RaftError) -> None:
+        self._failed = True
+        self._fail_freezes(error)
+        if self._work is not None:
+            await self._work
+        async with self.snapshot_lock:
+            with suppress(RaftError):  # It is logged, and the next start replays any lost transaction.
+                await self._on_thread(self._close)
+        await super().close(error)
+
+    def _last_applicable(self) -> int:
+        return min(self._commit_index, self._log.durable_index)
+
+    # -- on the thread ----------------------------------------------------------------------------------------------
+
+    def _start(self) -> None:
+        with trying_to(f"create {self._directory}"):
+            make_directory(self._directory)
+        if mark := self._open():
+            try:
+                disk_id, self._stored = parse_mark(mark)
+            except ValueError:
+                problem = f"open returned the invalid mark {mark!r:.80} for {self._directory}"
+                raise StorageError(f'{problem}: return the stored mark unchanged, or "" for a new database') from None
+            if disk_id != self._disk_id:
+                raise self._rejection(f"belongs to the Raft files with disk id {disk_id}, not {self._disk_id}")
+        if self._stored.index == 0:
+            self._test_mark()
+
+    def _test_mark(self) -> None:
+        """Rejects a state machine that loses its mark, since each restart would apply its commands again."""
+        mark = format_mark(self._disk_id, self._stored)
+        call_fsm("apply an empty batch", disk_checks.apply_batch, self._database, [], mark)
+        self._close()
+        if (found := self._open()) != mark:
+            raise StorageError(
+                f"{type(self._database).__name__}.open returned {found!r:.80} instead of the last mark, {mark!r}: "
+                "apply_batch must store and commit its mark, even for an empty batch, and open must return it"
+            )
+
+    def _open(self) -> str:
+        action = f"open {self._directory}"
+        mark = call_fsm(action, disk_checks.call, self._database, "open", self._directory)
+        self._is_open = True
+        return call_fsm(action, disk_checks.check_mark, mark)
+
+    def _close(self) -> None:
+        if self._is_open:
+            self._is_open = False
+            call_fsm(f"close {self._directory}", disk_checks.call, self._database, "close")
+
+    def _restore_from(self, meta: SnapshotMeta) -> None:
+        with self._snapshots.open(meta.id) as source:  # Verifies it in any case, since a follower may need it.
+            if not self.holds(meta):
+                last = Position(meta.index, meta.term)
+                mark = format_mark(self._disk_id, last)
+                call_fsm(f"restore snapshot {meta.id}", disk_checks.call, self._database, "restore", source, mark)
+                self._stored = last
+
+    def _take_snapshot(self) -> FSMSnapshot:
+        return disk_checks.take_view(self._database)
+
+    def _apply(self, entries: Sequence[Entry], seconds: float) -> list[object]:
+        began = system.monotonic()
+        last = Position(entries[-1].index, entries[-1].term)
+        mark = format_mark(self._disk_id, last)
+        commands = [each for each in entries if each.type is EntryType.COMMAND]
+        action = f"apply entries {entries[0].index} to {last.index}"
+        results = iter(call_fsm(action, disk_checks.apply_batch, self._database, commands, mark))
+        self._stored = last
+        self.timing.add(system.monotonic() - began)
+        return [next(results) if each.type is EntryType.COMMAND else None for each in entries]
+
+    def _rejection(self, problem: str) -> StorageError:
+        step = "move it away, and the node rebuilds the state from its snapshot, its log and the leader"
+        return StorageError(f"the database in {self._directory} {problem}: {step}")
