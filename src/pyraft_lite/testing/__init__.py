@@ -1,4 +1,4 @@
-"""Tools for testing replicated classes. ``docs/testing.md`` is the guide."""
+"""Tools for testing replicated classes and state machines. ``docs/testing.md`` is the guide."""
 
 from pyraft_lite.sim import Profile as Profile
 from pyraft_lite.sim import Read as Read
@@ -14,6 +14,7 @@ from pyraft_lite.sim.linearizability import NotLinearizable as NotLinearizable
 from pyraft_lite.sim.linearizability import Operation as Operation
 from pyraft_lite.testing.checks import check_determinism, check_linearizability
 from pyraft_lite.testing.cluster import LocalCluster
+from pyraft_lite.testing.fsm_contract import check_fsm as check_fsm
 from pyraft_lite.testing.processes import LocalClusterError as LocalClusterError
 from pyraft_lite.testing.replay import check_replay as check_replay
 from pyraft_lite.testing.simulation import simulate

@@ -1,15 +1,24 @@
-"""Runs the nodes of a replicated object as processes."""
+"""Runs the nodes of a replicated class, or of a node program, as processes."""
 
+import asyncio
+import os
 import pickle
 import sys
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from string import ascii_lowercase
 from typing import Any, Self
+
+import grpc
 
 from pyraft_lite.objects.keywords import Work, check_keywords
 from pyraft_lite.objects.replicated import Replicated
 from pyraft_lite.pb import raft_admin_pb2 as pb
 from pyraft_lite.testing.processes import LocalNode, ProcessCluster, begin_cluster
+
+StrPath = str | os.PathLike[str]
+
+_PROGRAM_FORMS = "the path of a Python script, or a command line as a list"
 
 
 class LocalCluster(ProcessCluster):
@@ -17,50 +26,94 @@ class LocalCluster(ProcessCluster):
 
     Entering the block starts the nodes and waits until all have joined. Leaving it kills them. In between, inject
     failures with :meth:`kill`, :meth:`stop`, :meth:`start`, :meth:`pause` and :meth:`resume`, and find the leader with
-    :meth:`leader`.
+    :meth:`leader`. ``async with`` works too, but the methods always block.
 
     Args:
-        kind: The replicated class. Define it at the top level of a module, so that the nodes can import it.
+        kind: A replicated class, or a program that uses :func:`~pyraft_lite.node_program`. Define a class at the top
+            level of a module, so that the nodes can import it. Give a program as the path of its Python script, or as
+            a command line such as ``[sys.executable, "-m", "shop.server"]``. The command must run the node in its own
+            process, not in a child, which :meth:`kill` would miss.
         directory: The directory for the nodes' data and log files.
         size: The number of nodes. They are named ``"a"``, ``"b"``, ``"c"`` and so on.
         on_leader: As for :func:`~pyraft_lite.serve`. It must be a top-level function, or a ``functools.partial`` of
             one. Its output goes to the nodes' log files.
+        flags: Extra command-line flags for every node.
+        env: Environment variables for every node, in addition to those of the test.
 
     Attributes:
-        kind: The class that nodes run from their next start. Change it and restart the nodes one by one to test a
-            rolling upgrade.
+        kind: The class or program that nodes run from their next start. Change it and restart the nodes one by one to
+            test a rolling upgrade.
         on_leader: The ``on_leader`` function that nodes run from their next start.
 
     Raises:
         LocalClusterError: On entering the block, if a node exits or the cluster does not form within 30 seconds.
-        TypeError: ``on_leader`` is not a suitable function, or the nodes cannot import it.
+        TypeError: ``kind`` is neither a class nor a program, ``on_leader`` is not a suitable function, or the nodes
+            cannot import it.
+        ValueError: The script does not exist, or ``flags`` or ``env`` configure TLS. Set the ``RAFT_TLS_*`` variables
+            in the test's own environment instead.
     """
 
     def __init__(
-        self, kind: type[Replicated], directory: Path, size: int = 3, *, on_leader: Work[Any] | None = None
+        self,
+        kind: type[Replicated] | StrPath | Sequence[StrPath],
+        directory: Path,
+        size: int = 3,
+        *,
+        on_leader: Work[Any] | None = None,
+        flags: Sequence[str] = (),
+        env: Mapping[str, str] | None = None,
     ) -> None:
         check_keywords(on_leader, None)
-        super().__init__(directory, ascii_lowercase[:size])
-        self.kind = kind
+        if on_leader is not None and _is_program(kind):
+            raise TypeError("on_leader needs a replicated class: a program starts its own work on the leader")
+        if isinstance(flags, str):
+            raise TypeError(f"flags is the string {flags!r}: pass a list, such as {flags.split()}")
+        self._variables = dict(env or {})
+        flags = [str(each) for each in flags]
+        _reject_tls([*flags, *self._variables])
+        super().__init__(directory, ascii_lowercase[:size], flags)
+        self.kind: Any = kind
         self.on_leader = on_leader
 
     def __enter__(self) -> Self:
-        first, *others = self.nodes
         try:
-            if not (self.directory / first / "data.mdb").exists():
-                begin_cluster(self.directory / first, self.nodes[first].address, self.nodes[first].address)
-            self.launch(first)
-            for name in others:
-                self.launch(name, "--join", self.nodes[first].address)
-            for name in self.nodes:
-                self.wait_until_serving(name)
-            self.wait_for(lambda: self._voters(first) == len(self.nodes), "all nodes have joined")
+            self._launch_all()
+            self._wait_until_formed()
         except BaseException:
             self.__exit__()
             raise
         return self
 
+    async def __aenter__(self) -> Self:
+        try:
+            self._launch_all()  # Not on the thread, which could still start nodes after a cancellation.
+            await asyncio.to_thread(self._wait_until_formed)
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self.__exit__()
+
     def command(self, node: LocalNode) -> list[str]:
+        command = self._program_command(node) if _is_program(self.kind) else self._class_command(node)
+        if self._variables:
+            return ["env", *(f"{name}={value}" for name, value in self._variables.items()), *command]
+        return command
+
+    def _program_command(self, node: LocalNode) -> list[str]:
+        if not isinstance(self.kind, str | os.PathLike):
+            program = [str(each) for each in self.kind]
+        elif os.path.exists(self.kind):
+            program = [sys.executable, os.fspath(self.kind)]
+        else:
+            raise ValueError(f"the script {os.path.abspath(self.kind)!r} does not exist: pass {_PROGRAM_FORMS}")
+        return [*program, "--raft_id", node.name, "--address", node.address, "--raft_data_dir", str(self.directory)]
+
+    def _class_command(self, node: LocalNode) -> list[str]:
+        if not (isinstance(self.kind, type) and issubclass(self.kind, Replicated)):
+            raise TypeError(f"cannot run {self.kind!r}: pass a subclass of Replicated, {_PROGRAM_FORMS}")
         try:
             work = pickle.dumps(self.on_leader)
         except (pickle.PicklingError, AttributeError, TypeError) as error:
@@ -72,6 +125,43 @@ class LocalCluster(ProcessCluster):
         )
         return [sys.executable, "-c", program, node.address, "--data", str(self.directory / node.name)]
 
+    def _launch_all(self) -> None:
+        first, *others = self.nodes.values()
+        if not (self.directory / first.name / "data.mdb").exists():
+            node_id = first.name if _is_program(self.kind) else first.address
+            begin_cluster(self.directory / first.name, node_id, first.address)
+        self.launch(first.name)
+        for node in others:
+            self.launch(node.name, "--join", first.address)
+
+    def _wait_until_formed(self) -> None:
+        for name in self.nodes:
+            self.wait_until_serving(name)
+        self.wait_for(self._is_formed, "all nodes have joined")
+
+    def _is_formed(self) -> bool:
+        """Returns whether every node knows all members. Until then, killing the leader could leave no quorum."""
+        if not all(self._serves(node) for node in self.nodes.values()):
+            return False
+        try:
+            return all(self._voters(name) == len(self.nodes) for name in self.nodes)
+        except grpc.RpcError:
+            return False  # If the node has exited, the next poll reports its log.
+
     def _voters(self, name: str) -> int:
         request, response = pb.GetConfigurationRequest(), pb.GetConfigurationResponse
         return len(self.ask(name, "/RaftAdmin/GetConfiguration", request, response).servers)
+
+
+def _is_program(kind: object) -> bool:
+    return isinstance(kind, os.PathLike | Sequence)
+
+
+def _reject_tls(settings: Sequence[str]) -> None:
+    for setting in settings:
+        name = setting.partition("=")[0]
+        if name.startswith(("--tls_", "RAFT_TLS_")):
+            raise ValueError(
+                f"LocalCluster could not connect to nodes with {name}: set the RAFT_TLS_* variables in the test's own "
+                "environment, for example with monkeypatch.setenv"
+            )

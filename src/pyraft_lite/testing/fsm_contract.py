@@ -1,0 +1,279 @@
+"""Checks the contract of an FSM or a DiskFSM.
+
+A first run applies the commands one by one, and records each result and state. Each further run tests one rule, and
+must match that record. A rule relies only on those before it, so the first failure names the cause.
+
+A *position* is a number of applied commands. Only one instance is in use at a time.
+"""
+
+import os
+import tempfile
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, TypeVar
+
+from pyraft_lite.core.entry import Entry, EntryType
+from pyraft_lite.runtime.disk_fsm import DiskFSM
+from pyraft_lite.runtime.fsm import FSM
+from pyraft_lite.testing.comparable import comparable
+from pyraft_lite.testing.fsm_driver import FsmDriver
+
+F = TypeVar("F", bound=FSM | DiskFSM)
+
+Command = bytes | tuple[bytes, bytes] | tuple[bytes, bytes, int] | Entry
+
+EXCERPT = 200
+"""How many characters of a value a failure shows."""
+
+
+def check_fsm(create: Callable[[], F], commands: Iterable[Command], state: Callable[[F], object]) -> None:
+    """Checks that snapshots, restores, restarts and batch boundaries change neither results nor state.
+
+    It takes and restores snapshots after every command, so use tens of commands rather than thousands. It simulates no
+    crash, and therefore cannot tell whether a change and its mark share a transaction.
+
+    Args:
+        create: Returns a new :class:`~pyraft_lite.FSM` or :class:`~pyraft_lite.DiskFSM`. Usually the class itself.
+        commands: Each is ``data``, ``(data, extensions)``, ``(data, extensions, appended_at)`` or an
+            :class:`~pyraft_lite.Entry`. The time is in nanoseconds, and defaults to that of the previous command, or 0.
+            The entries get the indexes 1, 2, 3 and so on.
+        state: Returns the content of a state machine without the mark, such as a dict or sorted rows. It runs on the
+            state machine's thread. Snapshots cannot be compared instead, since equal states may have different bytes.
+
+    Raises:
+        AssertionError: The state machine broke a rule or raised an exception. The message names the rule and the
+            command.
+        TypeError: ``create`` is not callable, or a command has none of these forms.
+        ValueError: There are no commands.
+    """
+    if not callable(create):
+        raise TypeError(f"create is an instance of {type(create).__name__}: pass a class, or a function that makes one")
+    entries = _entries(commands)
+    with tempfile.TemporaryDirectory(prefix="check_fsm-") as directory:
+        _Contract(create, entries, state, Path(directory)).check()
+
+
+def _entries(commands: Iterable[Command]) -> list[Entry]:
+    entries = []
+    time = 0
+    for index, command in enumerate(commands, 1):
+        match command:
+            case Entry():
+                entry = command._replace(index=index)
+            case bytes(data):
+                entry = Entry(index, 1, EntryType.COMMAND, data, b"", time)
+            case (bytes(data), bytes(extensions)):
+                entry = Entry(index, 1, EntryType.COMMAND, data, extensions, time)
+            case (bytes(data), bytes(extensions), int(appended_at)):
+                entry = Entry(index, 1, EntryType.COMMAND, data, extensions, appended_at)
+            case _:
+                forms = "bytes, (bytes, bytes), (bytes, bytes, nanoseconds as int) or an Entry"
+                raise TypeError(f"command {index} is {command!r:.80}: pass {forms}")
+        time = entry.appended_at
+        entries.append(entry)
+    if not entries:
+        raise ValueError("commands is empty: pass at least one command")
+    return entries
+
+
+class _MismatchError(Exception):
+    """A run differs from the record."""
+
+
+class _Contract:
+    def __init__(
+        self, create: Callable[[], Any], entries: list[Entry], state: Callable[[Any], object], directory: Path
+    ) -> None:
+        self._create = create
+        self._entries = entries
+        self._read_state = state
+        self._directory = directory
+        self._positions = range(len(entries) + 1)
+        self._snapshots = [directory / f"snapshot-{position}" for position in self._positions]
+        self._results: list[object] = []
+        self._states: list[object] = []
+        self._is_on_disk = False
+        self._position = 0
+
+    def check(self) -> None:
+        self._check("a new state machine must apply each command and return its result", self._record)
+        self._check("a new state machine must start empty", self._start_again)
+        self._check("commands must be deterministic", self._apply_again)
+        if self._is_on_disk:
+            self._check("a reopened state machine must have its state and its last mark", self._reopen_after_commands)
+            self._check("a closed instance must open again", self._reopen_same_instance)
+            self._check("an empty batch must store its mark and change nothing else", self._apply_empty_batches)
+            self._check("batch boundaries must not matter", self._apply_larger_batches)
+        self._check("a snapshot must persist on another thread and leave the state unchanged", self._take_snapshots)
+        self._check("restoring a snapshot must reproduce the state", self._restore_into_empty)
+        self._check("restore must replace an existing state", self._restore_into_existing)
+        if self._is_on_disk:
+            self._check("restore must store the state with the given mark, not the sender's", self._reopen_restored)
+        self._check("later commands must not change a snapshot's view", self._apply_during_snapshots)
+        self._check("a restore must not change a snapshot's view", self._restore_during_snapshots)
+
+    def _check(self, rule: str, run: Callable[[], None]) -> None:
+        try:
+            run()
+        except _MismatchError as error:
+            raise AssertionError(f"{rule}\n{self._location()}: {error}") from None
+        except Exception as error:
+            raise AssertionError(f"{rule}\n{self._location()}: {type(error).__name__}: {error}") from error
+
+    def _location(self) -> str:
+        if self._position == 0:
+            return "before the first command"
+        return f"at command {self._position}, {self._entries[self._position - 1].data!r:.80}"
+
+    # The runs, one for each rule.
+
+    def _record(self) -> None:
+        with self._replica() as replica:
+            self._is_on_disk = replica.is_on_disk
+            self._states.append(self._state(replica))
+            for entry in self._entries:
+                self._position += 1
+                self._results += replica.apply([entry])
+                self._states.append(self._state(replica))
+
+    def _start_again(self) -> None:
+        with self._replica() as replica:
+            self._compare_state(replica)
+
+    def _apply_again(self) -> None:
+        with self._replica() as replica:
+            for _ in self._entries:
+                self._apply(replica)
+
+    def _reopen_after_commands(self) -> None:
+        with self._replica() as replica:
+            self._reopen(replica)
+            for _ in self._entries:
+                self._apply(replica)
+                self._reopen(replica)
+
+    def _reopen_same_instance(self) -> None:
+        with self._replica() as replica:
+            for _ in self._entries:
+                self._reopen(replica, new_instance=False)
+                self._apply(replica)
+
+    def _apply_empty_batches(self) -> None:
+        with self._replica() as replica:
+            for _ in self._positions:
+                self._apply(replica, 0)
+                self._reopen(replica)
+                self._apply(replica)
+
+    def _apply_larger_batches(self) -> None:
+        total = len(self._entries)
+        # The first two runs put each pair of adjacent commands into a batch.
+        for first_size, size in ((2, 2), (1, 2), (3, 3), (total, total)):
+            with self._replica() as replica:
+                self._apply(replica, first_size)
+                while self._position < total:
+                    self._apply(replica, size)
+                self._reopen(replica)
+
+    def _take_snapshots(self) -> None:
+        with self._replica() as replica:
+            for file in self._snapshots:
+                with replica.snapshot(file):
+                    pass
+                self._compare_state(replica)
+                self._apply(replica)
+
+    def _restore_into_empty(self) -> None:
+        for position in self._positions:
+            with self._replica() as replica:
+                self._restore(replica, position)
+                self._apply(replica)  # Its result may depend on data that the state function does not show.
+
+    def _restore_into_existing(self) -> None:
+        with self._replica() as replica:
+            for position in self._positions:  # A newer state, as from the leader.
+                self._restore(replica, position)
+            for position in reversed(self._positions):  # An older state, as from a backup.
+                self._restore(replica, position)
+                self._apply(replica)
+
+    def _reopen_restored(self) -> None:
+        with self._replica() as replica:
+            for position in reversed(self._positions):
+                self._restore(replica, position)
+                self._reopen(replica)
+
+    def _apply_during_snapshots(self) -> None:
+        with self._replica() as replica:
+            for file in self._snapshots:
+                with replica.snapshot(file):
+                    self._apply(replica)
+        self._restore_into_empty()
+
+    def _restore_during_snapshots(self) -> None:
+        with self._replica() as replica:
+            for position in self._positions[1:]:
+                self._restore(replica, position)
+                with replica.snapshot(self._snapshots[position]):
+                    replica.restore(self._snapshots[0])
+        self._restore_into_empty()
+
+    # The steps of a run. Each compares its outcome with the record.
+
+    @contextmanager
+    def _replica(self) -> Iterator[FsmDriver]:
+        self._position = 0
+        with tempfile.TemporaryDirectory(dir=self._directory) as directory:
+            replica = FsmDriver(self._create(), Path(directory))
+            try:
+                _compare("the mark that open returned for an empty directory", "", replica.open())
+                yield replica
+            finally:
+                replica.close()
+
+    def _apply(self, replica: FsmDriver, count: int = 1) -> None:
+        """Applies the next ``count`` commands, or as many as remain, in one batch."""
+        batch = self._entries[self._position : self._position + count]
+        self._position += len(batch)
+        where = f" in the batch of commands {batch[0].index} to {batch[-1].index}" if len(batch) > 1 else ""
+        for entry, result in zip(batch, replica.apply(batch), strict=True):
+            self._position = entry.index
+            _compare(f"the result{where}", self._results[entry.index - 1], result)
+        self._compare_state(replica, where)
+
+    def _restore(self, replica: FsmDriver, position: int) -> None:
+        self._position = position
+        replica.restore(self._snapshots[position])
+        self._compare_state(replica, " from its snapshot")
+
+    def _reopen(self, replica: FsmDriver, *, new_instance: bool = True) -> None:
+        replica.close()
+        if new_instance:
+            replica.fsm = self._create()
+        _compare("the mark that open returned", replica.mark, replica.open())
+        self._compare_state(replica, " after reopening")
+
+    def _compare_state(self, replica: FsmDriver, where: str = "") -> None:
+        _compare(f"the state{where}", self._states[self._position], self._state(replica))
+
+    def _state(self, replica: FsmDriver) -> object:
+        state = comparable(self._read_state(replica.fsm))
+        if replica.mark and replica.mark in repr(state):
+            raise _MismatchError("the state function returned the mark, which differs between nodes: leave it out")
+        return state
+
+
+def _compare(subject: str, expected: object, actual: object) -> None:
+    if expected == actual:
+        return
+    texts = [repr(expected), repr(actual)]
+    start = max(0, len(os.path.commonprefix(texts)) - EXCERPT // 2)  # noqa: RUF071 - These are not paths.
+    wanted, found = (_excerpt(text, start) for text in texts)
+    raise _MismatchError(f"{subject} differs\n  expected: {wanted}\n  actual:   {found}")
+
+
+def _excerpt(text: str, start: int) -> str:
+    before = "…" if start else ""
+    after = "…" if len(text) > start + EXCERPT else ""
+    return before + text[start : start + EXCERPT] + after

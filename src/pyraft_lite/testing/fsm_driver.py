@@ -1,0 +1,93 @@
+"""Calls an FSM or a DiskFSM as a node does, without a node."""
+
+import secrets
+import threading
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+from pyraft_lite.core.entry import Entry
+from pyraft_lite.runtime import fsm_checks
+from pyraft_lite.runtime.disk_fsm import DiskFSM
+from pyraft_lite.runtime.sink import persist
+from pyraft_lite.testing.comparable import comparable
+
+PERSIST_DELAY = 1.0
+"""The longest delay of ``persist``, in seconds. A state machine may block until its view has been written."""
+
+
+class FsmDriver:
+    """One replica of a state machine.
+
+    Attributes:
+        mark: The last mark that a DiskFSM was given.
+    """
+
+    def __init__(self, fsm: Any, directory: Path) -> None:
+        self.fsm = fsm
+        self._directory = directory
+        self._is_open = False
+        self.mark = ""
+
+    @property
+    def is_on_disk(self) -> bool:
+        return isinstance(self.fsm, DiskFSM)
+
+    def open(self) -> object:
+        """Opens the state machine, and returns its mark, which is empty for a plain FSM."""
+        if not self.is_on_disk:
+            fsm_checks.check_fsm(self.fsm)
+            return ""
+        mark = self.fsm.open(self._directory)
+        self._is_open = True
+        return mark
+
+    def close(self) -> None:
+        if self._is_open:
+            self._is_open = False
+            self.fsm.close()
+
+    def apply(self, entries: Sequence[Entry]) -> list[object]:
+        """Applies one batch, and returns copies of the results."""
+        if not self.is_on_disk:
+            return [comparable(self.fsm.apply(entry)) for entry in entries]
+        results = self.fsm.apply_batch(list(entries), self._next_mark())
+        if not isinstance(results, Sequence) or len(results) != len(entries):
+            raise TypeError(f"apply_batch returned {results!r:.80}: return a list of {len(entries)} results")
+        return [comparable(result) for result in results]
+
+    @contextmanager
+    def snapshot(self, file: Path) -> Iterator[None]:
+        """Takes a view before the block. Another thread writes it to ``file`` after the block."""
+        view: Any = fsm_checks.take_snapshot(self.fsm)
+        block_finished = threading.Event()
+
+        def write() -> None:
+            block_finished.wait(PERSIST_DELAY)
+            try:
+                with file.open("wb") as output:
+                    persist(view, output.write)
+            finally:
+                if self.is_on_disk:
+                    view.release()
+
+        with ThreadPoolExecutor(1) as thread:
+            written = thread.submit(write)
+            try:
+                yield
+            finally:
+                block_finished.set()
+            written.result()
+
+    def restore(self, file: Path) -> None:
+        with file.open("rb") as source:
+            if self.is_on_disk:
+                self.fsm.restore(source, self._next_mark())
+            else:
+                fsm_checks.restore_snapshot(self.fsm, source)
+
+    def _next_mark(self) -> str:
+        self.mark = f"mark:{secrets.token_hex(8)}"
+        return self.mark
