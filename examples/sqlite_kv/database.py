@@ -1,0 +1,111 @@
+"""A DiskFSM on SQLite: transactions, the mark, snapshots and restores. It works with any tables."""
+
+import shutil
+import sqlite3
+import threading
+from abc import abstractmethod
+from collections.abc import Sequence
+from contextlib import closing
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, BinaryIO
+
+from pyraft_lite import DiskFSM, Entry, Sink
+
+CHUNK_BYTES = 1024 * 1024
+
+SETUP = """
+    -- Readers and the writer do not block each other.
+    PRAGMA journal_mode = WAL;
+    -- After a power failure, Raft replays the commits that SQLite lost. With OFF, the file could become corrupt.
+    PRAGMA synchronous = NORMAL;
+    -- The WAL grows while a snapshot is copied. Shrink it afterwards.
+    PRAGMA journal_size_limit = 33554432;
+    CREATE TABLE IF NOT EXISTS raft AS SELECT '' AS mark;
+"""
+
+
+class Database(DiskFSM):
+    """A subclass defines ``schema`` and ``apply_entry``. Only the state machine's thread may use ``db``."""
+
+    schema: str
+
+    @abstractmethod
+    def apply_entry(self, entry: Entry) -> object:
+        """Applies one command to ``db``, and returns its result. It must neither commit nor roll back."""
+
+    def query(self, sql: str, *parameters: object) -> list[Any]:
+        """Returns committed rows, on any thread. It may wait for the disk, so keep it off the event loop."""
+        with self._reader_lock:
+            return self._reader.execute(sql, parameters).fetchall()
+
+    def open(self, directory: Path) -> str:
+        for leftover in directory.glob("copy-*"):  # From a crash during a snapshot or a restore.
+            shutil.rmtree(leftover)
+        self._file = directory / "state.db"
+        self.db = sqlite3.connect(self._file)
+        self.db.executescript(SETUP + self.schema)
+        self._reader = connect_reader(self._file)
+        self._reader_lock = threading.Lock()
+        return self.db.execute("SELECT mark FROM raft").fetchone()[0]
+
+    def apply_batch(self, entries: Sequence[Entry], mark: str) -> list[object]:
+        with self.db:  # The commands and their mark commit together.
+            self.db.execute("UPDATE raft SET mark = ?", (mark,))
+            return [self.apply_entry(entry) for entry in entries]
+
+    def snapshot(self) -> "Snapshot":
+        return Snapshot(self._file)
+
+    def restore(self, source: BinaryIO, mark: str) -> None:
+        with TemporaryDirectory(prefix="copy-", dir=self._file.parent) as scratch:
+            file = Path(scratch, "state.db")
+            with file.open("wb") as content:
+                shutil.copyfileobj(source, content, CHUNK_BYTES)
+            with closing(connect_copy(file)) as copy:
+                copy.executescript(self.schema)  # The snapshot may be older than some tables.
+                with copy:  # The sender's mark must never reach the live database.
+                    copy.execute("UPDATE raft SET mark = ?", (mark,))
+                copy.backup(self.db)  # One transaction, so neither a reader nor a restart sees a partial state.
+        self.db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
+
+    def close(self) -> None:
+        with self._reader_lock:
+            self._reader.close()
+        self.db.close()
+
+
+class Snapshot:
+    """A read transaction, which sees neither later commands nor a later restore."""
+
+    def __init__(self, file: Path) -> None:
+        self._directory = file.parent
+        self._db = connect_reader(file)
+        self._db.execute("BEGIN")
+        self._db.execute("SELECT mark FROM raft").fetchall()  # The transaction starts only with its first read.
+
+    def persist(self, sink: Sink) -> None:
+        with TemporaryDirectory(prefix="copy-", dir=self._directory) as scratch:
+            file = Path(scratch, "state.db")
+            with closing(connect_copy(file)) as copy:
+                self._db.backup(copy)
+            self._db.close()  # The WAL grows for as long as the transaction is open.
+            with file.open("rb") as content:
+                shutil.copyfileobj(content, sink, CHUNK_BYTES)
+
+    def release(self) -> None:
+        self._db.close()
+
+
+def connect_reader(file: Path) -> sqlite3.Connection:
+    """Opens a read-only connection, since a write outside the log would make the replicas diverge."""
+    db = sqlite3.connect(file, check_same_thread=False)
+    db.execute("PRAGMA query_only = ON")
+    return db
+
+
+def connect_copy(file: Path) -> sqlite3.Connection:
+    """Opens a temporary database, which need not survive a crash."""
+    db = sqlite3.connect(file)
+    db.execute("PRAGMA synchronous = OFF")
+    return db
