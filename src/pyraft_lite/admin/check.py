@@ -18,6 +18,7 @@ from pyraft_lite.program.flags import nodes_in
 from pyraft_lite.program.output import format_time
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore
 from pyraft_lite.storage.backups import open_backup
+from pyraft_lite.storage.marks import DISK_FSM
 
 
 def check(path: Path) -> Iterator[str]:
@@ -66,6 +67,8 @@ def _check_node(directory: Path) -> Iterator[str]:
                 yield f"  snapshot: {_describe(meta)}"
             configurations = [Configuration.decode(store.entries(at, at, 0)[0].data) for at in store.configurations()]
             yield from _members([*(meta.configuration for meta in snapshots.list()[:1]), *configurations][-1])
+    if (directory / DISK_FSM).exists():
+        yield f"  database: {directory / DISK_FSM} is not checked; the node rebuilds it if you move it away"
     try:
         yield from _check_history(directory)
     except StorageError as error:

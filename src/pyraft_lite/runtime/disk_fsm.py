@@ -31,7 +31,7 @@ class DiskFSM(ABC):
     def open(self, directory: Path, /) -> str:
         """Opens or creates the database in ``directory``, which exists.
 
-        The node tests a new database: it applies an empty batch, closes the database, and opens it again.
+        The node tests a new database twice: it applies an empty batch, closes the database, and opens it again.
 
         Returns:
             The stored mark, or an empty string if the database is new.

@@ -84,7 +84,11 @@ class DiskRunner(FsmRunner):
     def resume(self, log: RaftLog, commit: Position) -> Sequence[Position]:
         index, term = self._stored
         if log.term(index) != term:
-            raise self._rejection(f"includes entry {index} of term {term}, which this node's log lacks")
+            raise StorageError(
+                f"the database in {self._directory} includes entry {index} of term {term}, which this node's log "
+                "lacks, so the Raft files have lost writes: move the node's directory away, and start it empty "
+                "to rejoin its cluster; if it is the only node, restore a backup"
+            )
         self._log = log
         # Without the size of the skipped entries, a node that restarts often would never compact its log.
         skipped = range(self.applied_index + 1, index + 1)
@@ -138,13 +142,19 @@ class DiskRunner(FsmRunner):
                 problem = f"open returned the invalid mark {mark!r:.80} for {self._directory}"
                 raise StorageError(f'{problem}: return the stored mark unchanged, or "" for a new database') from None
             if disk_id != self._disk_id:
-                raise self._rejection(f"belongs to the Raft files with disk id {disk_id}, not {self._disk_id}")
+                raise StorageError(
+                    f"the database in {self._directory} belongs to a different node, or to deleted Raft files "
+                    f"(disk id {disk_id}, not {self._disk_id}): move it away, and the node rebuilds the state "
+                    "from its snapshot, its log and the leader"
+                )
         if self._stored.index == 0:
-            self._test_mark()
+            self._stored = Position()
+            self._test_mark(Position(0, 1))  # Two marks, since a database might keep only its first.
+            self._test_mark(self._stored)
 
-    def _test_mark(self) -> None:
+    def _test_mark(self, position: Position) -> None:
         """Rejects a state machine that loses its mark, since each restart would apply its commands again."""
-        mark = format_mark(self._disk_id, self._stored)
+        mark = format_mark(self._disk_id, position)
         call_fsm("apply an empty batch", disk_checks.apply_batch, self._database, [], mark)
         self._close()
         if (found := self._open()) != mark:
@@ -185,7 +195,3 @@ class DiskRunner(FsmRunner):
         self._stored = last
         self.timing.add(system.monotonic() - began)
         return [next(results) if each.type is EntryType.COMMAND else None for each in entries]
-
-    def _rejection(self, problem: str) -> StorageError:
-        step = "move it away, and the node rebuilds the state from its snapshot, its log and the leader"
-        return StorageError(f"the database in {self._directory} {problem}: {step}")

@@ -4,7 +4,7 @@ damaged-<time>.tmp/    the move has begun, and the next start completes it
 damaged-<time>/        all files are moved
 
 If snapshots/ is a mount point or a symbolic link, it stays in place. The snapshots then move to
-snapshots/damaged-<time>/, and damaged-<time>/snapshots links to that directory.
+snapshots/damaged-<time>/, and damaged-<time>/snapshots links to that directory. The same holds for disk-fsm/.
 """
 
 import errno
@@ -21,6 +21,9 @@ from pyraft_lite.storage.snapshots import snapshot_names
 
 NAMES = (DISK_FSM, "snapshots", "data.mdb", "lock.mdb", "journal")
 """In this order, so that an earlier version, which does not complete the move, refuses the rest."""
+
+VOLUMES = (DISK_FSM, "snapshots")
+"""The directories that may have their own volume."""
 
 KEPT = 3
 """How many times a node sets its files aside. A failing disk must not fill up with copies."""
@@ -58,22 +61,22 @@ def _move(directory: Path, unfinished: Path) -> Path:
         make_directory(unfinished)
         for name in NAMES:
             if name in os.listdir(directory) and name not in os.listdir(unfinished):
-                move = _move_snapshots if name == "snapshots" else Path.rename
+                move = _move_directory if name in VOLUMES else Path.rename
                 move(directory / name, unfinished / name)
         sync_directory(unfinished)
         sync_directory(directory)
         rename(unfinished, finished)
     except OSError as error:
         with suppress(OSError):
-            if not (directory / "snapshots" / finished.name).exists():
+            if not any((directory / name / finished.name).exists() for name in VOLUMES):
                 unfinished.rmdir()  # Fails if it holds files already.
         raise StorageError(f"cannot move the files in {directory} to {unfinished}: {error.strerror}") from error
     logger.warning("moved the corrupt files of this node to %s: the cluster replaces them", finished)
     return finished
 
 
-def _move_snapshots(source: Path, target: Path) -> None:
-    """Makes the snapshots in ``source`` appear in ``target`` instead. They stay on their volume."""
+def _move_directory(source: Path, target: Path) -> None:
+    """Makes the files in ``source`` appear in ``target`` instead. They stay on their volume."""
     if not (source.is_symlink() and source.is_dir()):
         try:
             source.rename(target)
@@ -83,9 +86,15 @@ def _move_snapshots(source: Path, target: Path) -> None:
                 raise
     kept = source / target.parent.stem
     make_directory(kept)
-    for name in snapshot_names(source):
+    names = _database_names(source) if source.name == DISK_FSM else snapshot_names(source)
+    for name in names:
         (source / name).rename(kept / name)
     sync_directory(kept)
     sync_directory(source)
     target.symlink_to(Path("..", source.name, kept.name))
-    logger.warning("moved the snapshots of this node to %s, on their own volume", kept)
+    content = "database files" if source.name == DISK_FSM else "snapshots"
+    logger.warning("moved the %s of this node to %s, on their own volume", content, kept)
+
+
+def _database_names(directory: Path) -> list[str]:
+    return [name for name in os.listdir(directory) if name != "lost+found" and not name.startswith("damaged-")]
