@@ -13,6 +13,7 @@ from pyraft_lite.objects.hosting import serving
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
 from tests.sim.mutants import MUTANTS
+from tests.support.sim.database import run_database
 from tests.support.sim.divergence import MISTAKES, run_depot
 from tests.support.sim.guarantees import run_shop
 from tests.support.sim.ledger import Ledger, run_ledger
@@ -21,7 +22,7 @@ from tests.support.sizes import size
 
 pytestmark = pytest.mark.usefixtures("short_runs")
 
-QUICK = ["a_set_returns_as_a_list", "the_history_rounds_times"]
+QUICK = ["a_set_returns_as_a_list", "the_history_rounds_times", "a_database_runs_ahead_of_the_log"]
 """Bugs that the shortest simulations reveal."""
 
 SLOWER = ["a_heartbeat_connection_is_forgotten", "a_restore_continues_at_the_index_of_its_backup"]
@@ -89,6 +90,12 @@ def test_nodes_converge_under_faults(mistakes: tuple[str, ...]) -> None:
 def test_histories_replay_under_faults_and_the_seed_repeats() -> None:
     first, second = run_lottery(1), run_lottery(1)
     assert first.counts["replayed response"]
+    assert (first.log, first.counts) == (second.log, second.counts)
+
+
+def test_databases_hold_each_command_once_and_the_seed_repeats() -> None:
+    first, second = run_database(1), run_database(1)
+    assert first.counts["lost transactions"]
     assert (first.log, first.counts) == (second.log, second.counts)
 
 

@@ -3,6 +3,7 @@
 from tests.sim.mutants import (
     clusters,
     commit,
+    databases,
     divergence,
     election,
     guarantees,
@@ -20,7 +21,7 @@ from tests.sim.mutants.mutant import Mutant
 
 _MODULES = (
     *(election, storage, replication, commit, membership, snapshots, reads, transfer, clusters, moves, links),
-    *(nodes, guarantees, divergence),
+    *(nodes, guarantees, divergence, databases),
 )
 
 ALL_MUTANTS = [mutant for module in _MODULES for mutant in vars(module).values() if isinstance(mutant, Mutant)]

@@ -19,6 +19,7 @@ from pyraft_lite.objects.machine.field_copies import FieldCopies
 from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.replica.checks.guard import StateGuard
 from pyraft_lite.runtime import FSM, Config, Raft
+from pyraft_lite.runtime.disk_fsm import DiskFSM
 from pyraft_lite.runtime.guard import Difference
 from pyraft_lite.sim.machine import frozen
 from pyraft_lite.storage import JournaledStore
@@ -46,10 +47,20 @@ class _Store(JournaledStore):
 class _Raft(Raft):
     """Records the entries that its state machine applies."""
 
-    def __init__(self, config: Config, fsm: FSM, *arguments: Any) -> None:
+    def __init__(self, config: Config, fsm: FSM | DiskFSM, *arguments: Any) -> None:
         super().__init__(config, fsm, *arguments)
-        process, apply = PROCESS.get(), fsm.apply
+        process = PROCESS.get()
         process.parts |= {"raft": self, "fsm": fsm}
+        if isinstance(fsm, DiskFSM):
+            apply_batch = fsm.apply_batch
+
+            def record_batch(entries: Sequence[Entry], mark: str) -> Sequence[object]:
+                process.applied += entries
+                return apply_batch(entries, mark)
+
+            fsm.apply_batch = record_batch  # type: ignore[method-assign]
+            return
+        apply = fsm.apply
 
         def record(entry: Entry) -> object:
             process.applied.append(entry)
