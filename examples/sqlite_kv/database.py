@@ -19,8 +19,10 @@ SETUP = """
     PRAGMA journal_mode = WAL;
     -- After a power failure, Raft replays the commits that SQLite lost. With OFF, the file could become corrupt.
     PRAGMA synchronous = NORMAL;
+    -- A checkpoint waits for the disk, so run one only every 32 MB.
+    PRAGMA wal_autocheckpoint = 8000;
     -- The WAL grows while a snapshot is copied. Shrink it afterwards.
-    PRAGMA journal_size_limit = 33554432;
+    PRAGMA journal_size_limit = 67108864;
     CREATE TABLE IF NOT EXISTS raft AS SELECT '' AS mark;
 """
 
