@@ -1,33 +1,54 @@
 """The code in the guides for applications is that of the examples."""
 
+import asyncio
+
 import grpc
 import pytest
 
+from pyraft_lite import LeaderChannel, Node, State
 from tests.docs.walk_through import ROOT, blocks
-from tests.parity.servers import call, register, two_nodes
-from tests.parity.servicers import Generators
+from tests.parity.servers import NAME, Stub, call, new_node, register
+from tests.support.timing import until
 
 GUIDE = "docs/grpc-services.md"
-NOT_EXCERPTS = ("asyncio.run", "PagedTheatre", "Carts", "RequireToken")
+NOT_EXCERPTS = ("asyncio.run", "PagedTheatre", "Carts", "run_beside")
 
 
 @pytest.mark.parametrize(
-    ("guide", "files"), [("docs/replicated-class.md", ["jobs.py", "back_office.py"]), (GUIDE, ["grpc_kv_store.py"])]
+    ("guide", "files"),
+    [("docs/replicated-class.md", ["jobs.py", "back_office.py"]), (GUIDE, ["grpc_kv_store.py", "sqlite_kv/*.py"])],
 )
 def test_excerpts_are_in_the_examples_as_they_are_shown(guide: str, files: list[str]) -> None:
-    example = "".join((ROOT / "examples" / each).read_text() for each in files)
+    example = "".join(file.read_text() for pattern in files for file in (ROOT / "examples").glob(pattern))
     excerpts = [block for block in blocks(guide, "python") if not any(word in block for word in NOT_EXCERPTS)]
     assert excerpts
     assert not [excerpt for excerpt in excerpts if excerpt not in example]
 
 
-async def test_the_interceptor_of_the_guide_checks_a_token(tmp_path):
-    (code,) = [block for block in blocks(GUIDE, "python") if "RequireToken" in block]
+async def test_a_server_beside_a_node_finishes_its_calls_before_the_node_stops(tmp_path):
+    (code,) = [block for block in blocks(GUIDE, "python") if "run_beside" in block]
+    guide = {"grpc": grpc, "Node": Node}
+    exec(code, guide)
 
-    def add(node):
-        service = {"node": node, "service": Generators(node.raft), "add_to_server": register}
-        exec(code, {"grpc": grpc, "is_valid": lambda token: token == "good", **service})
+    class Replicated:
+        async def Call(self, request, context):
+            await node.raft.apply(request.value.encode())
+            return request
 
-    async with two_nodes(tmp_path, add) as cluster:
-        assert (await call(cluster.leader, metadata=[("authorization", "good")]))["raised"] is None
-        assert (await call(cluster.leader))["raised"] is grpc.StatusCode.UNAUTHENTICATED
+    class Existing:
+        async def Call(self, request, context):
+            node.stop()
+            await until(lambda: node.raft.stop_requested_at)
+            async with LeaderChannel(node.raft.me.address) as channel:
+                return await Stub(channel).Call(request, timeout=30)
+
+    server = grpc.aio.server()
+    register(Existing(), server)
+    address = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
+    async with new_node(tmp_path / "a", bootstrap=True) as node:
+        node.add_service(NAME, Replicated(), register)
+        running = asyncio.create_task(guide["run_beside"](node, server))
+        await until(lambda: node.is_serving.is_set() and node.raft.state is State.LEADER)
+        assert (await call(address, text="word"))["responses"] == ["word"]
+        await running
+    assert (await call(address))["raised"] is grpc.StatusCode.UNAVAILABLE

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.walk_through import ROOT, blocks, commands, kept_ports, run
+from tests.docs.walk_through import ROOT, commands, kept_ports, run
 
 GUIDE = "docs/grpc-services.md"
 
@@ -14,10 +14,12 @@ GUIDE = "docs/grpc-services.md"
 def test_the_walk_through_works_as_it_is_written(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", f"{ROOT}/.venv/bin:{ROOT}/scripts", prepend=":")
     (tmp_path / "examples").symlink_to(ROOT / "examples")
-    (client,) = [block for block in blocks(GUIDE, "python") if "asyncio.run" in block]
-    (tmp_path / "client.py").write_text(client)
     # Of three nodes it kills the first; the others must end well.
     ends_well = ["kill %2 %3", "wait %2", "wait %3"]
     with kept_ports((50061, 50062, 50063)):
         output, _ = run([*commands(GUIDE), *ends_well], tmp_path, timeout=60)
-    assert output.splitlines() == ["colour was None, is red", "colour was red, is red"]
+    assert output.splitlines() == ["1", "2", "red"]
+
+
+def test_the_readme_of_the_example_shows_the_same_commands() -> None:
+    assert set(commands("examples/sqlite_kv/README.md")) - set(commands(GUIDE)) == {"python -m pytest"}

@@ -1,0 +1,140 @@
+"""The service in examples/sqlite_kv works as a copy, and neither loses nor doubles a write when nodes are killed."""
+
+import asyncio
+import shutil
+import signal
+import sqlite3
+import subprocess
+import sys
+import uuid
+from contextlib import closing
+from pathlib import Path
+
+import grpc
+import pytest
+
+from examples.sqlite_kv import kv_pb2 as pb
+from pyraft_lite import CallError, LeaderChannel
+from pyraft_lite.testing import LocalCluster
+from tests.support.sizes import size
+from tests.support.timing import until
+
+EXAMPLE = Path(pb.__file__).parent
+SERVER = EXAMPLE / "server.py"
+FLAGS = ["--token", "secret", "--trailing_logs", "1"]
+CALLERS = 16
+
+
+async def call(channel, method, request):
+    """Returns the serialized response. Retries under one id, as a client must if it needs the outcome."""
+    metadata = {"authorization": "Bearer secret", "raft-request-id": str(uuid.uuid4())}
+    while True:
+        try:
+            return await channel.unary_unary(f"/kv.v1.KeyValue/{method}")(
+                request.SerializeToString(), metadata=metadata
+            )
+        except CallError as error:
+            if error.code() is not grpc.StatusCode.UNAVAILABLE:
+                raise
+
+
+def stored_items(cluster, name):
+    # Read-only, so that the node itself must recover the WAL.
+    with closing(sqlite3.connect(f"file:{cluster.directory / name}/disk-fsm/state.db?mode=ro", uri=True)) as db:
+        assert db.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
+        return dict(db.execute("SELECT key, value FROM items"))
+
+
+def restart(cluster, *names):
+    for name in names:
+        cluster.kill(name)
+    for name in names:
+        cluster.launch(name)
+    for name in names:
+        cluster.wait_until_serving(name)
+
+
+def kill_during_restores(cluster, name):
+    """Lets a node that is down receive a snapshot, and die before and after the restore commits."""
+    for other in cluster.nodes.keys() - {name}:
+        cluster.operate(other, "Snapshot")
+    before = stored_items(cluster, name)
+    for fraction, is_committed in (("0.8", False), ("1", True)):
+        cluster.kind = [sys.executable, Path(__file__).with_name("dying_restore.py"), fraction, SERVER]
+        cluster.launch(name)
+        assert cluster.nodes[name].process.wait(60) == -signal.SIGKILL
+        has_changed = stored_items(cluster, name) != before
+        assert has_changed == is_committed
+    cluster.kind = SERVER
+    leftovers = list((cluster.directory / name).glob("disk-fsm/copy-*"))
+    assert leftovers
+    cluster.start(name)
+    assert not any(each.exists() for each in leftovers)
+
+
+def test_a_copy_passes_its_own_tests(tmp_path, monkeypatch):
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    copy = shutil.copytree(EXAMPLE, tmp_path / "copy")
+    command = [sys.executable, "-m", "pytest"]
+    result = subprocess.run(command, cwd=copy, capture_output=True, text=True)
+    assert result.returncode == 0, result.stdout + result.stderr
+
+
+@pytest.mark.timeout(size(300, 1800))
+async def test_kills_neither_lose_nor_double_an_increment(tmp_path):
+    # Larger than SQLite's cache, so that an interrupted restore leaves pages in the WAL.
+    ballast = {f"ballast {each}": bytes([each]) * 500_000 for each in range(size(10, 100))}
+    totals = []
+    is_done = False
+
+    async def count(channel):
+        while not is_done:
+            response = await call(channel, "Increment", pb.IncrementRequest(key="n", amount=1))
+            totals.append(pb.IncrementResponse.FromString(response).value)
+
+    async def progress():
+        goal = len(totals) + 10 * CALLERS
+        await until(lambda: len(totals) >= goal)
+
+    async with LocalCluster(SERVER, tmp_path, flags=FLAGS) as cluster, LeaderChannel(cluster.addresses) as channel:
+        for key, value in ballast.items():
+            await call(channel, "Put", pb.PutRequest(key=key, value=value))
+        async with asyncio.TaskGroup() as callers:
+            for _ in range(CALLERS):
+                callers.create_task(count(channel))
+            for _ in range(size(1, 10)):
+                leader = await asyncio.to_thread(cluster.leader)
+                await progress()
+                await asyncio.to_thread(cluster.kill, leader)
+                await progress()
+                await asyncio.to_thread(kill_during_restores, cluster, leader)
+                await progress()
+                await asyncio.to_thread(restart, cluster, *cluster.nodes)
+            await progress()
+            is_done = True
+        assert sorted(totals) == list(range(1, len(totals) + 1))
+        cluster.wait_until_equal()
+        for name in cluster.nodes:
+            assert cluster.stop(name) == 0
+            items = stored_items(cluster, name)
+            assert int(items.pop("n")) == len(totals)
+            assert items == ballast
+
+
+def test_the_watch_of_the_client_outlasts_junk_and_leader_changes(tmp_path):
+    with LocalCluster(SERVER, tmp_path, flags=FLAGS) as cluster:
+        client = [sys.executable, EXAMPLE / "client.py", "--nodes", cluster.addresses, "--token", "secret"]
+        with subprocess.Popen([*client, "watch", "n"], stdout=subprocess.PIPE, text=True) as watch:
+            try:
+                assert watch.stdout.readline() == "(not found)\n"
+                invalid_utf8_key = b"\x0a\x03\x0a\x01\xff"
+                for junk in (b"", b"junk", invalid_utf8_key):
+                    cluster.operate(cluster.leader(), "ApplyLog", data=junk, extensions=junk)
+                cluster.operate(cluster.leader(), "LeadershipTransfer")
+                subprocess.run([*client, "put", "n", "-5"], check=True)
+                assert "-5\n" in watch.stdout
+                assert cluster.stop(cluster.leader()) == 0
+                assert subprocess.check_output([*client, "increment", "n"]) == b"-4\n"
+                assert "-4\n" in watch.stdout
+            finally:
+                watch.kill()
