@@ -57,11 +57,13 @@ from .objects.replicated import idempotency_key as idempotency_key
 from .objects.replicated import query as query
 from .objects.start import serve as serve
 from .program.addresses import ListenError as ListenError
+from .program.flags import Program as Program
 from .program.process import run_process as run_process
 from .program.security import Security as Security
 from .program.security import Tls as Tls
 from .program.security import tls_flags as tls_flags
 from .program.security import tls_from_environment as tls_from_environment
+from .program.signals import exit_on_signals as exit_on_signals
 from .runtime.api import Applied as Applied
 from .runtime.config import Config as Config
 from .runtime.disk_fsm import DiskFSM as DiskFSM

@@ -1,6 +1,6 @@
 """Starts ``raft-example``, whose imports take a second. A signal ends the process in order meanwhile."""
 
-from pyraft_lite.program.signals import exit_on_signals
+from pyraft_lite import exit_on_signals
 
 
 def main() -> None:
