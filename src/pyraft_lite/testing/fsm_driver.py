@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from pyraft_lite.core.entry import Entry
-from pyraft_lite.runtime import fsm_checks
+from pyraft_lite.runtime import disk_checks, fsm_checks
 from pyraft_lite.runtime.disk_fsm import DiskFSM
 from pyraft_lite.runtime.sink import persist
 from pyraft_lite.testing.comparable import comparable
@@ -40,6 +40,7 @@ class FsmDriver:
         if not self.is_on_disk:
             fsm_checks.check_fsm(self.fsm)
             return ""
+        disk_checks.check_methods(self.fsm)
         mark = self.fsm.open(self._directory)
         self._is_open = True
         return mark
@@ -53,15 +54,13 @@ class FsmDriver:
         """Applies one batch, and returns copies of the results."""
         if not self.is_on_disk:
             return [comparable(self.fsm.apply(entry)) for entry in entries]
-        results = self.fsm.apply_batch(list(entries), self._next_mark())
-        if not isinstance(results, Sequence) or len(results) != len(entries):
-            raise TypeError(f"apply_batch returned {results!r:.80}: return a list of {len(entries)} results")
+        results = disk_checks.apply_batch(self.fsm, list(entries), self._next_mark())
         return [comparable(result) for result in results]
 
     @contextmanager
     def snapshot(self, file: Path) -> Iterator[None]:
         """Takes a view before the block. Another thread writes it to ``file`` after the block."""
-        view: Any = fsm_checks.take_snapshot(self.fsm)
+        view: Any = disk_checks.take_view(self.fsm) if self.is_on_disk else fsm_checks.take_snapshot(self.fsm)
         block_finished = threading.Event()
 
         def write() -> None:
@@ -71,7 +70,7 @@ class FsmDriver:
                     persist(view, output.write)
             finally:
                 if self.is_on_disk:
-                    view.release()
+                    disk_checks.call(view, "release")
 
         with ThreadPoolExecutor(1) as thread:
             written = thread.submit(write)
