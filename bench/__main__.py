@@ -33,6 +33,8 @@ from bench.peers import Etcd, Redis, install_peers, peer_versions
 from bench.results import Measurement, Samples, table
 from bench.simulated_network import why_unavailable
 from bench.snapshot import LargeStateCluster, snapshot
+from bench.sqlite_kv import SqliteCluster, sqlite_writes
+from bench.sqlite_size import sqlite_size
 from bench.takeover import Workers, takeover
 from bench.values import MSGSPEC, PICKLE, ValueCluster, values
 from bench.web import LOCAL_READS, NoStore, StoreCluster, web
@@ -45,7 +47,7 @@ BUILD = ROOT / "build" / "bench"
 Workload = Callable[[Any, Path, float], Iterator[Measurement] | Iterator[tuple[str, Measurement]]]
 """Measures one system. Those in ``INTERLEAVED`` take all systems at once, and yield their titles too."""
 
-INTERLEAVED = ("web", "workers")
+INTERLEAVED = ("web", "workers", "sqlite-writes")
 
 WORKLOADS: dict[str, tuple[Workload, Sequence[Any]]] = {
     "workers": (workers, [TableCluster]),
@@ -60,6 +62,8 @@ WORKLOADS: dict[str, tuple[Workload, Sequence[Any]]] = {
     "snapshot": (snapshot, [LargeStateCluster]),
     "idle-clients": (idle_clients, [BenchCluster]),
     "log-size": (log_size, [BenchCluster]),
+    "sqlite-writes": (sqlite_writes, [SqliteCluster, EtcdCluster]),
+    "sqlite-size": (sqlite_size, [SqliteCluster]),
     "classes": (classes, [CounterCluster, SyncObjCluster]),
     "class-failover": (class_failover, [CounterCluster, SyncObjCluster]),
     "takeover": (takeover, [Workers]),
@@ -122,6 +126,8 @@ def main(only: tuple[str, ...], rounds: int, seconds: float, output: Path, base:
             print(f"Ratios to etcd:\n\n{samples.ratios(name, TableCluster.title, Etcd.title)}\n")
         if name == "web" and has_peers and succeeded:
             print(f"Ratios of local reads to Redis:\n\n{samples.ratios(name, LOCAL_READS, Redis.title)}\n")
+        if name == "sqlite-writes" and succeeded:
+            print(f"Ratios to etcd:\n\n{samples.ratios(name, SqliteCluster.title, EtcdCluster.title)}\n")
     if "unary" in results:
         chart.draw(results["unary"], output / "unary.svg")
     sys.exit(not succeeded)

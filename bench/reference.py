@@ -28,6 +28,8 @@ def rewritten(page: str, results: dict[str, Cases]) -> str:
 
     def replace(match: re.Match[str]) -> str:
         marker, name = match.groups()
+        if match[0] == marker and name not in results and name not in SUMMARIES:
+            return marker  # A new workload has no table until its first run.
         return f"{marker}\n{SUMMARIES[name](results) if name in SUMMARIES else table(results[name])}\n"
 
     return TABLE.sub(replace, page)

@@ -109,6 +109,12 @@ def test_adopting_one_workload_keeps_the_others(tmp_path, repository):
     assert "| 30 ms | raft-example | 1.03 |\n\n" in (repository / FULL_TABLES).read_text()
 
 
+def test_a_new_workload_gets_its_table_from_its_first_run():
+    page = "<!-- bench: new -->\n\nText\n"
+    assert rewritten(page, KEPT) == page
+    assert table(KEPT["unary"]) in rewritten(page, {"new": KEPT["unary"]})
+
+
 def test_a_partial_run_is_rejected_and_changes_nothing(tmp_path, repository):
     save_run(tmp_path, {"unary": KEPT["unary"]})
     with pytest.raises(click.ClickException, match="no results for 'workers'"):

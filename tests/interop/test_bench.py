@@ -7,12 +7,14 @@ from pathlib import Path
 
 import pytest
 
+from bench import sqlite_size
 from bench.base import on_sources
 from bench.calls import unary
 from bench.classes import CounterCluster, SyncObjCluster, classes
 from bench.clusters import BenchCluster, GoCluster
 from bench.processes import tree_cpu_seconds
 from bench.results import Samples
+from bench.sqlite_kv import SqliteCluster, sqlite_writes
 from bench.values import MSGSPEC, PICKLE, ValueCluster, values
 from bench.workers import Callers, TableCluster, workers
 from pyraft_lite.testing.processes import LocalClusterError
@@ -84,6 +86,19 @@ def test_workers_and_nodes_run_the_sources_of_their_system(tmp_path, monkeypatch
     assert [title for title, _ in measured] == ["Replicated", "base"] * 8 + ["Replicated"] * 2
     for _, (case, metrics) in measured:
         assert all(value > 0 for name, value in metrics.items() if name not in may_be_idle), case
+
+
+def test_writes_of_the_sqlite_example_are_measured(tmp_path):
+    measured = [each for _, each in sqlite_writes([SqliteCluster], tmp_path, seconds=1)]
+    assert [case for case, metrics in measured if metrics["ops/s"] > 0] == ["1 caller", "64 callers"]
+
+
+def test_each_size_of_the_sqlite_example_is_measured(tmp_path, monkeypatch):
+    monkeypatch.setattr(sqlite_size, "SIZES", {"small": 10**5, "large": 10**6})
+    measured = dict(sqlite_size.sqlite_size(SqliteCluster, tmp_path, 0))
+    assert measured["large"]["disk MiB"] > measured["small"]["disk MiB"]
+    for case, metrics in measured.items():
+        assert all(value > 0 for value in metrics.values()), case
 
 
 def test_cpu_time_includes_running_and_exited_children():

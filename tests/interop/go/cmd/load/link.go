@@ -167,6 +167,9 @@ func (l *link) begin(c *call) {
 	} {
 		l.encoder.WriteField(field)
 	}
+	if *authorization != "" {
+		l.encoder.WriteField(hpack.HeaderField{Name: "authorization", Value: *authorization})
+	}
 	l.framer.WriteHeaders(http2.HeadersFrameParam{StreamID: c.id, BlockFragment: l.block.Bytes(), EndHeaders: true})
 	if !l.send(c) {
 		l.unsent = append(l.unsent, c)

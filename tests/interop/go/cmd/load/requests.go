@@ -20,6 +20,7 @@ var kinds = map[string]kind{
 	"get_words":         {method: "/Example/GetWords", encode: func(uint64, int) []byte { return nil }},
 	"get_words_quorum":  {method: "/Example/GetWords", encode: func(uint64, int) []byte { return []byte{1<<3 | 0, 1} }},
 	"echo":              {method: "/Echo/Unary", encode: addWord},
+	"kv_put":            {method: "/kv.v1.KeyValue/Put", encode: etcdPut},
 	"etcd_put":          {method: "/etcdserverpb.KV/Put", encode: etcdPut},
 	"etcd_range_serial": {method: "/etcdserverpb.KV/Range", encode: func(uint64, int) []byte { return append(field(nil, 1, []byte("key")), 7<<3|0, 1) }},
 }
