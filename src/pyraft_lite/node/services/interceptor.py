@@ -45,6 +45,9 @@ from pyraft_lite.program.security import Security
 from pyraft_lite.runtime import Raft
 from pyraft_lite.transport.error_codes import abort_with
 
+MAX_WRAPPED = 1024
+"""The most methods whose handlers are reused. A generic handler may accept any path."""
+
 _ERRORS = (RaftError, CallError, ValueError, DecodeError)
 """Errors of a method that have a status. The server reports others as UNKNOWN, and logs their tracebacks."""
 
@@ -80,6 +83,7 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
         self._stub = stub
         self._unrepeatable = unrepeatable
         self._reason_for = reason_for
+        self._wrapped: dict[str, tuple[MethodHandler, MethodHandler]] = {}
         self._interceptors = interceptors
         self._method_errors: tuple[type[Exception], ...] = (RaftError, CallError) if interceptors else _ERRORS
         self._handlers: list[GenericHandler] = []
@@ -141,7 +145,14 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
 
         def find(details: CallDetails) -> "MethodHandler | None":
             found = find_handler(self._handlers, details)
-            return found and self._wrap(path, found, relay)
+            if found is None or relay is not None:
+                return found and self._wrap(path, found, relay)
+            original, wrapped = self._wrapped.get(path, (None, None))
+            if original is not found:
+                wrapped = self._wrap(path, found, None)
+                if len(self._wrapped) < MAX_WRAPPED:
+                    self._wrapped[path] = found, wrapped
+            return wrapped
 
         before = self._raft.state, self._raft.term
         try:
