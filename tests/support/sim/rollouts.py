@@ -190,6 +190,8 @@ def add_gate(plan: Plan, random: Random) -> Plan:
     steps = [step for step in plan.steps if step.action not in ("remove", "replace", "migrate")]
     if any(step.other == "old" for step in steps):
         steps += [Step("kill", node, "new") for node in random.sample(range(plan.size), plan.size)]
+    if plan.change == "remove a field":  # The gate adds a field to the same class, which rules out a rollback.
+        steps = [step for step in steps if step.other != "old"]
     last_upgrade = max(at for at, step in enumerate(steps) if step.other == "new")
     steps.insert(random.randint(1, last_upgrade), Step("blackout", 0))
     steps += [Step(action, 0) for action in ("crash", "await_gate", "blackout")]
@@ -229,8 +231,11 @@ def find_exemption(plan: Plan, record: Record) -> str:
     if record.unchecked.issuperset(record.changed_prices):
         return "a leader crashed before its next round"
     change = CHANGES[plan.change]
-    if record.unchecked and plan.prices != "field" and change.has_default:
-        return "a leader with more fields crashed"
+    has_other_records = change.has_default or plan.change == "rename a class and a member"
+    if record.unchecked and plan.prices != "field" and has_other_records:
+        return "a leader crashed whose records its successor cannot digest"
+    if plan.prices != "field" and any(step.action in ("remove", "replace") for step in plan.steps):
+        return "a leader was removed, and so could not choose its successor"
     return ""
 
 
@@ -417,7 +422,9 @@ class Rollout:
             # A cancellation would never reach a process that has exited.
             await asyncio.shield(self._world.loop.create_task(operation(leader.raft), context=leader.process.context))
         except TransferError as error:
-            self._record.rejections.append(str(error))
+            # An interrupted node must not lead in either mode. Without checks, it yields right after the transfer.
+            if not any(each.fsm.interruptions.found for each in self._world.machines if each.raft):
+                self._record.rejections.append(str(error))
         except RaftError:  # The leader has just changed.
             await asyncio.sleep(0.5)
             await self._operate(operation)
