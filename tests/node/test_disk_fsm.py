@@ -12,11 +12,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from pyraft_lite import Config, Node, NodeOptions, Settings
+from pyraft_lite import Config, Node, NodeOptions, Settings, Suffrage
 from pyraft_lite.admin.check import check
 from pyraft_lite.core import formation
-from pyraft_lite.core.errors import RaftError, StorageError
+from pyraft_lite.core.errors import LeadershipLostError, RaftError, StorageError
 from pyraft_lite.runtime import snapshots
+from pyraft_lite.storage import JournaledStore
 from pyraft_lite.testing.processes import free_ports
 from tests.support.lmdb_fsm import SIZES, LmdbFSM, View
 
@@ -239,6 +240,33 @@ async def test_stop_during_a_snapshot_releases_it_before_the_database_closes(opt
     with pytest.raises(RaftError):
         await taking
     assert fsm.calls[-3:] == ["open", "release", "close"]
+
+
+async def test_leader_with_a_hung_disk_fails_its_committed_commands(options, tmp_path, monkeypatch):
+    disk_works, write = threading.Event(), JournaledStore.write
+
+    def hang(store, change):
+        if store.directory == options.directory and any(entry.data == b"k=a" for entry in change.entries):
+            disk_works.wait(60)
+        write(store, change)
+
+    monkeypatch.setattr(JournaledStore, "write", hang)
+    async with (
+        running(options, fsm := LmdbFSM()) as leader,
+        running(new_options(tmp_path / "b", join=(options.listen,)), LmdbFSM()),
+        running(new_options(tmp_path / "c", join=(options.listen,)), LmdbFSM()),
+    ):
+        while sum(each.suffrage is Suffrage.VOTER for each in leader.configuration) < 3:  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+        before = await leader.barrier()
+        try:
+            with pytest.raises(LeadershipLostError):
+                await asyncio.wait_for(leader.apply(b"k=a"), 20)
+            assert fsm.get() == b""
+        finally:
+            disk_works.set()
+        await leader.wait_applied(before + 2)  # The command, and the first entry of the next leader.
+        assert fsm.get() == b"a"
 
 
 async def coroutine(*_):

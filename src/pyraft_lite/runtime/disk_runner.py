@@ -12,7 +12,7 @@ from typing import BinaryIO, cast
 
 from grpc_lite import system
 from pyraft_lite.core.entry import Entry, EntryType, Position
-from pyraft_lite.core.errors import RaftError, ShutdownError, StorageError
+from pyraft_lite.core.errors import LeadershipLostError, RaftError, ShutdownError, StorageError
 from pyraft_lite.core.events import Event
 from pyraft_lite.core.log import RaftLog
 from pyraft_lite.core.messages import SnapshotMeta
@@ -28,6 +28,9 @@ from pyraft_lite.storage.marks import DISK_FSM, format_mark, parse_mark
 
 SAMPLES = 256
 """How many entries a start reads to estimate the size of the log that it skips."""
+
+WRITE_GRACE = 0.5
+"""Seconds for which a former leader's committed commands still wait for its disk, so that a transfer fails none."""
 
 logger = logging.getLogger("raft")
 
@@ -105,6 +108,11 @@ class DiskRunner(FsmRunner):
     def notice_write(self) -> None:
         self._wake()
 
+    def notice_step_down(self) -> None:
+        super().notice_step_down()
+        if self._tokens:
+            asyncio.get_running_loop().call_later(WRITE_GRACE, self._fail_if_unwritten, max(self._tokens))
+
     async def preload(self, state: BinaryIO, name: str) -> None:
         """Does nothing: a staged backup has no index yet, and must leave no trace on the disk."""
 
@@ -126,6 +134,11 @@ class DiskRunner(FsmRunner):
             with suppress(RaftError):  # It is logged, and the next start replays any lost transaction.
                 await self._on_thread(self._close)
         await super().close(error)
+
+    def _fail_if_unwritten(self, index: int) -> None:
+        """Lets callers retry on the next leader if this node's disk hangs or is full (R18)."""
+        if self._log.durable_index < index:
+            self._fail_commands(LeadershipLostError())
 
     def _last_applicable(self) -> int:
         return min(self._commit_index, self._log.durable_index)
