@@ -4,8 +4,8 @@ import shutil
 import sqlite3
 import threading
 from abc import abstractmethod
-from collections.abc import Sequence
-from contextlib import closing
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, BinaryIO
@@ -13,6 +13,8 @@ from typing import Any, BinaryIO
 from pyraft_lite import DiskFSM, Entry, Sink
 
 CHUNK_BYTES = 1024 * 1024
+
+ENDS_TRANSACTION = "a command must not end the transaction, as 'with db' and executescript do: use atomic() and execute"
 
 SETUP = """
     -- Readers and the writer do not block each other.
@@ -31,10 +33,24 @@ class Database(DiskFSM):
     """A subclass defines ``schema`` and ``apply_entry``. Only the state machine's thread may use ``db``."""
 
     schema: str
+    _is_in_command = False
 
     @abstractmethod
     def apply_entry(self, entry: Entry) -> object:
-        """Applies one command to ``db``, and returns its result. It must neither commit nor roll back."""
+        """Applies one command to ``db``, and returns its result. It cannot commit or roll back."""
+
+    @contextmanager
+    def atomic(self) -> Iterator[None]:
+        """Within a command, undoes the statements of the block if it raises. Catch the exception outside the block."""
+        self.db.execute("SAVEPOINT block")
+        try:
+            yield
+        except Exception:
+            if self.db.in_transaction:  # A full disk rolls back the whole batch.
+                self.db.execute("ROLLBACK TO block")
+                self.db.execute("RELEASE block")
+            raise
+        self.db.execute("RELEASE block")
 
     def query(self, sql: str, *parameters: object) -> list[Any]:
         """Returns committed rows, on any thread. It may wait for the disk, so keep it off the event loop."""
@@ -47,6 +63,7 @@ class Database(DiskFSM):
         self._file = directory / "state.db"
         self.db = sqlite3.connect(self._file)
         self.db.executescript(SETUP + self.schema)
+        self.db.set_authorizer(self._authorize)
         self._reader = connect_reader(self._file)
         self._reader_lock = threading.Lock()
         return self.db.execute("SELECT mark FROM raft").fetchone()[0]
@@ -54,7 +71,27 @@ class Database(DiskFSM):
     def apply_batch(self, entries: Sequence[Entry], mark: str) -> list[object]:
         with self.db:  # The commands and their mark commit together.
             self.db.execute("UPDATE raft SET mark = ?", (mark,))
-            return [self.apply_entry(entry) for entry in entries]
+            return [self._apply_in_batch(entry) for entry in entries]
+
+    def _apply_in_batch(self, entry: Entry) -> object:
+        self._is_in_command = True
+        try:
+            result = self.apply_entry(entry)
+        except sqlite3.DatabaseError as error:
+            if getattr(error, "sqlite_errorcode", None) == sqlite3.SQLITE_AUTH:
+                raise RuntimeError(ENDS_TRANSACTION) from error
+            raise
+        finally:
+            self._is_in_command = False
+        if not self.db.in_transaction:  # For example, after ON CONFLICT ROLLBACK.
+            raise RuntimeError(ENDS_TRANSACTION)
+        return result
+
+    def _authorize(self, action: int, *_details: object) -> int:
+        """Keeps a command from committing the mark before the rest of its batch."""
+        if action == sqlite3.SQLITE_TRANSACTION and self._is_in_command:
+            return sqlite3.SQLITE_DENY
+        return sqlite3.SQLITE_OK
 
     def snapshot(self) -> "Snapshot":
         return Snapshot(self._file)

@@ -57,14 +57,16 @@ class Store(Database):
                 return self._increment(command.increment)
             case "expire":
                 self._expire(now)
-            case _:
-                return Result(error="unknown command: want put, delete, increment or expire")
+            case None if not data:
+                return Result(error="empty command: want put, delete, increment or expire")
+            case _:  # Newer nodes execute it, so this one must stop instead of diverging.
+                raise NotImplementedError("the log has a command that this version lacks: upgrade this node")
         return Result()
 
     def _put(self, request: PutRequest, now: int) -> None:
         expires_at = now + request.ttl_seconds * SECOND if request.ttl_seconds else None
         self.db.execute(
-            "INSERT INTO items VALUES (?, ?, ?) "
+            "INSERT INTO items (key, expires_at, value) VALUES (?, ?, ?) "
             "ON CONFLICT (key) DO UPDATE SET expires_at = excluded.expires_at, value = excluded.value",
             (request.key, expires_at, request.value),
         )
@@ -78,7 +80,7 @@ class Store(Database):
         if not -(2**63) <= total < 2**63:
             return Result(error=f"the sum {total} does not fit into an int64")
         self.db.execute(
-            "INSERT INTO items VALUES (?, NULL, ?) ON CONFLICT (key) DO UPDATE SET value = excluded.value",
+            "INSERT INTO items (key, value) VALUES (?, ?) ON CONFLICT (key) DO UPDATE SET value = excluded.value",
             (request.key, b"%d" % total),
         )
         return Result(value=total)
