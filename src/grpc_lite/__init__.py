@@ -5,4 +5,5 @@
 - ``http2``: the protocol below both
 - ``messages``, ``metadata``, ``status``: how gRPC uses HTTP/2
 - ``addresses``, ``tls``, ``tls_secret``: helpers of both
+- ``portable``: the differences between operating systems
 """

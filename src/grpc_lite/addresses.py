@@ -231,7 +231,7 @@ async def listen_all(address: str) -> list[socket.socket]:
 
 
 def set_options(connection: socket.socket) -> None:
-    """Makes TCP detect within 30 s that the peer is gone. Accepted connections inherit this from a listening socket."""
+    """Makes TCP detect within 30 s that the peer is gone."""
     for level, name, value in _OPTIONS:
         if hasattr(socket, name):  # Some are Linux's own.
             connection.setsockopt(level, getattr(socket, name), value)

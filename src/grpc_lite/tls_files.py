@@ -2,8 +2,9 @@
 
 import re
 import ssl
-import tempfile
 from pathlib import Path
+
+from grpc_lite.portable import private_file
 
 _CERTIFICATE = re.compile(rb"-----BEGIN [A-Z0-9 ]*CERTIFICATE-----.*?-----END [A-Z0-9 ]*CERTIFICATE-----", re.DOTALL)
 _KEY = re.compile(rb"-----BEGIN [A-Z0-9 ]*PRIVATE KEY-----")
@@ -46,9 +47,8 @@ def find_defect(certificate: Path, key: Path, authority: Path, reason: str) -> s
 def _belongs(certificate: bytes, key: Path) -> bool:
     """Returns whether a certificate has the public half of a key; False if no temporary file can be written."""
     try:
-        with tempfile.NamedTemporaryFile(buffering=0) as file:
-            file.write(certificate)
-            ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(file.name, key, password="")
+        with private_file(certificate) as file:
+            ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(file, key, password="")
     except OSError:  # Includes ssl.SSLError.
         return False
     return True

@@ -8,14 +8,12 @@ No error quotes the text, or a path that may be the text.
 
 import os
 import re
-import tempfile
 import textwrap
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from grpc_lite.fork_guard import delays_forks
+from grpc_lite.portable import private_file
 from grpc_lite.tls import Contexts, Tls, load_contexts, reject_pipe
 
 NAME = "pyraft-lite.invalid"
@@ -97,10 +95,10 @@ class Secret(Tls):
     def _load(self) -> Contexts:
         pem = self.read()
         try:
-            with _private_file(pem.certificate + pem.key) as own, _private_file(pem.trusted) as trusted:
+            with private_file(pem.certificate + pem.key) as own, private_file(pem.trusted) as trusted:
                 contexts = load_contexts(own, own, trusted)
         except OSError as error:
-            raise self._error(f"cannot pass it to OpenSSL through /proc/self/fd: {error.strerror}") from None
+            raise self._error(f"cannot pass it to OpenSSL in a temporary file: {error.strerror}; set TMPDIR") from None
         except ValueError as error:  # Its text names the private files, which mean nothing to the user.
             reason = getattr(error.__cause__, "verify_message", "")
             raise self._error(reason or "it is corrupt, or its first certificate does not match its key") from None
@@ -123,13 +121,3 @@ def _to_path(file: str) -> Path:
 def _to_pem(label: str, body: str) -> bytes:
     lines = textwrap.fill("".join(body.split()), 64)
     return f"-----BEGIN {label}-----\n{lines}\n-----END {label}-----\n".encode()
-
-
-@contextmanager
-def _private_file(content: bytes) -> Iterator[Path]:
-    """Yields a path for ``ssl``, which loads keys only from files. The file is in no directory, so none is left."""
-    has_memfd = hasattr(os, "memfd_create")  # Some portable builds of Python lack it.
-    with open(os.memfd_create("tls"), "wb") if has_memfd else tempfile.TemporaryFile() as file:
-        path = Path(f"/proc/self/fd/{file.fileno()}")
-        path.write_bytes(content)
-        yield path

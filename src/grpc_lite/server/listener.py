@@ -4,7 +4,9 @@ import asyncio
 import logging
 import socket
 from collections.abc import Callable
+from contextlib import suppress
 
+from grpc_lite.addresses import set_options
 from grpc_lite.forks import leave_in_children
 from grpc_lite.tls import Tls
 
@@ -76,6 +78,8 @@ class Listener:
             self._loop.call_later(RETRY_DELAY, self._listen)
             return
         connection.setblocking(False)
+        with suppress(OSError):  # The client has reset the connection, as the first read will report.
+            set_options(connection)  # Not every system copies them from the listening socket.
         if self._tls is None:
             connecting = self._loop.create_task(self._loop.connect_accepted_socket(self._new_protocol, connection))
             self._connecting.add(connecting)

@@ -102,7 +102,7 @@ def _temporary_directory() -> "tempfile.TemporaryDirectory[str]":
 
 def _check_unused(directory: Path) -> None:
     try:
-        with (directory / "LOCK").open() as lock:
+        with (directory / "LOCK").open("rb") as lock:
             fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
     except FileNotFoundError:
         pass  # A copy may lack it.

@@ -54,7 +54,7 @@ def write_secret(file: Path) -> None:
 
 def _generate(directory: Path) -> bytes:
     """Returns a key and its certificate. The key passes only through pipes, and never enters ``directory``."""
-    (directory / "config").write_text(_CONFIGURATION)
+    (directory / "config").write_text(_CONFIGURATION, "utf-8")
     (directory / "index").touch()
     subject = f"/CN=pyraft-lite-{secrets.token_hex(16)}"  # OpenSSL looks up trusted certificates by their subject.
     key = _openssl(directory, "genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256")

@@ -123,7 +123,7 @@ class HistoryStore:
                     _link(snapshot / file, unfinished / file)
             sync_directory(unfinished)
             rename(unfinished, path)
-        (path / "reason").write_text(reason)
+        (path / "reason").write_text(reason, "utf-8")
         self.bases = in_order([*(each for each in self.bases if each.name != name), _describe_base(path)])
 
     def delete(self, part: Base | Segment) -> None:
@@ -175,7 +175,7 @@ def _describe_base(path: Path) -> Base:
 
 
 def _read_text(path: Path) -> str:
-    return path.read_text(errors="replace") if path.is_file() else ""
+    return path.read_text("utf-8", errors="replace") if path.is_file() else ""
 
 
 def _link(source: Path, target: Path) -> None:

@@ -47,7 +47,7 @@ logging.getLogger("aiohttp.server").addFilter(
     lambda record: not (record.exc_info and isinstance(record.exc_info[1], HttpProcessingError))
 )
 
-PAGE = files("pyraft_lite.node").joinpath("page.html").read_text()
+PAGE = files("pyraft_lite.node").joinpath("page.html").read_text("utf-8")
 
 
 def _allow(element: str) -> str:

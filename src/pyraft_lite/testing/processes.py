@@ -19,6 +19,7 @@ import grpc
 from google.protobuf.message import Message
 
 from grpc_lite import system
+from grpc_lite.portable import soft_limit
 from grpc_lite.tls_secret import Secret
 from pyraft_lite.core import State
 from pyraft_lite.core.configuration import Configuration, Server
@@ -38,7 +39,7 @@ RPC_TIMEOUT = 2.0
 OPERATION_TIMEOUT = 60.0
 
 RESERVED_PORTS = 200
-"""How many ports a process reserves: those that it has chosen last."""
+"""How many ports a process reserves: those that it has chosen last. They take at most a fifth of its open files."""
 
 
 class LocalClusterError(Exception):
@@ -295,7 +296,8 @@ class ProcessCluster(ABC):
 
     def _serves(self, node: LocalNode) -> bool:
         if not node.is_running:
-            raise LocalClusterError(f"{node.name} exited during startup:\n{node.log.read_text()}")
+            log = node.log.read_text("utf-8", errors="replace")
+            raise LocalClusterError(f"{node.name} exited during startup:\n{log}")
         return self.state(node.name) is not None
 
     def _running(self, name: str) -> "subprocess.Popen[bytes]":
@@ -332,6 +334,8 @@ def free_ports(count: int) -> list[int]:
                 each.bind(("127.0.0.1", port))
                 ports.append(port)
                 _reservations.append(reservation.detach())
-    while len(_reservations) > RESERVED_PORTS:
-        os.close(_reservations.popleft())
+    files = soft_limit("RLIMIT_NOFILE")
+    most = RESERVED_PORTS if files is None else min(RESERVED_PORTS, files // 5)
+    while len(_reservations) > most:
+        socket.close(_reservations.popleft())
     return ports

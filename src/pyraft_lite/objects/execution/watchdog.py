@@ -11,11 +11,10 @@ from importlib.util import find_spec
 from typing import Any
 
 from grpc_lite import system
+from pyraft_lite.program.portable import thread_cpu_time
 
 SLOW_CALL = 1.0
 """Seconds after which a call is logged with its stack."""
-
-_clock_of = getattr(time, "pthread_getcpuclockid", lambda _: time.CLOCK_PROCESS_CPUTIME_ID)
 
 _CAN_INTERRUPT = find_spec("_ctypes") is not None
 
@@ -108,7 +107,7 @@ class Watchdog:
         """Returns the CPU time of a call's thread; 0 after the call, since that thread may have exited."""
         with suppress(OSError):
             if self._call is call:
-                return time.clock_gettime(_clock_of(call[1]))
+                return thread_cpu_time(call[1])
         return 0
 
     def _interrupt(self, call: tuple[str, int]) -> None:

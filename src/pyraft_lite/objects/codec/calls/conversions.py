@@ -51,7 +51,7 @@ def to_portable(value: Any) -> Any:
 @lru_cache(1024)
 def _is_in_tzdata(key: str | None) -> bool:
     with suppress(ImportError, OSError):  # PyInstaller may have left the package out.
-        return key in files("tzdata").joinpath("zones").read_text().split()
+        return key in files("tzdata").joinpath("zones").read_text("utf-8").split()
     return key not in (None, "local", "localtime")
 
 
