@@ -57,7 +57,10 @@ def _generate(directory: Path) -> bytes:
     (directory / "config").write_text(_CONFIGURATION, "utf-8")
     (directory / "index").touch()
     subject = f"/CN=pyraft-lite-{secrets.token_hex(16)}"  # OpenSSL looks up trusted certificates by their subject.
-    key = _openssl(directory, "genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256")
+    # By default, LibreSSL writes explicit curve parameters, which grpcio rejects.
+    key = _openssl(
+        directory, "genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -pkeyopt ec_param_enc:named_curve"
+    )
     _openssl(directory, f"req -config config -new -key /dev/stdin -subj {subject} -out request", key)
     sign = "ca -config config -batch -notext -selfsign -create_serial -keyfile /dev/stdin -in request"
     return key + _openssl(directory, sign, key)
