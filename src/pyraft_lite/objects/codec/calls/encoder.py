@@ -381,7 +381,7 @@ def _check_constraints(form: Form, value: Any) -> None:
     except (msgspec.ValidationError, TypeError, OverflowError, UnicodeEncodeError) as error:
         if not is_valid(value, form.hint):  # A conversion cannot carry private fields, patterns or large integers.
             raise MismatchError(f"{error}: correct the value") from None
-    except NotImplementedError:  # msgspec does not support a default of an attrs class.
+    except (NotImplementedError, KeyError):  # msgspec does not support this attrs class: see Member.outline.
         try:
             msgspec.convert(value, outline_of(form.hint), from_attributes=True)
         except msgspec.ValidationError as error:

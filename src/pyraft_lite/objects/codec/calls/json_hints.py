@@ -52,17 +52,24 @@ class Member:
     def outline(self) -> Any:
         """The annotation to give to msgspec, which rejects any that leads to an attrs default that takes ``self``.
 
-        Stand-ins replace the records on the way to such a default. Other annotations stay as they are.
+        Older versions also fail at an attrs field without an annotation, and at a ``Literal`` of several types, which
+        becomes a union. Stand-ins replace the records on the way to any of these. Other annotations stay as they are.
         """
         try:
             type_info(self.hint)
-        except NotImplementedError:
-            if self.items:
-                return self.with_items(self.kind, map(outline_of, self.items))
+        except (NotImplementedError, KeyError):
             if self.kind is Literal or isinstance(self.kind, EnumType):  # Its integers are too large.
                 raise
-            return _stand_in(self.hint)
-        return self.hint
+        except TypeError as error:
+            if not str(error).startswith("'<' not supported"):
+                raise
+        else:
+            return self.hint
+        if self.kind is Literal:
+            return union_of(Literal[value] for value in get_args(self.hint))
+        if self.items:
+            return self.with_items(self.kind, map(outline_of, self.items))
+        return _stand_in(self.hint)
 
     def with_items(self, kind: type, items: Iterable[Any]) -> Any:
         """Returns the annotation of this collection with a different class and different items."""
