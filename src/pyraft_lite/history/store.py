@@ -183,3 +183,5 @@ def _link(source: Path, target: Path) -> None:
         os.link(source, target)
     except OSError:  # Some file systems have no hard links.
         shutil.copyfile(source, target)
+        with target.open("rb") as copy:
+            sync_file(copy.fileno())
