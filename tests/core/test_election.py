@@ -159,7 +159,7 @@ def test_a_majority_of_pre_votes_leads_to_an_election_in_the_next_term() -> None
     assert [write.hard_state for write in node.unwritten] == [HardState(2, "a:1")]
 
 
-def test_a_candidate_without_a_quorum_names_the_missing_voters_once() -> None:
+def test_a_candidate_without_a_quorum_names_the_missing_voters_once_per_level() -> None:
     node = candidate("ABCDE")
     lines, began = [], node.now
     for _ in range(20):
@@ -172,7 +172,7 @@ def test_a_candidate_without_a_quorum_names_the_missing_voters_once() -> None:
         lines += [(note.level, note.message, note.fields.get("error")) for note in node.of(LogMessage)]
         assert not lines or node.now >= began + TIMEOUTS_BEFORE_WARNING, "the others may still be starting"
     text = "start C, D, E; if they are lost for good, recover with peers.json on the others"
-    assert lines == [(Level.WARNING, "too few voters answer", text)]
+    assert lines == [(level, "too few voters answer", text) for level in (Level.WARNING, Level.ERROR)]
 
 
 def test_refused_pre_votes_do_not_count() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, ClassVar
 
 from pyraft_lite.core.configuration import Server, majority_reached
-from pyraft_lite.core.effects import Level, State
+from pyraft_lite.core.effects import OUTAGE, Level, State
 from pyraft_lite.core.events import RpcFailed, RpcResponse
 from pyraft_lite.core.messages import (
     RequestPreVoteRequest,
@@ -70,6 +70,7 @@ class Candidate(Role):
         node, voters = self.node, self.node.configurations.latest.voters
         if node.now < self._since + TIMEOUTS_BEFORE_WARNING * node.settings.election_timeout:
             return
+        level = Level.ERROR if node.now >= self._since + OUTAGE else Level.WARNING
         missing = self._unreachable | {server.id for server in self._asked.values()}
         if not majority_reached(voter.id not in self._lost_disks for voter in voters):
             text = f"{', '.join(sorted(self._lost_disks))} lost their disks: recover with peers.json on the others"
@@ -78,9 +79,9 @@ class Candidate(Role):
             text = (
                 f"start {', '.join(sorted(missing))}; if they are lost for good, recover with peers.json on the others"
             )
-            node.log_state(Level.WARNING, "too few voters answer", error=text)
+            node.log_state(level, "too few voters answer", error=text)
         else:
-            node.log_state(Level.WARNING, "election timeout reached, restarting election")
+            node.log_state(level, "election timeout reached, restarting election")
 
     def rpc_response(self, event: RpcResponse) -> None:
         server = self._asked.pop(event.rpc_id, None)

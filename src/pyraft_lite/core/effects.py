@@ -241,6 +241,10 @@ class Stopped(Action):
     reason: str = ""
 
 
+OUTAGE = 30.0
+"""Seconds after which a missing peer or leader is logged as an error. Until then, a restart explains it."""
+
+
 class Level(IntEnum):
     """The severity of a log message. The numbers are those of Python's ``logging``."""
 

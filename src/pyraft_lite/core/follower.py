@@ -290,7 +290,7 @@ def snapshot_received(node: RawNode, event: SnapshotReceived) -> None:
 
 def snapshot_receive_failed(node: RawNode, event: SnapshotReceiveFailed) -> None:
     """Refuses the request. The leader will send the snapshot again."""
-    node.log_message(Level.ERROR, "failed to receive snapshot", error=event.reason)
+    node.log_message(Level.WARNING, "failed to receive snapshot", error=event.reason)
     node.refuse(event.rpc, RaftError(event.reason))
 
 

@@ -47,6 +47,7 @@ class Progress:
         bytes_in_flight: The size of the entries in these appends. It is counted only on a long link.
         is_paused: The last append failed. There are no others until the follower answers a heartbeat.
         is_silent: The last heartbeat failed. There are no confirmations until the follower answers again.
+        is_down: It has not answered for longer than a restart takes, which the leader has logged.
         snapshot_failures: How many snapshots failed since the last success.
         retry_at: After a failed snapshot, no other is sent before this time.
         probe_step: How far to go back after the next rejection. Doubles with each rejection (R8).
@@ -83,6 +84,7 @@ class Progress:
     is_stalled: bool = False
     unreachable: tuple[str, ...] | None = None
     is_silent: bool = False
+    is_down: bool = False
 
     def forget_failures(self) -> None:
         self.failing_since, self.is_stalled = inf, False

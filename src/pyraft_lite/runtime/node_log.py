@@ -28,7 +28,8 @@ class NodeLog:
 
     def write(self, level: int, message: str, exc_info: BaseException | None = None, **fields: object) -> None:
         """Writes a line, with the traceback of ``exc_info``."""
-        kind = (message, str(type(exc_info)), *(str(value) for name, value in fields.items() if name != "error"))
+        values = [str(value) for name, value in fields.items() if name != "error"]
+        kind = (str(level), message, str(type(exc_info)), *values)
         if kind in self._held:
             count = self._held[kind][0] + 1
             line = Line(message, fields | {"repeated": count})
