@@ -18,13 +18,13 @@ from pyraft_lite.objects.codec.records import fields_of
 from pyraft_lite.objects.codec.state.codec import Encoded, StateCodec
 from pyraft_lite.objects.codec.state.decoder import Decoder
 from pyraft_lite.objects.codec.state.field_changes import Writer
+from pyraft_lite.objects.codec.state.packing import pack
 from pyraft_lite.objects.compat import pseudo_names
 from pyraft_lite.objects.compat.entries import Announcement, to_announcement, to_member
 from pyraft_lite.objects.inheritance import service_names
 from pyraft_lite.objects.messages import Member, StoredKeys
 from pyraft_lite.objects.methods import methods_of
 
-_encode = msgspec.msgpack.encode
 _decode = msgspec.msgpack.decode
 
 
@@ -67,7 +67,7 @@ class SnapshotLayout(ABC):
 
     def encode_head(self, kind: type) -> bytes:
         """Returns the first element of a snapshot of a class."""
-        return _encode(self.head)
+        return pack(self.head)
 
     def encode_cluster(self, cluster: ClusterData) -> bytes:
         """Encodes the members and the timers as announcements, which nodes up to 0.11 pass on."""
@@ -75,7 +75,7 @@ class SnapshotLayout(ABC):
         timers = _join_timers(cluster)
         if timers:
             announcements[pseudo_names.TIMERS] = Announcement(pseudo_names.TIMERS, timers)
-        return _encode(announcements)
+        return pack(announcements)
 
     def decode_cluster(self, data: msgspec.Raw) -> ClusterData:
         """Reverses :meth:`encode_cluster`."""
@@ -118,11 +118,11 @@ class AnnotatedLayout(SnapshotLayout):
         super().__init__(head=None)
 
     def encode_head(self, kind: type) -> bytes:
-        return _encode(list(fields_of(kind)))
+        return pack(list(fields_of(kind)))
 
     def encode_state(self, state: Any, codec: StateCodec, check: Callable[[], object]) -> Encoded:
         fields = {name: getattr(state, name) for name in fields_of(type(state))}
-        return Encoded((_encode(fields),), {})
+        return Encoded((pack(fields),), {})
 
     def check_state(self, kind: type, encoded: Encoded, codec: StateCodec) -> None:
         hints = hints_of(kind)
@@ -168,7 +168,7 @@ class MarkedLayout(SnapshotLayout):
     marks_defaults = True
 
     def encode_cluster(self, cluster: ClusterData) -> bytes:
-        return _encode(_Cluster(cluster.members, _join_timers(cluster), cluster.keys, cluster.writer))
+        return pack(_Cluster(cluster.members, _join_timers(cluster), cluster.keys, cluster.writer))
 
     def decode_cluster(self, data: msgspec.Raw) -> ClusterData:
         stored = _decode(data, type=_Cluster)
@@ -188,7 +188,7 @@ def add_announcements(elements: list[msgspec.Raw]) -> list[msgspec.Raw]:
     if len(elements) != 4:
         return elements
     head, time, sessions, state = elements
-    return [head, time, sessions, msgspec.Raw(_encode({})), state]
+    return [head, time, sessions, msgspec.Raw(pack({})), state]
 
 
 def _join_timers(cluster: ClusterData) -> dict[str, int]:

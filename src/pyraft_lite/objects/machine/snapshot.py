@@ -19,6 +19,7 @@ import msgspec
 
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.codec.state.codec import StateCodec
+from pyraft_lite.objects.codec.state.packing import pack
 from pyraft_lite.objects.compat.formats import Format, format_of_snapshot
 from pyraft_lite.objects.compat.snapshots import ClusterData, add_announcements
 from pyraft_lite.objects.machine.field_copies import UNSEEN
@@ -29,7 +30,6 @@ from pyraft_lite.runtime.fsm import Sink
 _ARRAY_32 = b"\xdd"
 """Starts an array of MessagePack. The next four bytes are its length."""
 
-_encode = msgspec.msgpack.encode
 _decode = msgspec.msgpack.decode
 
 
@@ -66,8 +66,8 @@ class ObjectSnapshot:
         state = layout.encode_state(contents.state, codec, check)
         self.parts = (
             layout.encode_head(kind),
-            _encode(contents.time),
-            _encode(contents.sessions),
+            pack(contents.time),
+            pack(contents.sessions),
             layout.encode_cluster(cluster),
             *state.parts,
         )

@@ -4,6 +4,8 @@ from collections.abc import Sequence
 
 import msgspec
 
+from pyraft_lite.objects.codec.state.packing import pack
+
 _CODE = 1
 _EXTENSIONS = frozenset((*range(0xC7, 0xCA), *range(0xD4, 0xD9)))
 """The first bytes of MessagePack's extensions. No other part is an extension."""
@@ -27,7 +29,7 @@ def encode_appendix(appendix: Appendix) -> tuple[bytes, ...]:
     """Returns one part, or none if the appendix is empty."""
     if appendix == Appendix():
         return ()
-    return (msgspec.msgpack.encode(msgspec.msgpack.Ext(_CODE, msgspec.msgpack.encode(appendix))),)
+    return (pack(msgspec.msgpack.Ext(_CODE, pack(appendix))),)
 
 
 def find_appendix(parts: Sequence[msgspec.Raw | bytes]) -> Appendix:

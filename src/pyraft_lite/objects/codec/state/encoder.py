@@ -51,6 +51,7 @@ from pyraft_lite.objects.codec.standard import LEAVES, SCALARS
 from pyraft_lite.objects.codec.state.appendix import Appendix, encode_appendix
 from pyraft_lite.objects.codec.state.defaults import is_mutable, is_same
 from pyraft_lite.objects.codec.state.ordering import CHUNK, chunks_of, in_order
+from pyraft_lite.objects.codec.state.packing import pack
 from pyraft_lite.objects.codec.state.reduction import (
     NEW_OBJECT,
     Reducer,
@@ -78,7 +79,6 @@ The second limit omits the levels within a reduced object, and admits all that a
 _LOCKS = type(threading.Lock()), type(threading.RLock())
 _SINGLETONS = {type(each): each for each in (None, ..., NotImplemented)}
 
-_pack = msgspec.msgpack.Encoder().encode
 _CANNOT_PACK = (OverflowError, UnicodeEncodeError)
 
 
@@ -493,7 +493,7 @@ class Encoder:
             else:
                 declared = info_of(kind).fields
                 self._valued.update(qualify(kind, name) for name in declared if name not in names)
-        return _pack(marks)
+        return pack(marks)
 
     def _is_shared(self, value: object) -> bool:
         return self._numbers.get(id(value), 0) < 0
@@ -522,9 +522,9 @@ class _Probe(Encoder):
 def _pack_any(value: Any) -> bytes:
     """Encodes a value that may have numbers and texts for which MessagePack has no form."""
     try:
-        return _pack(value)
+        return pack(value)
     except _CANNOT_PACK:
-        return _pack(_escape(value))
+        return pack(_escape(value))
 
 
 def _has_only_scalars(values: Collection[Any]) -> bool:
@@ -543,7 +543,7 @@ def _can_be_keys(values: Collection[Any]) -> bool:
 def can_pack(value: Any) -> bool:
     """Returns False for integers and strings that MessagePack cannot represent."""
     try:
-        _pack(value)
+        pack(value)
     except _CANNOT_PACK:
         return False
     return True
