@@ -8,12 +8,13 @@ The conclusions that callers draw from these facts are guesses. A new feature sh
 
 import dis
 import inspect
+import sys
 from collections.abc import Iterator
 from enum import Enum, auto
 from functools import cached_property
 from itertools import pairwise
-from types import CodeType, FrameType, FunctionType, TracebackType
-from typing import NamedTuple
+from types import CodeType, FrameType, FunctionType, MethodType, TracebackType
+from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
 
 _ASYNC_FLAGS = inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR
@@ -127,6 +128,28 @@ def traits_of(function: object) -> MethodTraits:
         traits = MethodTraits(code)
         _known[function] = traits
     return traits
+
+
+def functions_in(value: Any) -> Iterator[FunctionType]:
+    """Yields a function and those that it wraps. Runs no code of the value, which may be a lazy proxy."""
+    for _ in range(sys.getrecursionlimit()):
+        if type(value) is property:
+            value = value.fget
+        elif type(value) in (MethodType, staticmethod, classmethod):
+            value = value.__func__
+        if type(value) is FunctionType:
+            yield value
+        value = inspect.getattr_static(value, "__wrapped__", None)
+        if value is None:
+            return
+
+
+def names_in(method: object) -> set[str]:
+    """Returns the globals and attributes that a method and its decorators name."""
+    names = set(traits_of(method).names)
+    for function in functions_in(method):
+        names.update(traits_of(function).names)
+    return names
 
 
 def _inner_code(code: CodeType) -> list[CodeType]:

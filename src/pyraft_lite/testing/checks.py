@@ -1,7 +1,7 @@
 """Checks whether the commands of a replicated object are deterministic, and whether its calls are linearizable."""
 
 import os
-from collections.abc import Hashable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
@@ -13,7 +13,8 @@ from unittest.mock import patch
 import msgspec
 
 from pyraft_lite.core.entry import Entry
-from pyraft_lite.objects.bytecode import traits_of
+from pyraft_lite.objects.base import ALL_CALLS, Base, QueryLog
+from pyraft_lite.objects.bytecode import Lookup, traits_of
 from pyraft_lite.objects.client.calls import ObjectClient
 from pyraft_lite.objects.client.contexts import Key
 from pyraft_lite.objects.client.direct.lane import Lane
@@ -27,7 +28,9 @@ from pyraft_lite.objects.codec.state.codec import StateCodec
 from pyraft_lite.objects.codec.state.differences import find_difference
 from pyraft_lite.objects.codec.state.display import JsonWriter
 from pyraft_lite.objects.compat.formats import SWITCHES
+from pyraft_lite.objects.compat.responses import format_for
 from pyraft_lite.objects.errors import OutcomeUnknownError
+from pyraft_lite.objects.execution.linter import Linter
 from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.messages import Command, ExactResponse, decode_response
 from pyraft_lite.objects.methods import READ_INDEX, Method
@@ -164,8 +167,8 @@ def check_linearizability(kind: type[Replicated]) -> Iterator[None]:
             return
         if key:
             raise TypeError(f"{method.name} has an idempotency key, so its calls cannot be checked")
-        if "log" in traits_of(method.function).names:
-            raise TypeError(f"{method.name} uses self.log, so its calls cannot be checked")
+        if Lookup("self", "log") in traits_of(method.function).lookups:  # The model notices indirect uses.
+            raise _uses_log(method.name)
         called, outcome = next(ticks), UNKNOWN
         responses: list[ExactResponse] = []
         try:
@@ -209,26 +212,61 @@ def check_linearizability(kind: type[Replicated]) -> Iterator[None]:
         patch.object(LoopCaller, "respond_on", record_awaited),
     ):
         yield
-    found = check(ObjectModel(kind), history)
+    model = ObjectModel(kind)
+    found = check(model, history)
+    if found is not None and model.log_reader:
+        raise _uses_log(model.log_reader)
     assert found is None, f"the calls are not linearizable: {found}"
 
 
+def _uses_log(method: str) -> TypeError:
+    return TypeError(f"{method} uses self.log, so its calls cannot be checked")
+
+
 class ObjectModel:
-    """Defines the correct outcomes by the class itself. Its states are encoded, since they must be hashable."""
+    """Defines the correct outcomes by the class itself. Its states are encoded, since they must be hashable.
+
+    Attributes:
+        log_reader: The name of a method that has read ``self.log``, whose real values the model does not know.
+    """
 
     def __init__(self, kind: type[Replicated]) -> None:
+        self.log_reader = ""
         self._kind = kind
         self._machine = ObjectMachine(kind)
+        self._machine.runner.linter = _NoLinter()
 
     def key(self, call: Call, /) -> str:
         return self._kind.__name__
 
     def initial(self) -> tuple[bytes, ...]:
-        return self._machine.codec.encode_snapshot(self._kind()).parts
+        return self._encode(self._kind())
 
     def step(self, state: tuple[bytes, ...], call: Call, outcome: object, /) -> Hashable:
-        self._machine.state = self._machine.codec.decode(state)
-        expected = call.outcome(self._kind, self._machine.query(*call))
-        if outcome not in (UNKNOWN, expected):
+        decoded = self._machine.codec.decode(state)
+        log = _CommandLog() if call.method.is_command else QueryLog()
+        decoded.log = log
+        data = bytes(call.arguments)
+        arguments = call.method.decode_arguments(data)
+        response = self._machine.runner.run(call.method, decoded, arguments, responses=format_for(data))
+        if log.was_read:
+            self.log_reader = call.method.name
+        if outcome not in (UNKNOWN, call.outcome(self._kind, response)):
             return ILLEGAL
-        return self._machine.codec.encode_snapshot(self._machine.state).parts
+        return self._encode(decoded)
+
+    def _encode(self, state: Base) -> tuple[bytes, ...]:
+        return tuple(map(bytes, self._machine.codec.encode_snapshot(state).parts))
+
+
+class _NoLinter(Linter):
+    """The real one reads ``self.log``, too."""
+
+    def begin(self, method: Method, state: Base) -> Callable[[BaseException | None], None]:
+        return lambda error: None
+
+
+class _CommandLog(QueryLog):
+    """Records what a command reads."""
+
+    _may_call = ALL_CALLS

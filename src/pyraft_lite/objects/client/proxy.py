@@ -4,7 +4,7 @@ import inspect
 import re
 import warnings
 from dataclasses import MISSING
-from types import MemberDescriptorType
+from types import FunctionType, MemberDescriptorType
 from typing import Any
 
 from grpc_lite import system
@@ -12,7 +12,7 @@ from pyraft_lite.objects.client.contexts import LARGE_ARGUMENTS, STALLS, key_for
 from pyraft_lite.objects.client.operators import guard_operators
 from pyraft_lite.objects.client.threads import BlockingCalls
 from pyraft_lite.objects.codec.records import fields_of
-from pyraft_lite.objects.methods import Method
+from pyraft_lite.objects.methods import METHOD, Method
 
 
 class Proxy:
@@ -135,8 +135,23 @@ def make_proxy(kind: type, client: Any) -> Any:
     proxy = _new_instance(subclass)
     vars(proxy)["__replicated_client__"] = client
     if not isinstance(client, BlockingCalls):
+        _skip_beartype(subclass)
         guard_operators(proxy)
     return proxy
+
+
+def _skip_beartype(kind: type) -> None:
+    """Above ``@command``, beartype checks only the result, and would reject a coroutine. The nodes check it anyway."""
+    members = {name: member for base in reversed(kind.__mro__) for name, member in vars(base).items()}
+    for name, member in members.items():
+        method: Any = member.fget if type(member) is property else member
+        if _is_beartype_wrapper(method) and hasattr(method, METHOD):
+            unchecked = method.__wrapped__
+            setattr(kind, name, unchecked if member is method else member.getter(unchecked))
+
+
+def _is_beartype_wrapper(function: object) -> bool:
+    return type(function) is FunctionType and "__beartype_func" in (function.__kwdefaults__ or {})
 
 
 def _new_instance(kind: type) -> Any:

@@ -2,13 +2,12 @@
 
 import asyncio
 import inspect
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from types import FunctionType, MethodType, ModuleType
-from typing import Any, NamedTuple
+from types import FunctionType, ModuleType
+from typing import NamedTuple
 
-from pyraft_lite.objects.bytecode import traits_of
+from pyraft_lite.objects.bytecode import functions_in, traits_of
 from pyraft_lite.objects.execution.impurity import is_application_file
 
 
@@ -27,7 +26,7 @@ def reachable(kind: type, method: Callable[..., object]) -> Iterator[Reached]:
     seen: set[tuple[int, FunctionType]] = set()
     while waiting:
         owner, value = waiting.pop()
-        for function in _functions_in(value):
+        for function in functions_in(value):
             if (id(owner), function) in seen:
                 continue
             if not is_application_file(function.__code__.co_filename, function.__globals__, home):
@@ -37,20 +36,6 @@ def reachable(kind: type, method: Callable[..., object]) -> Iterator[Reached]:
             references = list(_references(function, owner, names))
             waiting.extend(references)
             yield Reached(function, names, [each for _, each in references])
-
-
-def _functions_in(value: Any) -> Iterator[FunctionType]:
-    """Yields a function and those that it wraps. Runs no code of the value, which may be a lazy proxy."""
-    for _ in range(sys.getrecursionlimit()):
-        if type(value) is property:
-            value = value.fget
-        elif type(value) in (MethodType, staticmethod, classmethod):
-            value = value.__func__
-        if type(value) is FunctionType:
-            yield value
-        value = inspect.getattr_static(value, "__wrapped__", None)
-        if value is None:
-            return
 
 
 def _references(function: FunctionType, owner: object, names: frozenset[str]) -> Iterator[tuple[object, object]]:

@@ -28,7 +28,7 @@ _ADVICE = {
 }
 
 _HARMLESS = re.compile(
-    r"(logging|loguru|structlog|prometheus_client|opentelemetry|statsd|datadog|sentry_sdk"
+    r"(logging|loguru|structlog|prometheus_client|opentelemetry|statsd|datadog|ddtrace|logfire|newrelic|sentry_sdk|beartype"
     r"|(_py_)?warnings|traceback|importlib|zoneinfo|pytz|dateutil\.tz|weakref|[bp]db)(\..+)?"
 )
 """Packages whose clocks and files do not reach the state."""

@@ -10,7 +10,7 @@ from functools import cached_property
 from types import FunctionType
 from typing import Any
 
-from pyraft_lite.objects.bytecode import traits_of
+from pyraft_lite.objects.bytecode import names_in
 from pyraft_lite.objects.codec.adapters.base import ClassInfo, Field, make_field
 from pyraft_lite.objects.codec.hints import hints_of
 from pyraft_lite.objects.errors import raising_frame
@@ -91,7 +91,7 @@ class AttrsInfo(ClassInfo):
         for name, field in self._declared.items():
             if field.validator is not None and hasattr(target, name):
                 field.validator(target, field, getattr(target, name))
-        if _HASH in traits_of(self.kind.__hash__).names:
+        if _HASH in names_in(self.kind.__hash__):
             object.__setattr__(target, _HASH, None)
 
     def _arguments(self, values: Mapping[str, Any]) -> tuple[list[Any], dict[str, Any]]:

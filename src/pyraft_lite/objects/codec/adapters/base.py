@@ -11,7 +11,7 @@ from types import GetSetDescriptorType, MemberDescriptorType
 from typing import Any, NamedTuple
 from weakref import ref
 
-from pyraft_lite.objects.bytecode import traits_of
+from pyraft_lite.objects.bytecode import names_in
 from pyraft_lite.objects.codec.hints import hints_of
 
 logger = logging.getLogger("node")
@@ -329,7 +329,7 @@ def _guards_dictionary(member: Any) -> bool:
     is_property = type(member) is property and member.fset is not None
     if is_property:
         setter = member.fset
-    used_names = traits_of(setter).names
+    used_names = names_in(setter)
     if "__dict__" in used_names or "vars" in used_names:
         return True
     return not is_property and "setattr" not in used_names

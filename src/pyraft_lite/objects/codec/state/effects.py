@@ -11,7 +11,7 @@ from logging import Logger
 from types import FunctionType, MethodType, ModuleType
 from typing import Any
 
-from pyraft_lite.objects.bytecode import traits_of
+from pyraft_lite.objects.bytecode import functions_in, traits_of
 from pyraft_lite.objects.codec.libraries import is_library
 from pyraft_lite.objects.codec.standard import LEAVES, SCALARS
 
@@ -52,7 +52,8 @@ def _functions_of(value: Any) -> list[FunctionType]:
         candidates = [value.__func__]
     else:
         candidates = [value]
-    return [each for each in candidates if isinstance(each, FunctionType)]
+    functions = [each for each in candidates if isinstance(each, FunctionType)]
+    return [wrapped for each in functions for wrapped in functions_in(each)]
 
 
 def _named_by(function: FunctionType, owner: type, root: type) -> Iterator[Any]:

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from pyraft_lite.core.errors import StorageError
-from pyraft_lite.objects.bytecode import traits_of
+from pyraft_lite.objects.bytecode import names_in
 from pyraft_lite.objects.codec.adapters.base import ClassInfo
 from pyraft_lite.objects.codec.classes import Lost
 from pyraft_lite.objects.codec.records import fields_of, generic_of, info_of, is_cache, post_init_of
@@ -63,7 +63,7 @@ def match_fields(writer: Writer, kind: type, known: Sequence[str], names: Sequen
     new = declared.keys() - {renamed.get(name, name) for name in (*known, *names)}
     # If there are new fields, a marked field may be one of them by a different name.
     if info.is_record and not new:
-        made = traits_of(post_init_of(kind)).names  # Attributes of this version.
+        made = names_in(post_init_of(kind))  # Attributes of this version.
         removed = removed | {name for name in writer.marks_of(kind) if name not in made}
     for place, name in enumerate(names):
         if (name in known or name in removed) and today[place] not in declared:
