@@ -17,6 +17,7 @@ from pyraft_lite import Replicated, command
 from pyraft_lite.objects.codec.state import encoder
 from pyraft_lite.objects.codec.state.digest_parts import rule_for
 from pyraft_lite.testing.world.loop import Process, SimulatedLoop
+from tests.support.platforms import needs_linux
 
 SNAPSHOT = """
 import sys
@@ -63,7 +64,7 @@ def test_a_read_only_item_keeps_its_type():
             table.add({"count": "one"})
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has struct tcp_info")
+@needs_linux("struct tcp_info")
 def test_tcp_info_counts_acknowledged_bytes_and_delivered_segments():
     with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as client:
         queue = SendQueue(client)

@@ -1,38 +1,127 @@
-"""Clients and nodes work on macOS, which lacks some functions of Linux."""
+"""Nodes, clients, scripts and certificates work in the simulation of macOS, ``tests/support/macos``."""
 
 import errno
 import fcntl
 import os
 import pkgutil
 import re
-import select
-import selectors
-import socket
+import shutil
 import subprocess
 import sys
-import time
-from asyncio import unix_events
 from contextlib import closing
 from pathlib import Path
 
+import grpc
 import pytest
-import uvloop
 from click.testing import CliRunner
 
+import grpc_lite
+import pyraft_lite
+from examples.counter import Counter
+from grpc_lite.server.server import AsyncioServer
+from grpc_lite.tls import Tls
+from grpc_lite.tls_secret import NAME, Secret
+from pyraft_lite.admin import raftadmin
+from pyraft_lite.core.configuration import Configuration
+from pyraft_lite.core.errors import StorageError
+from pyraft_lite.core.messages import SnapshotMeta
+from pyraft_lite.storage import FileSnapshotStore
+from pyraft_lite.storage.journal import Journal
+from pyraft_lite.testing import LocalCluster
+from pyraft_lite.testing.processes import free_ports
+from tests.docs.walk_through import ROOT, blocks, commands
+from tests.support.platforms import IS_LINUX, needs_linux, needs_proc
 from tests.support.programs import TIMEOUT
 
-LACKING = {
-    socket: "TCP_KEEPIDLE TCP_USER_TIMEOUT TCP_INFO TCP_QUICKACK TCP_CORK SO_DOMAIN SO_PROTOCOL SOCK_CLOEXEC",
-    os: "fdatasync posix_fallocate posix_fadvise sched_getaffinity pipe2 memfd_create waitid O_TMPFILE O_DIRECT",
-    select: "epoll",
-    time: "CLOCK_BOOTTIME",
-}
-LOADED = (selectors, subprocess, unix_events, uvloop)
-"""What chooses its functions when it is loaded."""
+AS_ON_MACOS = [ROOT / "tests/support/macos/run"] if IS_LINUX else []
+
+INSTALLER = f"""#!/bin/sh
+case "$*" in
+"-m venv"*) mkdir -p .venv/bin && ln -s "$0" .venv/bin/python ;;
+"-m pip install"*) sleep 0.5 && echo installed >>installations ;;
+-m*) echo "$*" ;;
+*) exec "{sys.executable}" "$@" ;;
+esac
+"""
+"""An interpreter that records installations, and prints the arguments of other modules instead of running them."""
+
+
+def run(*command: str | Path, cwd: Path = ROOT) -> str:
+    """Runs a command in the simulation, and returns its output."""
+    return subprocess.check_output([*AS_ON_MACOS, *command], cwd=cwd, text=True, timeout=TIMEOUT)
+
+
+@pytest.mark.parametrize(
+    ("statement", "error"),
+    [
+        ("open('/proc/self/status')", "FileNotFoundError"),
+        ("os.memfd_create", "AttributeError"),
+        ("os.execlp('nproc', 'nproc')", "FileNotFoundError"),
+        ("socket.create_server(('127.0.0.2', 0))", "OSError"),
+        ("[os.dup(1) for _ in range(256)]", "OSError"),
+    ],
+)
+@needs_linux("the simulation")
+def test_the_simulation_hides_linux(statement: str, error: str) -> None:
+    program = f"import os, socket\ntry: {statement}\nexcept {error}: print('hidden')"
+    assert run(sys.executable, "-c", program) == "hidden\n"
 
 
 def test_a_node_and_its_clients_need_only_what_macos_has(tmp_path: Path) -> None:
-    subprocess.run([sys.executable, "-m", "tests.test_macos", tmp_path], check=True, timeout=TIMEOUT)
+    run(sys.executable, "-m", "tests.test_macos", tmp_path)
+
+
+def test_concurrent_scripts_set_up_once_although_python3_is_too_old(tmp_path, monkeypatch):
+    monkeypatch.delenv("PYTHON", raising=False)
+    shutil.copytree(ROOT / "scripts", tmp_path / "scripts")
+    for name, text in {"python3": "#!/bin/sh\nexit 1", "python3.14": INSTALLER}.items():
+        (tmp_path / name).write_text(text)
+        (tmp_path / name).chmod(0o755)
+    output = run("sh", "-ec", "PATH=$PWD:$PATH; scripts/test & scripts/test; wait $!; scripts/demo", cwd=tmp_path)
+    assert re.fullmatch(r"(-m pytest -n [1-9].*\n){2}-m scripts.demo\n", output)
+    assert (tmp_path / "installations").read_text() == "installed\n"
+
+
+async def check_handshake(tls: Tls | Secret, name: str, ca: Path, key: Path, certificate: Path) -> None:
+    """Connects with grpcio, which accepts fewer certificates than Python's ssl."""
+    server = AsyncioServer(tls=tls, plaintext=False)
+    address = f"127.0.0.1:{await server.start('127.0.0.1:0')}"
+    credentials = grpc.ssl_channel_credentials(*map(Path.read_bytes, (ca, key, certificate)))
+    try:
+        async with grpc.aio.secure_channel(address, credentials, [("grpc.ssl_target_name_override", name)]) as channel:
+            with pytest.raises(grpc.RpcError, match="UNIMPLEMENTED"):
+                await channel.unary_unary("/No/Method")(b"", timeout=TIMEOUT)
+    finally:
+        await server.stop()
+
+
+async def test_a_secret_from_libressl_works(tmp_path):
+    file = tmp_path / "secret"
+    run(sys.executable, "cmd/raftadmin.py", file, "secret")
+    await check_handshake(Secret(file), NAME, file, file, file)
+
+
+async def test_certificates_from_libressl_work_during_a_rotation(tmp_path):
+    script = 'mkdir old new; "$0" old nodeA; "$0" new nodeA; cat old/ca.pem new/ca.pem >ca.pem'
+    run("sh", "-ec", script, ROOT / "scripts/raft-certificates", cwd=tmp_path)
+    ca, old, new = tmp_path / "ca.pem", tmp_path / "old", tmp_path / "new"
+    for server, client in ((old, new), (new, old)):
+        tls = Tls(server / "nodeA.pem", server / "nodeA.key", ca)
+        await check_handshake(tls, "nodeA", ca, client / "nodeA.key", client / "nodeA.pem")
+
+
+async def test_the_recipe_of_the_security_guide_works_with_libressl(tmp_path):
+    (recipe,) = re.findall(r"```text\n(openssl .*?)```", (ROOT / "docs/security.md").read_text(), re.DOTALL)
+    run("sh", "-ec", recipe, cwd=tmp_path)
+    ca, key, certificate = tmp_path / "ca.pem", tmp_path / "nodeA.key", tmp_path / "nodeA.pem"
+    await check_handshake(Tls(certificate, key, ca), "nodeA", ca, key, certificate)
+
+
+def test_shell_blocks_avoid_the_syntax_that_differs_in_zsh():
+    """At zsh's prompt, ``#`` starts no comment, ``jobs -p`` prints whole lines, and ``$name:h`` edits the value."""
+    for page in map(str, [ROOT / "README.md", *ROOT.glob("docs/**/*.md"), *ROOT.glob("examples/**/*.md")]):
+        for text in (*blocks(page, "bash"), *commands(page)):
+            assert not re.search(r"(^|\s)#|jobs -p|\$\w+:[a-zA-Z]", text), page
 
 
 @pytest.fixture
@@ -51,11 +140,8 @@ def full_syncs(monkeypatch):
     return names, errors
 
 
+@needs_proc
 def test_the_journal_and_snapshots_flush_the_cache_of_the_drive(tmp_path, full_syncs):
-    from pyraft_lite.core.configuration import Configuration
-    from pyraft_lite.core.messages import SnapshotMeta
-    from pyraft_lite.storage import FileSnapshotStore
-    from pyraft_lite.storage.journal import Journal
 
     names, _ = full_syncs
     with closing(Journal(tmp_path / "journal")) as journal:
@@ -69,9 +155,8 @@ def test_the_journal_and_snapshots_flush_the_cache_of_the_drive(tmp_path, full_s
     assert names == ["state.bin", "meta.json", f"{meta.id}.tmp", "snapshots"]
 
 
+@needs_proc
 def test_a_failed_flush_fails_the_write_unless_the_file_system_lacks_it(tmp_path, full_syncs):
-    from pyraft_lite.core.errors import StorageError
-    from pyraft_lite.storage.journal import Journal
 
     _, errors = full_syncs
     with closing(Journal(tmp_path / "journal")) as journal:
@@ -88,25 +173,12 @@ def test_every_fsync_goes_through_the_function_that_knows_macos():
 
 
 def main(data: Path) -> None:
-    for module, names in LACKING.items():
-        for name in names.split():
-            if hasattr(module, name):
-                delattr(module, name)
-    os.process_cpu_count = os.cpu_count  # As on macOS. From Python 3.13, that of Linux calls sched_getaffinity.
-
-    import grpc_lite
-    import pyraft_lite
 
     for package in (grpc_lite, pyraft_lite):
         for found in pkgutil.walk_packages(package.__path__, package.__name__ + "."):
             if not found.name.startswith("pyraft_lite.node.http"):
                 __import__(found.name)
-    from examples.counter import Counter
-    from pyraft_lite.admin import raftadmin
-    from pyraft_lite.testing import LocalCluster
-    from pyraft_lite.testing.processes import free_ports
 
-    sys.platform = "darwin"
     address = f"127.0.0.1:{free_ports(1)[0]}"
     with Counter.node(address, data=data / "first", bootstrap=True), Counter.connect(address) as counter:
         counter.add()

@@ -40,6 +40,7 @@ from pyraft_lite.storage.backups import open_backup
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from tests.support.archives import unpack
+from tests.support.platforms import needs_linux
 from tests.support.timing import growing_timeouts
 
 
@@ -167,6 +168,7 @@ def test_a_backup_is_not_read_from_a_pipe(addresses, tmp_path):
         pass
 
 
+@needs_linux("F_SETPIPE_SZ")
 def test_a_signal_ends_a_backup_whose_reader_hangs(addresses, tmp_path):
     reader, writer = os.pipe()
     fcntl.fcntl(writer, fcntl.F_SETPIPE_SZ, 4096)

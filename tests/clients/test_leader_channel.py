@@ -25,6 +25,7 @@ from tests.clients.words import Words
 from tests.grpc_lite.h2_peer import OK, Http, Peer, Script, answer, respond, running
 from tests.node.scripted_raft import ScriptedRaft, serving
 from tests.support.engines import chosen_engine
+from tests.support.platforms import needs_loopback_range
 from tests.transport.peers import listening
 
 WAIT_TIMEOUT = 20.0
@@ -382,6 +383,7 @@ def names(monkeypatch: pytest.MonkeyPatch) -> Names:
     return names
 
 
+@needs_loopback_range
 @pytest.mark.parametrize("target", ["dns:///nodes.test:{}", "multi:///nodes.test:{}", "nodes.test:{}"])
 async def test_all_nodes_that_a_name_stands_for_are_followed(names: Names, target: str) -> None:
     names.known["nodes.test"] = ["127.0.0.1", "127.0.0.2"]
@@ -395,6 +397,7 @@ async def test_all_nodes_that_a_name_stands_for_are_followed(names: Names, targe
         assert await add(client, "word") == 1
 
 
+@needs_loopback_range
 async def test_a_node_whose_name_becomes_known_later_is_followed(names: Names) -> None:
     names.known["one.test"] = ["127.0.0.1"]
     port = free_ports(1)[0]
@@ -426,6 +429,7 @@ async def test_a_name_without_an_answer_delays_no_other_node(monkeypatch: pytest
     answer.set()
 
 
+@needs_loopback_range
 async def test_a_node_that_comes_back_at_another_address_is_found_by_its_name(names: Names) -> None:
     names.known["node.test"] = ["127.0.0.1"]
     port = free_ports(1)[0]

@@ -25,6 +25,7 @@ from raftexample.pb.example_pb2_grpc import ExampleStub
 from tests.clients.words import Words
 from tests.node.scripted_raft import ScriptedRaft, serving
 from tests.support.certificates import Authority
+from tests.support.platforms import needs_loopback_range
 from tests.support.timing import until
 
 pytestmark = pytest.mark.usefixtures("short_pauses")
@@ -213,6 +214,7 @@ async def test_calls_go_to_the_latest_of_two_leaders():
     assert (len(a.words), len(c.words)) == (1, 4)
 
 
+@needs_loopback_range
 async def test_a_resting_member_keeps_its_given_address():
     async with running("a", "b", "c") as nodes:
         a = nodes[0]
@@ -237,6 +239,7 @@ async def test_an_address_of_no_machine_is_ignored(address):
             assert connected(client) == [a.address]
 
 
+@needs_loopback_range
 @pytest.mark.virtual_time
 async def test_a_learned_address_brings_no_second_connection():
     """The given address leads through a proxy."""

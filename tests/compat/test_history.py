@@ -14,6 +14,7 @@ from tests.compat.test_compat import at_recorded_address, releases
 from tests.compat.test_mixed_cluster import PATIENT, MixedCluster, sources_of
 from tests.docs.walk_through import ROOT
 from tests.support.archives import unpack
+from tests.support.platforms import needs_loopback_range
 
 
 def orders_of(file):
@@ -34,6 +35,7 @@ def test_a_stored_history_replays(file, tmp_path):
         assert [each.name for each in shop.placed()[0].values()] == ["base", "export", "directory"]
 
 
+@needs_loopback_range
 @at_recorded_address
 @releases("history.tar.xz")
 def test_a_node_continues_a_stored_history(file, tmp_path):

@@ -11,6 +11,8 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
+from tests.support.platforms import process_ids
+
 ROOT = Path(__file__).resolve().parents[2]
 
 BLOCK = re.compile(r"^```(bash|console|python)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
@@ -64,24 +66,38 @@ def kept_ports(ports: Sequence[int]) -> Iterator[None]:
         yield
 
 
-def run(script: Sequence[str], directory: Path, timeout: float) -> tuple[str, str]:
+@contextlib.contextmanager
+def shell_command(shell: str) -> Iterator[list[str]]:
+    """Yields the command with which ``bash`` or ``zsh`` runs the file ``walk-through``."""
+    if shell == "bash":
+        yield ["bash", "walk-through"]
+        return
+    # zsh parses typed lines differently from a script, and needs a terminal for job control.
+    controller, terminal = os.openpty()
+    try:
+        zsh = "zsh --no-rcs --interactive --no-zle --no-prompt-sp --no-prompt-cr"
+        yield ["sh", "-c", f"exec env PS1= PS2= {zsh} <walk-through 3<>{os.ttyname(terminal)}"]
+    finally:
+        os.close(controller)
+        os.close(terminal)
+
+
+def run(script: Sequence[str], directory: Path, timeout: float, shell: str = "bash") -> tuple[str, str]:
     """Runs the lines in a shell with job control; returns stdout and stderr.
 
     Fails with both if the shell fails, or takes longer than ``timeout`` seconds. Kills all processes that it started.
     """
-    (directory / "walk-through").write_text("\n".join(["set -me", *script]))
+    (directory / "walk-through").write_text("\n".join(["set -me", *script, ""]))
     output, errors = directory / "walk-through.out", directory / "walk-through.err"
     # Files: jobs that go on when the shell has failed would keep pipes open.
-    with output.open("w") as stdout, errors.open("w") as stderr:
-        shell = subprocess.Popen(
-            ["bash", "walk-through"], cwd=directory, stdout=stdout, stderr=stderr, start_new_session=True
-        )
-    ended = "did not end"
-    try:
-        with contextlib.suppress(subprocess.TimeoutExpired):
-            ended = f"ended with {shell.wait(timeout)}"
-    finally:
-        kill_session(shell)
+    with output.open("w") as stdout, errors.open("w") as stderr, shell_command(shell) as command:
+        process = subprocess.Popen(command, cwd=directory, stdout=stdout, stderr=stderr, start_new_session=True)
+        ended = "did not end"
+        try:
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                ended = f"ended with {process.wait(timeout)}"
+        finally:
+            kill_session(process)
     assert ended == "ended with 0", f"{ended}; stdout:\n{output.read_text()}\nstderr:\n{errors.read_text()}"
     return output.read_text(), errors.read_text()
 
@@ -97,7 +113,7 @@ def kill_session(leader: "subprocess.Popen[Any]") -> None:
 def processes_of_session(session: int) -> list[int]:
     """The processes that belong to a session; its leader's exit does not end them."""
     found = []
-    for pid in (int(entry.name) for entry in Path("/proc").iterdir() if entry.name.isdigit()):
+    for pid in process_ids():
         with contextlib.suppress(ProcessLookupError):
             if os.getsid(pid) == session:
                 found.append(pid)

@@ -27,6 +27,7 @@ from raftexample.pb.example_pb2_grpc import ExampleStub
 from tests.e2e.harness import STEADY, Cluster, after
 from tests.grpc_lite.http2.peers import frame, number, settings
 from tests.support.example_cluster import ExampleCluster
+from tests.support.platforms import needs_proc
 
 ATTACK = 1.0
 """Seconds that an attack lasts."""
@@ -228,6 +229,7 @@ def add_words_during(attack: "Future[tuple[int, int]]", cluster: ExampleCluster,
             sleep(0.002)
 
 
+@needs_proc
 @pytest.mark.parametrize(
     "abuse",
     [

@@ -14,6 +14,7 @@ from tests.e2e.harness import FLAGS, add_word
 from tests.interop.mixed_cluster import MixedCluster
 from tests.support.example_cluster import ExampleCluster
 from tests.support.log_node import show
+from tests.support.platforms import needs_linux
 
 pytestmark = [
     pytest.mark.timeout(180),
@@ -65,6 +66,7 @@ class Words:
         return grpc.StatusCode.OK
 
 
+@needs_linux("tmpfs")
 def test_full_disks_lose_no_word(cluster: MixedCluster) -> None:
     """A leader with a full disk hands over to a node with room. If there is none, it refuses words."""
     words = Words(cluster)

@@ -14,6 +14,7 @@ import pytest
 from pyraft_lite.testing.processes import LocalNode, free_ports
 from tests.e2e.harness import ALONE, Cluster, add_word, get_words, run_node, taken_port
 from tests.support.example_cluster import program
+from tests.support.platforms import needs_namespaces, needs_proc
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -62,6 +63,7 @@ def test_a_file_instead_of_the_directory_is_named(tmp_path):
     assert "data/nodeA" in fails_with_one_line(tmp_path)
 
 
+@needs_proc
 def test_a_directory_without_permission_is_named(tmp_path):
     assert "/proc/nowhere/nodeA" in fails_with_one_line(tmp_path, "--raft_data_dir", "/proc/nowhere")
 
@@ -91,6 +93,7 @@ def test_an_invalid_peers_json_is_refused(tmp_path, address, reason):
     assert path.exists()
 
 
+@needs_namespaces
 def test_a_peers_json_that_cannot_be_removed_is_refused(tmp_path):
     namespace = ["unshare", "--mount", *(["--map-root-user"] if os.geteuid() else [])]
     if os.geteuid() and subprocess.run([*namespace, "true"], check=False).returncode:

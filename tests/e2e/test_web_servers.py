@@ -19,6 +19,7 @@ from tests.e2e.uwsgi_command import uwsgi_command
 from tests.e2e.web_app import Hall
 from tests.support import forks
 from tests.support.certificates import Authority
+from tests.support.platforms import process_ids
 from tests.support.sizes import size
 
 TIMEOUT = 120.0
@@ -102,7 +103,7 @@ class Server:
 
 
 def is_gone(pid):
-    return not Path(f"/proc/{pid}").exists()
+    return int(pid) not in process_ids()
 
 
 @pytest.mark.timeout(600)

@@ -18,6 +18,7 @@ from grpc_lite.client.channel import Channel
 from grpc_lite.status import CallError
 from pyraft_lite.clients.targets import endpoints_of
 from pyraft_lite.testing.processes import free_ports
+from tests.support.platforms import needs_loopback_range, needs_proc
 
 
 @pytest.mark.parametrize(
@@ -139,6 +140,7 @@ os.wait()
     assert run(script) == "1\n"
 
 
+@needs_proc
 def test_to_connect_takes_no_thread() -> None:
     script = """
 import os, socket, uvloop
@@ -199,6 +201,7 @@ async def test_the_zone_of_a_link_local_address_is_kept(monkeypatch: pytest.Monk
     assert await endpoints_of("[fe80::1%eth0]:50051") == ["[fe80::1%7]:50051"]
 
 
+@needs_loopback_range
 @pytest.mark.parametrize("failing", [0, 1, 2])
 async def test_the_first_address_that_answers_is_connected_to(monkeypatch: pytest.MonkeyPatch, failing: int) -> None:
     with socket.create_server(("127.0.0.9", 0)) as server:

@@ -20,6 +20,7 @@ from pyraft_lite.runtime import snapshots
 from pyraft_lite.storage import JournaledStore
 from pyraft_lite.testing.processes import free_ports
 from tests.support.lmdb_fsm import SIZES, LmdbFSM, View
+from tests.support.platforms import needs_linux
 
 
 @pytest.fixture
@@ -194,6 +195,7 @@ async def test_plain_fsm_is_converted_and_rolled_back(options):
     assert (await play(options))[0] == b"abcde"
 
 
+@needs_linux("tmpfs")
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small disk")
 def test_full_disk_stops_the_node_and_loses_nothing(options, tmp_path):
     keys, value = [], bytes(200_000)

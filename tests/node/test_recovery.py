@@ -11,8 +11,10 @@ from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.node.start import recover
 from pyraft_lite.runtime import Config, bootstrap_cluster
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore
+from tests.support.platforms import needs_proc
 
 
+@needs_proc
 async def test_the_removal_of_peers_json_is_durable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     options = NodeOptions(raft=Config(local_id="nodeA", local_address="a:1"), listen="a:1", directory=tmp_path)
     store, snapshots = JournaledStore(options.directory, "nodeA"), FileSnapshotStore(options.directory)

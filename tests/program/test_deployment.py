@@ -22,6 +22,7 @@ from pyraft_lite.program.systemd import notify
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from raftexample import raft_example
 from tests.docs.walk_through import ROOT
+from tests.support.platforms import needs_linux
 
 
 @pytest.fixture(params=["path", "abstract"])
@@ -48,6 +49,7 @@ def start(node: str, settings: dict[str, str], state: Path) -> "subprocess.Popen
     return subprocess.Popen([sys.executable, *variables["PROGRAM"].split()], env=os.environ | variables, cwd="/")
 
 
+@needs_linux("the sockets of systemd")
 @pytest.mark.parametrize("program", [{}, {"PROGRAM": str(ROOT / "examples/counter.py")}], ids=["raft-example", "class"])
 def test_systemd_learns_when_a_node_serves_and_when_it_stops(program, systemd: socket.socket, tmp_path: Path):
     port = free_ports(1)[0]
@@ -92,6 +94,7 @@ def test_each_variable_sets_a_flag(file: Path):
     assert [each for each in variables if not {each, each.removeprefix("RAFT_")} & flags] == []
 
 
+@needs_linux("the sockets of systemd")
 async def test_a_node_inside_of_a_program_leaves_systemd_to_the_program(systemd: socket.socket, tmp_path: Path):
     async with Counter.node(f"localhost:{free_ports(1)[0]}", data=tmp_path / "data", bootstrap=True):
         pass

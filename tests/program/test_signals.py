@@ -10,6 +10,7 @@ import pytest
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, LocalNode
 from tests.e2e.harness import FLAGS
 from tests.support.example_cluster import ExampleCluster
+from tests.support.platforms import needs_proc
 
 CLASS = """
 from dataclasses import dataclass
@@ -52,6 +53,7 @@ def handles_hangups(cluster: ExampleCluster) -> bool:
     return not int(mask.split()[1], 16) & 1 << signal.SIGHUP - 1
 
 
+@needs_proc
 def test_a_hangup_stops_a_node_unless_it_was_ignored_at_the_start(tmp_path: Path) -> None:
     with Cluster(tmp_path, names=["nodeA"], flags=FLAGS) as cluster:
         previous = signal.signal(signal.SIGHUP, signal.SIG_IGN)  # As ``nohup`` does. The node inherits it.

@@ -13,6 +13,7 @@ from pyraft_lite.core.errors import START_OVER, DamagedError, StorageError
 from pyraft_lite.storage import FileSnapshotStore
 from pyraft_lite.storage.rewrite_database import VERSION_NEEDED
 from tests.runtime.raft_cluster import QUICK, Journal, Member, cluster
+from tests.support.platforms import needs_proc
 
 
 async def stopped_node(directory: Path, *, trailing_logs: int) -> Member:
@@ -86,6 +87,7 @@ async def test_a_snapshot_that_the_state_machine_refuses_is_not_lost(
     await check_refused(node, str(error))
 
 
+@needs_proc
 async def test_a_snapshot_that_the_disk_does_not_give_back_is_not_lost(tmp_path: Path) -> None:
     node = await stopped_node(tmp_path, trailing_logs=0)
     newest = FileSnapshotStore(node.directory).list()[0]

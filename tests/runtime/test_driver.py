@@ -13,6 +13,7 @@ from pyraft_lite.core import RawNode, Settings, State
 from pyraft_lite.core.effects import CompactLog, Effect, Stopped
 from pyraft_lite.core.events import DiskSpace, Event, Stop, Tick
 from pyraft_lite.runtime.driver import Driver
+from tests.support.platforms import needs_namespaces
 
 REASON = "unexpected error: KeyError('defect')"
 
@@ -150,6 +151,7 @@ async def test_early_timers_do_not_keep_the_loop_busy():
     assert clock.asked < 90, "three times per deadline is normal"
 
 
+@needs_namespaces
 def test_the_clock_includes_the_time_of_a_suspended_machine():
     """R16: a leader that wakes up must not read from an old lease."""
     suspended = ["unshare", "--map-root-user", "--fork", "--time", "--boottime", "1000"]

@@ -15,6 +15,7 @@ from pyraft_lite.core.entry import Position
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.storage import JournaledStore, journaled_store
 from tests.storage.store_model import commands
+from tests.support.platforms import needs_linux
 
 MIB, GIB = 1 << 20, 1 << 30
 
@@ -43,6 +44,7 @@ def open_in_crowded_address_space(directory):
         append_mebibytes(store, 1)
 
 
+@needs_linux("RLIMIT_AS")
 @pytest.mark.parametrize("case", [f"restart {GIB}", f"restart {512 * GIB}", "open_in_crowded_address_space"])
 def test_a_process_with_a_limit_passes_without_warnings(case, tmp_path):
     command = [sys.executable, "-m", "tests.storage.test_address_space", tmp_path, *case.split()]

@@ -12,6 +12,7 @@ import pytest
 from pyraft_lite.core.effects import StoreWrite
 from pyraft_lite.storage import JournaledStore, rewrite_database
 from tests.storage.store_model import commands
+from tests.support.platforms import needs_proc
 
 OPEN = """
 import sys
@@ -37,6 +38,7 @@ def node(tmp_path: Path) -> Path:
     return tmp_path / "node"
 
 
+@needs_proc
 def test_a_child_process_inherits_no_file_of_a_store(node: Path) -> None:
     with closing(JournaledStore(node, "A")):
         files = subprocess.check_output(["ls", "-l", "/proc/self/fd/"], close_fds=False, text=True)

@@ -16,6 +16,7 @@ from pyraft_lite.core.entry import Position
 from pyraft_lite.core.errors import NoRoomError
 from pyraft_lite.storage import JournaledStore
 from tests.storage.store_model import Model, commands, state
+from tests.support.platforms import needs_namespaces
 
 MOUNT = """
 mount -t tmpfs none "$1" && truncate -s 200M "$1/image" && mkfs.btrfs -q "$1/image" && mkdir "$1/disk" &&
@@ -57,6 +58,7 @@ def main(disk: Path) -> None:
     assert state(JournaledStore(disk / "node", "A")) == model.state()
 
 
+@needs_namespaces
 @pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("mkfs.btrfs"), reason="needs root and btrfs-progs")
 def test_writes_to_a_full_btrfs_succeed_when_there_is_room(tmp_path: Path) -> None:
     subprocess.run(["unshare", "--mount", "sh", "-c", MOUNT, "-", tmp_path, sys.executable, __name__], check=True)
@@ -95,7 +97,7 @@ def test_free_space_counts_where_none_can_be_reserved(
     class Disk:
         f_bavail, f_frsize = free, 1
 
-    monkeypatch.setattr(os, "posix_fallocate", fallocate)
+    monkeypatch.setattr(os, "posix_fallocate", fallocate, raising=False)
     monkeypatch.setattr(os, "fstatvfs", lambda _: Disk)
     store = JournaledStore(tmp_path, "A")
     assert store.has_room() is has_room

@@ -17,6 +17,7 @@ from pyraft_lite.storage import FileSnapshotStore, JournaledStore, set_aside
 from pyraft_lite.storage.damaged_files import KEPT
 from tests.storage.store_model import commands
 from tests.storage.test_files import crashes
+from tests.support.platforms import needs_namespaces
 
 DATA = ["data.mdb", "journal", "snapshots"]
 
@@ -118,6 +119,7 @@ def test_an_interrupted_move_of_linked_snapshots_is_completed(node: Path, monkey
     assert [content(directory) for directory in node.glob("damaged-*")] == [(3, 1)]
 
 
+@needs_namespaces
 def test_files_that_cannot_be_moved_stay_together(node: Path) -> None:
     """Here ``snapshots`` is on a read-only volume."""
     script = """

@@ -10,6 +10,7 @@ import pytest
 from pyraft_lite.core.configuration import Configuration, Server
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.storage import FileSnapshotStore
+from tests.support.platforms import needs_proc
 
 RECORDED = (Path(__file__).parent.parent / "data" / "disk-format.txt").read_text()
 IDS = ["3-4007-1795425838322", "3-4007-1795425838300"]  # newest first
@@ -78,6 +79,7 @@ def test_a_flipped_bit_is_refused(node: Path, at: int) -> None:
         FileSnapshotStore(node).open(IDS[0])
 
 
+@needs_proc
 def test_a_state_that_the_disk_does_not_give_back_is_named(node: Path) -> None:
     edit_meta(node, Size=0)
     path = node / "snapshots" / IDS[0] / "state.bin"

@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.platforms import needs_namespaces
+
 MOUNT = 'mount -t tmpfs -o size=64k none /dev/shm && head -c "$1" /dev/zero >/dev/shm/other && shift && exec "$@"'
 
 OPEN_STORE = """
@@ -18,6 +20,7 @@ JournaledStore(Path(sys.argv[1]), "A").close()
 """
 
 
+@needs_namespaces
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small /dev/shm")
 @pytest.mark.parametrize(("used", "is_on_disk"), [(0, False), (65536, True)])
 def test_a_store_opens_without_memfd_create(tmp_path: Path, used: int, is_on_disk: bool) -> None:

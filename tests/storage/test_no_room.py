@@ -14,6 +14,7 @@ from pyraft_lite.core.errors import NoRoomError
 from pyraft_lite.storage import JournaledStore
 from tests.storage.store_model import Model, commands, state
 from tests.storage.test_files import database
+from tests.support.platforms import needs_namespaces
 
 NEW_DISK = ["unshare", "--map-root-user", "--mount"]
 
@@ -53,6 +54,7 @@ def main(disk: Path) -> None:
     store.close()
 
 
+@needs_namespaces
 def test_a_full_disk_refuses_only_commands(tmp_path: Path) -> None:
     if not shutil.which(NEW_DISK[0]) or subprocess.run([*NEW_DISK, "true"], check=False).returncode:
         pytest.skip("needs Linux with user namespaces")

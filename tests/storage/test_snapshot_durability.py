@@ -20,6 +20,7 @@ from pyraft_lite.core.messages import SnapshotMeta
 from pyraft_lite.storage import FileSnapshotStore, snapshots
 from pyraft_lite.storage.files import sync_directory
 from pyraft_lite.storage.snapshots import FileSnapshotSink
+from tests.support.platforms import needs_proc
 
 CONFIGURATION = Configuration((Server("nodeA", "localhost:50051"),))
 
@@ -87,6 +88,7 @@ def test_a_crash_at_any_step_leaves_the_old_snapshots_or_the_new_one_whole(tmp_p
     assert {tuple(indexes) for indexes in outcomes} == {(2, 1), (3, 2, 1), (3, 2)}
 
 
+@needs_proc
 def test_all_bytes_are_synced_before_the_snapshot_gets_its_name(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

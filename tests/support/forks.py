@@ -1,6 +1,7 @@
 """Starts nodes in forks of a process that has imported our modules, since an interpreter needs half a second for that.
 
 The forks are children of the process that starts them. A command that begins with ``env`` gets its own interpreter.
+So does every command outside Linux, where a process cannot adopt another's fork.
 """
 
 import atexit
@@ -34,9 +35,13 @@ _turns = itertools.cycle(range(SERVERS))
 
 def start(command: list[str], log: IO[bytes], cwd: Path | str = ".") -> "Fork | subprocess.Popen[bytes]":
     """Starts a program that writes to ``log``. A module, a script or a line of Python runs in a fork."""
-    if command[0] == sys.executable and (command[1] in ("-m", "-c") or not command[1].startswith("-")):
+    is_python = command[0] == sys.executable and (command[1] in ("-m", "-c") or not command[1].startswith("-"))
+    if is_python and sys.platform == "linux":
         return Fork(command, log, cwd)
-    return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=cwd)
+    environment = dict(os.environ)
+    if is_python:  # Like a fork, it finds the modules that this process finds.
+        environment["PYTHONPATH"] = os.pathsep.join(sys.path)
+    return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=cwd, env=environment)
 
 
 class Fork:

@@ -30,6 +30,7 @@ from pyraft_lite.testing.processes import free_ports
 from pyraft_lite.transport.grpc_transport import Deadlines
 from tests.grpc_lite.h2_peer import ignore, respond, running
 from tests.support.engines import chosen_engine
+from tests.support.platforms import needs_loopback_range
 from tests.transport.peers import (
     ALICE,
     Handler,
@@ -132,6 +133,7 @@ async def test_a_peer_without_the_method_is_unsupported() -> None:
     assert failure.value.unsupported
 
 
+@needs_loopback_range
 async def test_an_earlier_version_is_found_behind_a_name_whose_first_address_is_dead(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -320,6 +322,7 @@ class TestIsRefused:
         async with serving(Handler()) as bob, calling() as transport:
             assert not await transport.is_refused(bob.address)
 
+    @needs_loopback_range
     @pytest.mark.parametrize("host", ["127.0.0.1", "127.0.0.2"])
     async def test_false_if_one_of_the_hosts_addresses_accepts(
         self, monkeypatch: pytest.MonkeyPatch, host: str

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Self
 
 from tests.docs.walk_through import ROOT, run
+from tests.support.platforms import IS_LINUX
 
 NAMES = ("node1", "node2", "node3", "node4")
 
@@ -64,7 +65,8 @@ def can_run() -> bool:
     """Returns whether this system permits such machines."""
     attempt = "ip link set lo up && mount -t tmpfs disk /opt && mount --bind /opt /etc"
     return (
-        bool(shutil.which("ip"))
+        IS_LINUX
+        and bool(shutil.which("ip"))
         and not subprocess.run([*SEPARATE, "sh", "-c", attempt], capture_output=True).returncode
     )
 

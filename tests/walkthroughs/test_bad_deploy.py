@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.docs.walk_through import BLOCK, COMMAND, ROOT, run
+from tests.support.platforms import needs_linux
 
 SHOP = """
 from dataclasses import dataclass, field
@@ -147,6 +148,7 @@ def reserve_address(stack: ExitStack) -> str:
     return f"127.0.0.1:{held.getsockname()[1]}"
 
 
+@needs_linux("sigtimedwait")
 @pytest.mark.timeout(300)
 def test_runbook_recovers_every_acknowledged_order_with_its_id(tmp_path: Path) -> None:
     export, gate, export_again, replay, put_back, repair = runbook_blocks()

@@ -5,19 +5,21 @@ from pathlib import Path
 import pytest
 
 from tests.docs.walk_through import ROOT, commands, kept_ports, run
+from tests.support.platforms import in_each_shell
 
 GUIDE = "docs/grpc-services.md"
 
 
+@in_each_shell
 @pytest.mark.timeout(300)
 @pytest.mark.xdist_group("documented ports")
-def test_the_walk_through_works_as_it_is_written(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_walk_through_works_as_it_is_written(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, shell: str) -> None:
     monkeypatch.setenv("PATH", f"{ROOT}/.venv/bin:{ROOT}/scripts", prepend=":")
     (tmp_path / "examples").symlink_to(ROOT / "examples")
     # Of three nodes it kills the first; the others must end well.
-    ends_well = ["kill %2 %3", "wait %2", "wait %3"]
+    ends_well = ["kill %2; wait %2", "kill %3; wait %3"]
     with kept_ports((50061, 50062, 50063)):
-        output, _ = run([*commands(GUIDE), *ends_well], tmp_path, timeout=60)
+        output, _ = run([*commands(GUIDE), *ends_well], tmp_path, timeout=60, shell=shell)
     assert output.splitlines() == ["1", "2", "red"]
 
 

@@ -6,12 +6,14 @@ from pathlib import Path
 import pytest
 
 from tests.docs.walk_through import ROOT, blocks, commands, kept_ports, run, save_files
+from tests.support.platforms import in_each_shell, needs_zsh
 
 INSTALL = 'pip install "pyraft-lite @ git+REPOSITORY_URL"'
 
 RUN_ELSEWHERE = ["scripts/demo", "scripts/test"]
 """``tests/e2e/test_demo.py`` runs the first; the second runs the tests."""
 
+ACTIVATE = "source {root}/.venv/bin/activate"
 SLOW_START = """
 source {root}/.venv/bin/activate
 raft-example() {{
@@ -24,29 +26,34 @@ raft-example() {{
 
 @pytest.mark.timeout(400)
 @pytest.mark.xdist_group("documented ports")
-@pytest.mark.parametrize("activate", ["source {root}/.venv/bin/activate", SLOW_START], ids=["as usual", "slow start"])
-def test_the_failover_of_the_readme_works_as_one_block(tmp_path, monkeypatch, activate):
+@pytest.mark.parametrize(
+    ("shell", "activate"),
+    [("bash", ACTIVATE), ("bash", SLOW_START), pytest.param("zsh", ACTIVATE, marks=needs_zsh)],
+    ids=["as usual", "slow start", "zsh"],
+)
+def test_the_failover_of_the_readme_works_as_one_block(tmp_path, monkeypatch, shell, activate):
     (block,) = blocks("README.md", "bash")
     for directory in (".venv/bin", "tmp"):
         (tmp_path / directory).mkdir(parents=True)
     (tmp_path / ".venv/bin/activate").write_text(activate.format(root=ROOT))
     monkeypatch.setenv("TMPDIR", str(tmp_path / "tmp"))
     with kept_ports((50051, 50052, 50053)):
-        output, errors = run([block, 'test -z "$(jobs -pr)"'], tmp_path, timeout=240)
+        output, errors = run([block, 'test -z "$(jobs -pr)"'], tmp_path, timeout=240, shell=shell)
     assert 'best_words:"éénduizend negenhonderdnegenennegentig"' in output
     assert re.search(r"^acknowledged:[1-9].* errors:0$", output, re.MULTILINE)
     assert re.search(r"^leader: .*localhost:5005[23]", errors, re.MULTILINE)
     assert not [*(tmp_path / "tmp").iterdir()]
 
 
+@in_each_shell
 @pytest.mark.xdist_group("documented ports")
-def test_the_replicated_class_of_the_readme_works(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_replicated_class_of_the_readme_works(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, shell: str) -> None:
     install, *shown, demo, tests = commands("README.md")
     assert [install, demo, tests] == [INSTALL, *RUN_ELSEWHERE]
     save_files("README.md", tmp_path)
     monkeypatch.setenv("PATH", f"{ROOT}/.venv/bin", prepend=":")
     with kept_ports((50061, 50062, 50063)):
-        output, _ = run([*shown, "wait"], tmp_path, timeout=60)
+        output, _ = run([*shown, "wait"], tmp_path, timeout=60, shell=shell)
     assert output == "jobs waiting: 1\n"
 
 

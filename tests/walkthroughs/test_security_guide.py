@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.docs.walk_through import ROOT, commands, kept_ports, run
+from tests.support.platforms import needs_linux, needs_zsh
 
 START_LOAD = r"""
 cp -r certificates old
@@ -42,6 +43,7 @@ then exit 9; fi
 """
 
 
+@needs_linux("options of GNU grep and OpenSSL")
 @pytest.mark.timeout(300)
 @pytest.mark.xdist_group("documented ports")
 def test_the_guide_sets_up_tls_and_rotates_the_ca_under_load(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -60,6 +62,16 @@ def test_the_guide_sets_up_tls_and_rotates_the_ca_under_load(tmp_path: Path, mon
     assert "best_words" in output
     assert "plaintext" not in errors
     assert "certificate verify failed" in errors
+
+
+@needs_zsh
+@pytest.mark.timeout(300)
+@pytest.mark.xdist_group("documented ports")
+def test_the_guide_works_in_zsh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PATH", f"{ROOT}/scripts:{ROOT}/.venv/bin", prepend=":")
+    with kept_ports((50051, 50052, 50053)):
+        output, _ = run([*commands("docs/security.md"), "kill %1 %2 %3", "wait"], tmp_path, timeout=240, shell="zsh")
+    assert "best_words" in output
 
 
 @pytest.mark.parametrize(

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.docs.walk_through import ROOT, blocks, commands, kept_ports, run, save_files
+from tests.support.platforms import needs_zsh
 from tests.walkthroughs.distributions import Distributions
 
 TUTORIAL = "docs/tutorial.md"
@@ -26,15 +27,15 @@ def interpreters() -> list[str]:
     return [each for each in found if not subprocess.run(["sh", "-c", f"{each} -c ''"], capture_output=True).returncode]
 
 
-def follow_tutorial(directory: Path, python: str, pip: str, url: str) -> None:
+def follow_tutorial(directory: Path, python: str, pip: str, url: str, shell: str = "bash") -> None:
     """Runs the tutorial in a new virtual environment, with the library from ``url``, and checks its output."""
     python3 = f'python3() {{ {python} "$@" --without-pip; }}'
     shown = "from urllib.request import urlopen; print(urlopen('http://localhost:8002/seats').read().count(b'Ada'))"
     save_files(TUTORIAL, directory)
     steps = [step.replace("git+REPOSITORY_URL", url) for step in commands(TUTORIAL)]
     with kept_ports((8001, 8002, 8003, 50061, 50062, 50063)):
-        script = ["unset PYTHONPATH", python3, pip, *steps, f'python -c "{shown}"', "kill $(jobs -p)", "wait"]
-        output, _ = run(script, directory, timeout=300)
+        script = ["unset PYTHONPATH", python3, pip, *steps, f'python -c "{shown}"', "kill %2 %3 $!", "wait"]
+        output, _ = run(script, directory, timeout=300, shell=shell)
     seats = [line for line in output.splitlines() if " HTTP/1.1" not in line]
     assert seats[-4:] == ["1000 seats are booked", "Ada has booked seat 1", "1000 seats are booked", "1000"]
 
@@ -53,3 +54,8 @@ def test_tutorial_works_with_the_last_commit_from_a_git_url(tmp_path: Path) -> N
     # The URL has the form that the page recommends. Python 3.11's pip rejects a git URL without a host.
     (prefix,) = re.findall(r"`(file:.*?)/path/to/clone`", (ROOT / TUTORIAL).read_text())
     follow_tutorial(tmp_path, sys.executable, REAL_PIP, f"git+{prefix}{ROOT}")
+
+
+@needs_zsh
+def test_tutorial_works_in_zsh(tmp_path: Path, distributions: Distributions) -> None:
+    follow_tutorial(tmp_path, sys.executable, QUICK_PIP, distributions.wheel.as_uri(), shell="zsh")

@@ -32,6 +32,7 @@ from tests.grpc_lite.h2_peer import (
     respond,
     running,
 )
+from tests.support.platforms import needs_loopback_range
 
 WAIT_TIMEOUT = 30.0
 
@@ -356,6 +357,7 @@ async def test_a_server_that_answers_probes_keeps_its_connection(monkeypatch):
         outcome.connection.disconnect()
 
 
+@needs_loopback_range
 @pytest.mark.parametrize("hangs", [True, False])
 async def test_the_next_address_of_a_name_is_tried(monkeypatch, hangs):
     (port,) = free_ports(1)

@@ -22,6 +22,7 @@ from pyraft_lite.transport.grpc_transport import Deadlines
 from tests.grpc_lite import test_tls
 from tests.grpc_lite.h2_peer import Peer, ignore, respond, running
 from tests.support.certificates import Authority
+from tests.support.platforms import needs_linux
 from tests.transport.peers import ALICE, Handler, calling, send, serving, stream, yes
 from tests.transport.test_install_snapshot import snapshot
 
@@ -99,6 +100,7 @@ def quick_probes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("grpc_lite.client.connection.PROBE_INTERVAL", 0.25)
 
 
+@needs_linux("the size of the send queue")
 @pytest.mark.parametrize("buffer", [16 * 1024, 4 * RATE])
 async def test_a_large_request_arrives_whole(monkeypatch: pytest.MonkeyPatch, buffer: int) -> None:
     """The probe waits in the process, or in the kernel."""
@@ -119,6 +121,7 @@ async def test_a_large_request_arrives_whole(monkeypatch: pytest.MonkeyPatch, bu
         assert await call == b"thanks"
 
 
+@needs_linux("the size of the send queue")
 async def test_a_large_request_arrives_whole_with_tls(tmp_path: Path) -> None:
     tls = Authority(tmp_path).tls("127.0.0.1")
     request = bytes(RATE)
@@ -126,6 +129,7 @@ async def test_a_large_request_arrives_whole_with_tls(tmp_path: Path) -> None:
         assert await channel.unary_unary(test_tls.ECHO)(request) == request
 
 
+@needs_linux("the size of the send queue")
 async def test_a_snapshot_arrives_that_takes_longer_than_any_deadline() -> None:
     handler = Handler()
     state = bytes(RATE)
@@ -135,6 +139,7 @@ async def test_a_snapshot_arrives_that_takes_longer_than_any_deadline() -> None:
     assert handler.received == state
 
 
+@needs_linux("the size of the send queue")
 async def test_large_appends_arrive_while_heartbeats_pass_them() -> None:
     handler = Handler()
     deadlines = Deadlines(control=0.5, append=0.4)
@@ -177,6 +182,7 @@ async def test_a_server_that_hangs_is_noticed_while_requests_still_arrive() -> N
         await connection.closed
 
 
+@needs_linux("the size of the send queue")
 async def test_a_peer_that_never_responds_to_a_large_append_is_a_timeout() -> None:
     async def never(_: object) -> None:
         await asyncio.Event().wait()
@@ -189,6 +195,7 @@ async def test_a_peer_that_never_responds_to_a_large_append_is_a_timeout() -> No
     assert handler.requests == [LARGE]
 
 
+@needs_linux("the size of the send queue")
 @pytest.mark.parametrize("report", [OSError("not supported"), b"short"])
 async def test_clients_work_on_a_system_that_does_not_report_what_arrives(
     monkeypatch: pytest.MonkeyPatch, report: OSError | bytes

@@ -14,6 +14,7 @@ from grpc_lite.server.interface import GrpcServer
 from raftexample.pb.example_pb2 import AddWordRequest, GetWordsRequest
 from raftexample.pb.example_pb2_grpc import ExampleStub, add_ExampleServicer_to_server
 from tests.grpc_lite.echo_service import WordLengths
+from tests.support.platforms import needs_loopback_range
 from tests.transport.peers import listening, resolve_twofold
 
 
@@ -73,6 +74,7 @@ def two_addresses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("grpc_lite.addresses.resolve", resolve_twofold)
 
 
+@needs_loopback_range
 @pytest.mark.usefixtures("two_addresses")
 async def test_a_host_of_two_addresses_is_served_on_both(engine):
     async with listening(engine) as address:
@@ -82,6 +84,7 @@ async def test_a_host_of_two_addresses_is_served_on_both(engine):
                 assert (await ExampleStub(channel).AddWord(AddWordRequest(word="words"))).commit_index == 5
 
 
+@needs_loopback_range
 @pytest.mark.usefixtures("two_addresses")
 @pytest.mark.parametrize("host", ["127.0.0.1", "127.0.0.2"])
 async def test_a_port_taken_on_one_address_is_refused(engine, host):
@@ -112,6 +115,7 @@ async def test_a_port_taken_during_the_start_is_refused(monkeypatch):
             await GrpcioServer().start(f"localhost:{port}")
 
 
+@needs_loopback_range
 @pytest.mark.parametrize("host", ["", "0.0.0.0", "[::]"])
 async def test_a_wildcard_serves_every_interface(engine, host):
     async with listening(engine, f"{host}:0") as address:

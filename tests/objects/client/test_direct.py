@@ -29,6 +29,7 @@ from pyraft_lite.testing import LocalCluster, check_linearizability
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from tests.objects.test_exit import PRELUDE, run
 from tests.support.certificates import Authority
+from tests.support.platforms import needs_linux
 from tests.support.timing import set_probe_interval
 
 GATE, ENTERED = threading.Event(), []
@@ -244,7 +245,7 @@ def test_the_exception_of_a_signal_handler_is_not_a_socket_error(app, builtin):
     assert app.read() + 1 == app.add()
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports the send queue")
+@needs_linux("the size of the send queue")
 def test_the_exception_of_a_signal_handler_interrupts_a_probe(app):
     queue = client_of(app)._own.query_lane.link.connection._queue
     check_signal_after("getsockopt", queue.look, TimeoutError("limit"))

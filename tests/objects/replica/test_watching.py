@@ -26,10 +26,10 @@ async def test_a_thousand_watchers_share_the_connections_and_outlive_a_leader(tm
     with LocalCluster(Counter, tmp_path) as cluster:
         async with Counter.connect(cluster.addresses) as counter:
             await counter.add()
-            earlier = len(os.listdir("/proc/self/fd"))  # Other tests keep ports for themselves.
+            earlier = len(os.listdir("/dev/fd"))  # Other tests keep ports for themselves.
             watchers = [asyncio.create_task(wait_for(counter, 21)) for _ in range(1000)]
             await wait_for(counter, 1)
-            assert len(os.listdir("/proc/self/fd")) < earlier + 20
+            assert len(os.listdir("/dev/fd")) < earlier + 20
             for number in range(20):
                 if number == 10:
                     cluster.kill(cluster.leader())
@@ -39,12 +39,12 @@ async def test_a_thousand_watchers_share_the_connections_and_outlive_a_leader(tm
 
 
 async def test_watches_of_many_queries_share_the_connections(tmp_path: Path) -> None:
-    before = len(os.listdir("/proc/self/fd"))
+    before = len(os.listdir("/dev/fd"))
     with LocalCluster(Locks, tmp_path, size=1) as cluster:
         async with Locks.connect(cluster.addresses) as locks, AsyncExitStack() as stack:
             watches = [await stack.enter_async_context(aclosing(locks.watch(Locks.holder, f"{n}"))) for n in range(300)]
             assert await asyncio.gather(*map(anext, watches)) == [None] * 300
-            assert len(os.listdir("/proc/self/fd")) < before + 50
+            assert len(os.listdir("/dev/fd")) < before + 50
             token = await locks.acquire("299")
             assert await anext(watches[299]) == token
 

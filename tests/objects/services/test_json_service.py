@@ -22,6 +22,7 @@ from tests.admin.test_entrance import from_outside
 from tests.e2e.harness import Cluster
 from tests.objects.services.json_theatre import Theatre
 from tests.support.certificates import Authority
+from tests.support.platforms import needs_linux
 
 
 @pytest.fixture(scope="module")
@@ -268,6 +269,7 @@ def test_a_large_integer_with_a_decimal_point_is_not_rounded(follower):
     assert call(follower, "book", {"seat": 2**53 + 1}).raised.type == "SoldOut"
 
 
+@needs_linux("/dev/full")
 def test_a_result_that_cannot_be_written_is_not_reported_as_a_call_that_did_not_run(cluster):
     with open("/dev/full", "w") as full:
         command = [sys.executable, "-m", raftadmin.__name__, cluster.addresses, "call", "add"]

@@ -6,8 +6,10 @@ from pyraft_lite import idempotency_key
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from tests.objects.hosting.workers.test_client import Tally
 from tests.support.certificates import Authority
+from tests.support.platforms import needs_loopback_range
 
 
+@needs_loopback_range
 @pytest.mark.parametrize(("interface", "has_tls"), [("0.0.0.0", False), ("127.0.0.1", True)])
 def test_a_node_and_its_workers_use_the_listening_address(interface, has_tls, tmp_path, monkeypatch):
     public, private = free_ports(2)
