@@ -13,12 +13,12 @@ from examples.counter import Counter
 from grpc_lite import addresses
 from pyraft_lite.admin.entrance import FORWARD_TO
 from pyraft_lite.node.services.interceptor import FORWARDED
-from pyraft_lite.pb import raft_admin_pb2 as pb
-from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
-from pyraft_lite.pb.raft_backup_pb2 import BackupRequest
-from pyraft_lite.pb.raft_backup_pb2_grpc import RaftBackupStub
-from pyraft_lite.pb.raft_status_pb2 import VerifyRequest
-from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub
+from pyraft_lite.pb.private import raft_admin_pb2 as pb
+from pyraft_lite.pb.private.raft_admin_pb2_grpc import RaftAdminStub
+from pyraft_lite.pb.private.raft_backup_pb2 import BackupRequest
+from pyraft_lite.pb.private.raft_backup_pb2_grpc import RaftBackupStub
+from pyraft_lite.pb.private.raft_status_pb2 import VerifyRequest
+from pyraft_lite.pb.private.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.storage.backups import open_backup
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports

@@ -21,8 +21,8 @@ from pyraft_lite.admin.entrance import FORWARD_TO, Target
 from pyraft_lite.node.services.interceptor import FORWARDED
 from pyraft_lite.objects.hosting import serving
 from pyraft_lite.objects.services import inspect_service
-from pyraft_lite.pb.raft_inspect_pb2 import DumpRequest, LogRequest
-from pyraft_lite.pb.raft_inspect_pb2_grpc import RaftInspectStub
+from pyraft_lite.pb.private.raft_inspect_pb2 import DumpRequest, LogRequest
+from pyraft_lite.pb.private.raft_inspect_pb2_grpc import RaftInspectStub
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import WAIT_TIMEOUT
 from pyraft_lite.testing.simulation import play

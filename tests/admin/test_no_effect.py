@@ -5,7 +5,7 @@ import shlex
 
 from pyraft_lite.admin.no_effect import explain
 from pyraft_lite.core.configuration import Change, ChangeCommand, Configuration, Server, Suffrage, next_configuration
-from pyraft_lite.pb import raft_admin_pb2 as pb
+from pyraft_lite.pb.private import raft_admin_pb2 as pb
 from tests.node.scripted_raft import ScriptedRaft, run, serving
 
 COMMANDS = {

@@ -10,8 +10,8 @@ from pyraft_lite.admin.status_table import COLUMNS, row, show
 from pyraft_lite.clients import targets
 from pyraft_lite.node.services.cluster_status import StatusService
 from pyraft_lite.node.services.health import LeaderHealth
-from pyraft_lite.pb.raft_status_pb2 import ClusterResponse, Member, NodeResponse
-from pyraft_lite.pb.raft_status_pb2_grpc import add_RaftStatusServicer_to_server
+from pyraft_lite.pb.private.raft_status_pb2 import ClusterResponse, Member, NodeResponse
+from pyraft_lite.pb.private.raft_status_pb2_grpc import add_RaftStatusServicer_to_server
 from tests.node.scripted_raft import ScriptedRaft, run, serving
 from tests.support.engines import chosen_engine
 from tests.transport.peers import listening

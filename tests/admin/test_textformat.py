@@ -6,7 +6,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyraft_lite.admin.textformat import multi_line, one_line
-from pyraft_lite.pb.raft_admin_pb2 import ApplyLogRequest, AwaitResponse, GetConfigurationResponse, StatsResponse
+from pyraft_lite.pb.private.raft_admin_pb2 import (
+    ApplyLogRequest,
+    AwaitResponse,
+    GetConfigurationResponse,
+    StatsResponse,
+)
 from raftexample.pb.example_pb2 import GetWordsResponse
 
 WORDS = GetWordsResponse(

@@ -20,8 +20,8 @@ from pyraft_lite.node.services.admin import AdminService
 from pyraft_lite.node.services.cluster_status import StatusService
 from pyraft_lite.node.services.health import LeaderHealth
 from pyraft_lite.node.services.interceptor import Interceptor
-from pyraft_lite.pb.raft_admin_pb2_grpc import add_RaftAdminServicer_to_server
-from pyraft_lite.pb.raft_status_pb2_grpc import add_RaftStatusServicer_to_server
+from pyraft_lite.pb.private.raft_admin_pb2_grpc import add_RaftAdminServicer_to_server
+from pyraft_lite.pb.private.raft_status_pb2_grpc import add_RaftStatusServicer_to_server
 from pyraft_lite.program.security import PLAINTEXT
 from pyraft_lite.runtime import Raft
 from pyraft_lite.runtime.api import Applied, State

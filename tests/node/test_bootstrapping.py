@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from grpc_lite.client.channel import Channel
-from pyraft_lite.pb import raft_admin_pb2 as pb
-from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
+from pyraft_lite.pb.private import raft_admin_pb2 as pb
+from pyraft_lite.pb.private.raft_admin_pb2_grpc import RaftAdminStub
 from tests.support.sim.harness import elected, members, play_tracker, tracker
 
 BOOTSTRAP = tracker(bootstrap=True, peers=())

@@ -8,7 +8,7 @@ import pytest
 
 from pyraft_lite.node import http
 from pyraft_lite.node.services.cluster_status import StatusService
-from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
+from pyraft_lite.pb.private.raft_status_pb2 import ClusterResponse
 from pyraft_lite.runtime import State
 from pyraft_lite.testing.processes import free_ports
 from tests.node.scripted_raft import ScriptedRaft

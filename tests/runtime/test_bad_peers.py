@@ -22,8 +22,8 @@ from pyraft_lite.core.messages import (
     RequestVoteRequest,
     SnapshotMeta,
 )
-from pyraft_lite.pb import raft_transport_pb2 as pb
-from pyraft_lite.pb.raft_transport_pb2_grpc import RaftTransportStub
+from pyraft_lite.pb.private import raft_transport_pb2 as pb
+from pyraft_lite.pb.private.raft_transport_pb2_grpc import RaftTransportStub
 from pyraft_lite.runtime import Settings, State
 from pyraft_lite.testing.processes import free_ports
 from pyraft_lite.transport import codec

@@ -15,8 +15,8 @@ import pytest
 from pyraft_lite.core.configuration import Configuration, Server
 from pyraft_lite.core.entry import Entry, EntryType
 from pyraft_lite.core.messages import AppendEntriesRequest, Peer
-from pyraft_lite.pb import raft_transport_pb2 as pb
-from pyraft_lite.pb.raft_transport_pb2_grpc import (
+from pyraft_lite.pb.private import raft_transport_pb2 as pb
+from pyraft_lite.pb.private.raft_transport_pb2_grpc import (
     RaftTransportServicer,
     RaftTransportStub,
     add_RaftTransportServicer_to_server,

@@ -12,7 +12,7 @@ from pyraft_lite.core import messages as core
 from pyraft_lite.core.configuration import Configuration, Server, Suffrage
 from pyraft_lite.core.entry import ZERO_TIME, Entry, EntryType
 from pyraft_lite.core.messages import Peer, SnapshotMeta
-from pyraft_lite.pb import raft_transport_pb2 as pb
+from pyraft_lite.pb.private import raft_transport_pb2 as pb
 from pyraft_lite.transport import codec
 from pyraft_lite.transport.codec import MalformedMessageError
 

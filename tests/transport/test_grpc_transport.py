@@ -23,8 +23,8 @@ from pyraft_lite.core.messages import (
     SnapshotMeta,
     TimeoutNowRequest,
 )
-from pyraft_lite.pb import raft_transport_pb2 as pb
-from pyraft_lite.pb.raft_transport_pb2_grpc import RaftTransportStub
+from pyraft_lite.pb.private import raft_transport_pb2 as pb
+from pyraft_lite.pb.private.raft_transport_pb2_grpc import RaftTransportStub
 from pyraft_lite.runtime.transport import TransportError
 from pyraft_lite.testing.processes import free_ports
 from pyraft_lite.transport.grpc_transport import Deadlines

@@ -9,8 +9,8 @@ import pytest
 from pyraft_lite.core.configuration import Configuration, Server
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.core.messages import InstallSnapshotRequest, InstallSnapshotResponse, SnapshotMeta
-from pyraft_lite.pb import raft_transport_pb2 as pb
-from pyraft_lite.pb.raft_transport_pb2_grpc import RaftTransportStub
+from pyraft_lite.pb.private import raft_transport_pb2 as pb
+from pyraft_lite.pb.private.raft_transport_pb2_grpc import RaftTransportStub
 from pyraft_lite.runtime.transport import TransportError
 from pyraft_lite.transport import codec
 from pyraft_lite.transport.grpc_transport import SNAPSHOT_CHUNK_BYTES, Deadlines

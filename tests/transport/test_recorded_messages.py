@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from google.protobuf.message import DecodeError, Message
 
-from pyraft_lite.pb import raft_transport_pb2 as pb
+from pyraft_lite.pb.private import raft_transport_pb2 as pb
 from pyraft_lite.transport import codec
 
 VECTORS = Path(__file__).parent.parent / "data" / "wire-vectors.txt"

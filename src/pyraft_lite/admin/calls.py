@@ -19,8 +19,8 @@ from pyraft_lite.clients.compat import reason_of
 from pyraft_lite.clients.leader_channel import RETRIED, LeaderChannel
 from pyraft_lite.clients.reasons import NO_EFFECT
 from pyraft_lite.core.errors import RaftError
-from pyraft_lite.pb import raft_calls_pb2 as pb
-from pyraft_lite.pb.raft_calls_pb2_grpc import CallsStub
+from pyraft_lite.pb.private import raft_calls_pb2 as pb
+from pyraft_lite.pb.private.raft_calls_pb2_grpc import CallsStub
 from pyraft_lite.program.logs import escape_control
 from pyraft_lite.program.process import run_process
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from pyraft_lite.pb.raft_status_pb2 import Comparison, Member
+from pyraft_lite.pb.private.raft_status_pb2 import Comparison, Member
 
 EQUAL, DIFFERENT, NOT_COMPARED = "equal", "different", "not compared"
 """The values of ``runtime.guard.Outcome``. Importing the runtime would slow the start of raftadmin."""

@@ -13,8 +13,8 @@ from grpc_lite.tls import Tls
 from pyraft_lite.clients.leader_channel import LeaderChannel, RefusedError
 from pyraft_lite.clients.targets import parse_target
 from pyraft_lite.core.errors import RaftError
-from pyraft_lite.pb.raft_status_pb2 import Member, NodeRequest
-from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub
+from pyraft_lite.pb.private.raft_status_pb2 import Member, NodeRequest
+from pyraft_lite.pb.private.raft_status_pb2_grpc import RaftStatusStub
 
 FORWARD_TO = "raft-forward-to-bin"
 """Metadata: the id of the member that must answer the call."""

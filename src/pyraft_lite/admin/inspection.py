@@ -14,8 +14,8 @@ from pyraft_lite.admin.backup import from_best_member
 from pyraft_lite.admin.entrance import Target
 from pyraft_lite.admin.status_json import output_option
 from pyraft_lite.core.errors import RaftError
-from pyraft_lite.pb.raft_inspect_pb2 import DumpRequest, InspectPart, LogRequest
-from pyraft_lite.pb.raft_inspect_pb2_grpc import RaftInspectStub
+from pyraft_lite.pb.private.raft_inspect_pb2 import DumpRequest, InspectPart, LogRequest
+from pyraft_lite.pb.private.raft_inspect_pb2_grpc import RaftInspectStub
 from pyraft_lite.program.flags import Duration
 from pyraft_lite.program.logs import escape_control
 from pyraft_lite.program.process import run_process

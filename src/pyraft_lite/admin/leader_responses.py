@@ -9,9 +9,9 @@ import grpc
 from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.status import CallError
 from pyraft_lite.admin.entrance import Target, reach
-from pyraft_lite.pb.raft_backup_pb2 import ResponsesRequest
-from pyraft_lite.pb.raft_backup_pb2_grpc import RaftBackupStub
-from pyraft_lite.pb.raft_status_pb2 import Member
+from pyraft_lite.pb.private.raft_backup_pb2 import ResponsesRequest
+from pyraft_lite.pb.private.raft_backup_pb2_grpc import RaftBackupStub
+from pyraft_lite.pb.private.raft_status_pb2 import Member
 from pyraft_lite.program.logs import escape_control
 
 

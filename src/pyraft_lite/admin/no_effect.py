@@ -4,7 +4,7 @@ import shlex
 from collections.abc import Sequence
 from typing import Any
 
-from pyraft_lite.pb.raft_admin_pb2 import GetConfigurationResponse
+from pyraft_lite.pb.private.raft_admin_pb2 import GetConfigurationResponse
 
 Server = GetConfigurationResponse.Server
 

@@ -26,8 +26,8 @@ from pyraft_lite.admin.status_json import output_option, to_json
 from pyraft_lite.admin.textformat import multi_line, printable
 from pyraft_lite.clients.leader_channel import RAFT_LEADER
 from pyraft_lite.core.errors import RaftError
-from pyraft_lite.pb import raft_admin_pb2 as pb
-from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
+from pyraft_lite.pb.private import raft_admin_pb2 as pb
+from pyraft_lite.pb.private.raft_admin_pb2_grpc import RaftAdminStub
 from pyraft_lite.program.flags import Program, Seconds, client_option
 from pyraft_lite.program.logs import escape_control
 from pyraft_lite.program.process import run_process

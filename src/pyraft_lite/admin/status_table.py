@@ -27,8 +27,8 @@ from pyraft_lite.admin.phrases import (
 )
 from pyraft_lite.admin.status_json import output_option, to_json
 from pyraft_lite.clients.targets import endpoints_of, parse_target
-from pyraft_lite.pb.raft_status_pb2 import ClusterRequest, ClusterResponse, Member
-from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub
+from pyraft_lite.pb.private.raft_status_pb2 import ClusterRequest, ClusterResponse, Member
+from pyraft_lite.pb.private.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.program.logs import escape_control
 from pyraft_lite.program.process import run_process
 from pyraft_lite.program.security import flags_for

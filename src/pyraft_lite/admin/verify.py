@@ -13,8 +13,8 @@ from pyraft_lite.admin.entrance import Target, reach
 from pyraft_lite.admin.status_json import output_option
 from pyraft_lite.admin.status_table import EXIT_CODES, NO_SERVICE, ask_all, print_status
 from pyraft_lite.core.errors import RaftError
-from pyraft_lite.pb.raft_status_pb2 import ClusterResponse, Member, VerifyRequest
-from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub
+from pyraft_lite.pb.private.raft_status_pb2 import ClusterResponse, Member, VerifyRequest
+from pyraft_lite.pb.private.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.program.logs import escape_control
 from pyraft_lite.program.process import run_process
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from grpc_lite.client.base_call import CallbackCall
 from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.logs import LimitedLog
-from pyraft_lite.pb.raft_status_pb2 import Members
+from pyraft_lite.pb.private.raft_status_pb2 import Members
 from pyraft_lite.program.addresses import check_address
 
 _log = LimitedLog(logging.getLogger(__name__))

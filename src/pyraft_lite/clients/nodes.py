@@ -15,7 +15,7 @@ from grpc_lite.client.connection_group import ConnectionGroup
 from grpc_lite.tls import Tls
 from pyraft_lite.clients.members import Cluster, KnownNode
 from pyraft_lite.clients.targets import endpoints_of, without_wildcard
-from pyraft_lite.pb.raft_status_pb2 import Members, WatchMembersRequest
+from pyraft_lite.pb.private.raft_status_pb2 import Members, WatchMembersRequest
 
 RECONNECT_FIRST = 0.05
 RECONNECT_LAST = 1.0

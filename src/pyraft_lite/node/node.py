@@ -43,10 +43,10 @@ from pyraft_lite.node.services.reflection import add_reflection
 from pyraft_lite.node.services.registration import Registration, as_names, checked_interceptors, checked_stub
 from pyraft_lite.node.services.router import Router
 from pyraft_lite.node.start import can_be_spared, choose_start, find_id, introduce, recover, report_membership
-from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub, add_RaftAdminServicer_to_server
-from pyraft_lite.pb.raft_backup_pb2_grpc import RaftBackupStub, add_RaftBackupServicer_to_server
-from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub, add_RaftStatusServicer_to_server
-from pyraft_lite.pb.raft_transport_pb2_grpc import add_RaftTransportServicer_to_server
+from pyraft_lite.pb.private.raft_admin_pb2_grpc import RaftAdminStub, add_RaftAdminServicer_to_server
+from pyraft_lite.pb.private.raft_backup_pb2_grpc import RaftBackupStub, add_RaftBackupServicer_to_server
+from pyraft_lite.pb.private.raft_status_pb2_grpc import RaftStatusStub, add_RaftStatusServicer_to_server
+from pyraft_lite.pb.private.raft_transport_pb2_grpc import add_RaftTransportServicer_to_server
 from pyraft_lite.program.addresses import naming_flag, warn_of_exposure
 from pyraft_lite.program.flags import warn_of_stray_text
 from pyraft_lite.program.process import allow_open_files

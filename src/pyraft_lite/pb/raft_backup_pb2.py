@@ -5,7 +5,7 @@
 # Protobuf Python Version: 7.35.1
 """Generated protocol buffer code."""
 from google.protobuf import descriptor as _descriptor
-from google.protobuf import descriptor_pool as _descriptor_pool
+from pyraft_lite.pb import pools as _pools
 from google.protobuf import symbol_database as _symbol_database
 from google.protobuf.internal import builder as _builder
 # @@protoc_insertion_point(imports)
@@ -15,11 +15,11 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n pyraft_lite/pb/raft_backup.proto\"/\n\rBackupRequest\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0f\n\x07history\x18\x02 \x01(\x08\"=\n\nBackupPart\x12\x0c\n\x04size\x18\x01 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\x12\x13\n\x0bhas_history\x18\x03 \x01(\x08\"\x12\n\x10ResponsesRequest\"2\n\rResponsesPart\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\x12\x13\n\x0bis_complete\x18\x02 \x01(\x08\x32i\n\nRaftBackup\x12%\n\x04Read\x12\x0e.BackupRequest\x1a\x0b.BackupPart0\x01\x12\x34\n\rReadResponses\x12\x11.ResponsesRequest\x1a\x0e.ResponsesPart0\x01\x62\x06proto3')
+DESCRIPTOR = _pools.add_public_file(b'\n pyraft_lite/pb/raft_backup.proto\"/\n\rBackupRequest\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0f\n\x07history\x18\x02 \x01(\x08\"=\n\nBackupPart\x12\x0c\n\x04size\x18\x01 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\x12\x13\n\x0bhas_history\x18\x03 \x01(\x08\"\x12\n\x10ResponsesRequest\"2\n\rResponsesPart\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\x12\x13\n\x0bis_complete\x18\x02 \x01(\x08\x32i\n\nRaftBackup\x12%\n\x04Read\x12\x0e.BackupRequest\x1a\x0b.BackupPart0\x01\x12\x34\n\rReadResponses\x12\x11.ResponsesRequest\x1a\x0e.ResponsesPart0\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
-_builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'pyraft_lite.pb.raft_backup_pb2', _globals)
+_pools.define_types(DESCRIPTOR, 'pyraft_lite.pb.raft_backup_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_BACKUPREQUEST']._serialized_start=36

@@ -5,7 +5,7 @@
 # Protobuf Python Version: 7.35.1
 """Generated protocol buffer code."""
 from google.protobuf import descriptor as _descriptor
-from google.protobuf import descriptor_pool as _descriptor_pool
+from pyraft_lite.pb import pools as _pools
 from google.protobuf import symbol_database as _symbol_database
 from google.protobuf.internal import builder as _builder
 # @@protoc_insertion_point(imports)
@@ -15,11 +15,11 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!pyraft_lite/pb/raft_inspect.proto\x12\x0bpyraft_lite\"+\n\x0b\x44umpRequest\x12\r\n\x05index\x18\x01 \x01(\x04\x12\r\n\x05\x66ield\x18\x02 \x01(\t\"8\n\nLogRequest\x12\r\n\x05index\x18\x01 \x01(\x04\x12\r\n\x05since\x18\x02 \x01(\x01\x12\x0c\n\x04json\x18\x03 \x01(\x08\")\n\x0bInspectPart\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\x12\x0c\n\x04note\x18\x02 \x01(\t2\x87\x01\n\x0bRaftInspect\x12<\n\x04\x44ump\x12\x18.pyraft_lite.DumpRequest\x1a\x18.pyraft_lite.InspectPart0\x01\x12:\n\x03Log\x12\x17.pyraft_lite.LogRequest\x1a\x18.pyraft_lite.InspectPart0\x01\x62\x06proto3')
+DESCRIPTOR = _pools.add_public_file(b'\n!pyraft_lite/pb/raft_inspect.proto\x12\x0bpyraft_lite\"+\n\x0b\x44umpRequest\x12\r\n\x05index\x18\x01 \x01(\x04\x12\r\n\x05\x66ield\x18\x02 \x01(\t\"8\n\nLogRequest\x12\r\n\x05index\x18\x01 \x01(\x04\x12\r\n\x05since\x18\x02 \x01(\x01\x12\x0c\n\x04json\x18\x03 \x01(\x08\")\n\x0bInspectPart\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\x12\x0c\n\x04note\x18\x02 \x01(\t2\x87\x01\n\x0bRaftInspect\x12<\n\x04\x44ump\x12\x18.pyraft_lite.DumpRequest\x1a\x18.pyraft_lite.InspectPart0\x01\x12:\n\x03Log\x12\x17.pyraft_lite.LogRequest\x1a\x18.pyraft_lite.InspectPart0\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
-_builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'pyraft_lite.pb.raft_inspect_pb2', _globals)
+_pools.define_types(DESCRIPTOR, 'pyraft_lite.pb.raft_inspect_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_DUMPREQUEST']._serialized_start=50

@@ -13,7 +13,7 @@ import grpc
 
 from pyraft_lite.objects.keywords import Work, check_keywords
 from pyraft_lite.objects.replicated import Replicated
-from pyraft_lite.pb import raft_admin_pb2 as pb
+from pyraft_lite.pb.private import raft_admin_pb2 as pb
 from pyraft_lite.testing.processes import LocalNode, ProcessCluster, begin_cluster
 
 StrPath = str | os.PathLike[str]

@@ -23,7 +23,7 @@ from grpc_lite.portable import soft_limit
 from grpc_lite.tls_secret import Secret
 from pyraft_lite.core import State
 from pyraft_lite.core.configuration import Configuration, Server
-from pyraft_lite.pb import raft_admin_pb2
+from pyraft_lite.pb.private import raft_admin_pb2
 from pyraft_lite.program.security import tls_from_environment
 from pyraft_lite.runtime import bootstrap_cluster
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore

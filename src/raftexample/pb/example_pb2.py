@@ -5,7 +5,7 @@
 # Protobuf Python Version: 7.35.1
 """Generated protocol buffer code."""
 from google.protobuf import descriptor as _descriptor
-from google.protobuf import descriptor_pool as _descriptor_pool
+from pyraft_lite.pb import pools as _pools
 from google.protobuf import symbol_database as _symbol_database
 from google.protobuf.internal import builder as _builder
 # @@protoc_insertion_point(imports)
@@ -15,11 +15,11 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1craftexample/pb/example.proto\"\x1e\n\x0e\x41\x64\x64WordRequest\x12\x0c\n\x04word\x18\x01 \x01(\t\"\'\n\x0f\x41\x64\x64WordResponse\x12\x14\n\x0c\x63ommit_index\x18\x01 \x01(\x04\" \n\x0f\x41\x64\x64WordsRequest\x12\r\n\x05words\x18\x01 \x03(\t\"*\n\x10\x41\x64\x64WordsResponse\x12\x16\n\x0e\x63ommit_indexes\x18\x01 \x03(\x04\"p\n\x0fGetWordsRequest\x12\x31\n\x0b\x63onsistency\x18\x01 \x01(\x0e\x32\x1c.GetWordsRequest.Consistency\"*\n\x0b\x43onsistency\x12\t\n\x05LOCAL\x10\x00\x12\x10\n\x0cLINEARIZABLE\x10\x01\"=\n\x10GetWordsResponse\x12\x15\n\rread_at_index\x18\x01 \x01(\x04\x12\x12\n\nbest_words\x18\x02 \x03(\t2\x9d\x01\n\x07\x45xample\x12,\n\x07\x41\x64\x64Word\x12\x0f.AddWordRequest\x1a\x10.AddWordResponse\x12/\n\x08GetWords\x12\x10.GetWordsRequest\x1a\x11.GetWordsResponse\x12\x33\n\x08\x41\x64\x64Words\x12\x10.AddWordsRequest\x1a\x11.AddWordsResponse(\x01\x30\x01\x62\x06proto3')
+DESCRIPTOR = _pools.add_public_file(b'\n\x1craftexample/pb/example.proto\"\x1e\n\x0e\x41\x64\x64WordRequest\x12\x0c\n\x04word\x18\x01 \x01(\t\"\'\n\x0f\x41\x64\x64WordResponse\x12\x14\n\x0c\x63ommit_index\x18\x01 \x01(\x04\" \n\x0f\x41\x64\x64WordsRequest\x12\r\n\x05words\x18\x01 \x03(\t\"*\n\x10\x41\x64\x64WordsResponse\x12\x16\n\x0e\x63ommit_indexes\x18\x01 \x03(\x04\"p\n\x0fGetWordsRequest\x12\x31\n\x0b\x63onsistency\x18\x01 \x01(\x0e\x32\x1c.GetWordsRequest.Consistency\"*\n\x0b\x43onsistency\x12\t\n\x05LOCAL\x10\x00\x12\x10\n\x0cLINEARIZABLE\x10\x01\"=\n\x10GetWordsResponse\x12\x15\n\rread_at_index\x18\x01 \x01(\x04\x12\x12\n\nbest_words\x18\x02 \x03(\t2\x9d\x01\n\x07\x45xample\x12,\n\x07\x41\x64\x64Word\x12\x0f.AddWordRequest\x1a\x10.AddWordResponse\x12/\n\x08GetWords\x12\x10.GetWordsRequest\x1a\x11.GetWordsResponse\x12\x33\n\x08\x41\x64\x64Words\x12\x10.AddWordsRequest\x1a\x11.AddWordsResponse(\x01\x30\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
-_builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'raftexample.pb.example_pb2', _globals)
+_pools.define_types(DESCRIPTOR, 'raftexample.pb.example_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_ADDWORDREQUEST']._serialized_start=32

@@ -11,8 +11,8 @@ import pytest
 from pyraft_lite.core.configuration import Configuration, Server, Suffrage
 from pyraft_lite.core.errors import ConfigurationError, NotLeaderError, ShutdownError
 from pyraft_lite.core.messages import Peer
-from pyraft_lite.pb import raft_admin_pb2 as pb
-from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
+from pyraft_lite.pb.private import raft_admin_pb2 as pb
+from pyraft_lite.pb.private.raft_admin_pb2_grpc import RaftAdminStub
 from pyraft_lite.runtime.api import State
 from tests.node.scripted_raft import ScriptedRaft, serving
 

@@ -16,7 +16,7 @@ from pyraft_lite.admin.status_table import row
 from pyraft_lite.core.configuration import Configuration, Server, Suffrage
 from pyraft_lite.core.messages import Peer
 from pyraft_lite.node.services.cluster_status import StatusService
-from pyraft_lite.pb.raft_status_pb2 import (
+from pyraft_lite.pb.private.raft_status_pb2 import (
     ClusterResponse,
     Member,
     Members,
@@ -24,7 +24,7 @@ from pyraft_lite.pb.raft_status_pb2 import (
     NodeResponse,
     WatchMembersRequest,
 )
-from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub, add_RaftStatusServicer_to_server
+from pyraft_lite.pb.private.raft_status_pb2_grpc import RaftStatusStub, add_RaftStatusServicer_to_server
 from pyraft_lite.runtime.api import State
 from pyraft_lite.transport.grpc_transport import GrpcTransport
 from tests.e2e.harness import FLAGS, Cluster

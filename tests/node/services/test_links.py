@@ -7,7 +7,7 @@ import pytest
 
 from pyraft_lite.node.services.links import Cut, count_lost_voters
 from pyraft_lite.node.services.verdict import judge
-from pyraft_lite.pb.raft_status_pb2 import Member
+from pyraft_lite.pb.private.raft_status_pb2 import Member
 from tests.node.services.test_verdict import member
 
 WORKS = {"rounds": 3}

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from pyraft_lite.node.services.verdict import judge
-from pyraft_lite.pb.raft_status_pb2 import ClusterResponse, Member, NodeResponse
+from pyraft_lite.pb.private.raft_status_pb2 import ClusterResponse, Member, NodeResponse
 
 """What the status of a cluster advises."""
 

@@ -14,8 +14,8 @@ from grpc_lite import system
 from grpc_lite.server.interface import CallContext
 from pyraft_lite.core.entry import NANOSECONDS
 from pyraft_lite.core.errors import RaftError, TransferError
-from pyraft_lite.pb import raft_admin_pb2 as pb
-from pyraft_lite.pb import raft_admin_pb2_grpc
+from pyraft_lite.pb.private import raft_admin_pb2 as pb
+from pyraft_lite.pb.private import raft_admin_pb2_grpc
 from pyraft_lite.program.addresses import check_address
 from pyraft_lite.runtime import Raft
 

@@ -9,8 +9,8 @@ from grpc_lite.server.interface import CallContext
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.core.messages import SnapshotMeta
 from pyraft_lite.history.recorder import Recorder
-from pyraft_lite.pb.raft_backup_pb2 import BackupPart, BackupRequest, ResponsesPart, ResponsesRequest
-from pyraft_lite.pb.raft_backup_pb2_grpc import RaftBackupServicer
+from pyraft_lite.pb.private.raft_backup_pb2 import BackupPart, BackupRequest, ResponsesPart, ResponsesRequest
+from pyraft_lite.pb.private.raft_backup_pb2_grpc import RaftBackupServicer
 from pyraft_lite.runtime import Raft
 from pyraft_lite.storage import FileSnapshotStore
 from pyraft_lite.storage.backups import backup_parts

@@ -31,9 +31,9 @@ from pyraft_lite.node.services.verdict import (
     judge_without_answer,
 )
 from pyraft_lite.node.services.watches import Watches
-from pyraft_lite.pb.raft_admin_pb2 import StatsRequest
-from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
-from pyraft_lite.pb.raft_status_pb2 import (
+from pyraft_lite.pb.private.raft_admin_pb2 import StatsRequest
+from pyraft_lite.pb.private.raft_admin_pb2_grpc import RaftAdminStub
+from pyraft_lite.pb.private.raft_status_pb2 import (
     Busy,
     ClusterRequest,
     ClusterResponse,
@@ -48,7 +48,7 @@ from pyraft_lite.pb.raft_status_pb2 import (
     VerifyResponse,
     WatchMembersRequest,
 )
-from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusServicer, RaftStatusStub
+from pyraft_lite.pb.private.raft_status_pb2_grpc import RaftStatusServicer, RaftStatusStub
 from pyraft_lite.runtime import Raft, State
 from pyraft_lite.runtime.transport import TransportError
 from pyraft_lite.transport.grpc_transport import GrpcTransport

@@ -6,7 +6,7 @@ from itertools import combinations
 from typing import NamedTuple
 
 from pyraft_lite.core.reachability import ROUNDS
-from pyraft_lite.pb.raft_status_pb2 import Member, NodeResponse
+from pyraft_lite.pb.private.raft_status_pb2 import Member, NodeResponse
 
 MARGIN = 2.0
 """Seconds into a member's silence from which a probe proves that it is still up. A member may fail just before the next

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from grpc_lite import system
-from pyraft_lite.pb.raft_status_pb2 import Members
+from pyraft_lite.pb.private.raft_status_pb2 import Members
 from pyraft_lite.runtime import Raft
 
 REPORT_INTERVAL = 1.0

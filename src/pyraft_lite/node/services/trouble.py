@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from pyraft_lite.node.services.verdict import LONGEST_SILENCE
-from pyraft_lite.pb.raft_status_pb2 import ClusterResponse, Member, NodeResponse
+from pyraft_lite.pb.private.raft_status_pb2 import ClusterResponse, Member, NodeResponse
 from pyraft_lite.runtime import Raft
 
 LOAD_TIME = 30.0

@@ -12,7 +12,7 @@ from pyraft_lite.admin.comparison import DIFFERENT, find_leader
 from pyraft_lite.admin.phrases import ADD_IT, ASK_ANOTHER, CHECK_FIREWALL, IF_BLOCKED, NO_CLUSTER, REMOVED
 from pyraft_lite.core.messages import Peer
 from pyraft_lite.node.services.links import count_lost_voters, find_cuts, find_witness
-from pyraft_lite.pb.raft_status_pb2 import ClusterResponse, Difference, Member
+from pyraft_lite.pb.private.raft_status_pb2 import ClusterResponse, Difference, Member
 
 LARGEST_LAG = 10_000
 """Largest number of committed but unapplied entries of a healthy member."""

@@ -9,8 +9,8 @@ from pyraft_lite.core.configuration import Server
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.node.node import Node
 from pyraft_lite.objects.machine.machine import ObjectMachine
-from pyraft_lite.pb.raft_status_pb2 import NodeRequest, NodeResponse
-from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub
+from pyraft_lite.pb.private.raft_status_pb2 import NodeRequest, NodeResponse
+from pyraft_lite.pb.private.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.runtime import State
 from pyraft_lite.runtime.guard import Outcome
 from pyraft_lite.runtime.state_thread import STUCK

@@ -16,8 +16,12 @@ from pyraft_lite.objects.codec.records import attributes_of, fields_of
 from pyraft_lite.objects.codec.state.display import JsonWriter
 from pyraft_lite.objects.messages import Command
 from pyraft_lite.objects.replica.replica import Replica
-from pyraft_lite.pb.raft_inspect_pb2 import DumpRequest, InspectPart, LogRequest
-from pyraft_lite.pb.raft_inspect_pb2_grpc import RaftInspectServicer, RaftInspectStub, add_RaftInspectServicer_to_server
+from pyraft_lite.pb.private.raft_inspect_pb2 import DumpRequest, InspectPart, LogRequest
+from pyraft_lite.pb.private.raft_inspect_pb2_grpc import (
+    RaftInspectServicer,
+    RaftInspectStub,
+    add_RaftInspectServicer_to_server,
+)
 from pyraft_lite.program.logs import escape_control
 from pyraft_lite.program.output import format_time
 from pyraft_lite.runtime import Raft

@@ -10,7 +10,7 @@ from pyraft_lite.objects.codec.exceptions import unpack_exception
 from pyraft_lite.objects.codec.hints import hints_of
 from pyraft_lite.objects.messages import RESPONSE_DROPPED, ExactResponse
 from pyraft_lite.objects.methods import Method
-from pyraft_lite.pb.raft_calls_pb2 import MethodDescription, Outcome, Raised
+from pyraft_lite.pb.private.raft_calls_pb2 import MethodDescription, Outcome, Raised
 
 MAX_RESULT_BYTES = 4_000_000
 """Leaves room for the rest of a gRPC message."""

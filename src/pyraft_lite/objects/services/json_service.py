@@ -23,8 +23,8 @@ from pyraft_lite.objects.replica.watching import MAX_WATCHES
 from pyraft_lite.objects.services.json_methods import JsonMethod
 from pyraft_lite.objects.services.rejections import reason_for
 from pyraft_lite.objects.services.service import ObjectService
-from pyraft_lite.pb import raft_calls_pb2 as pb
-from pyraft_lite.pb.raft_calls_pb2_grpc import CallsStub, add_CallsServicer_to_server
+from pyraft_lite.pb.private import raft_calls_pb2 as pb
+from pyraft_lite.pb.private.raft_calls_pb2_grpc import CallsStub, add_CallsServicer_to_server
 from pyraft_lite.runtime import Raft, State
 
 MAX_THREADS = 2

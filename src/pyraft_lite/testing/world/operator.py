@@ -5,13 +5,13 @@ from collections.abc import Awaitable, Callable
 
 from grpc_lite.status import CallError
 from pyraft_lite.clients.leader_channel import LeaderChannel
-from pyraft_lite.pb.raft_admin_pb2 import (
+from pyraft_lite.pb.private.raft_admin_pb2 import (
     AddVoterRequest,
     Future,
     LeadershipTransferRequest,
     RemoveServerRequest,
 )
-from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
+from pyraft_lite.pb.private.raft_admin_pb2_grpc import RaftAdminStub
 from pyraft_lite.testing.world.loop import Process
 from pyraft_lite.testing.world.machines import Machine
 from pyraft_lite.testing.world.network import NetworkedLoop

@@ -1,0 +1,1 @@
+from pyraft_lite.pb.raft_calls_pb2 import *

@@ -1,0 +1,1 @@
+from pyraft_lite.pb.raft_inspect_pb2 import *
