@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import errno
-import os
 import re
 import socket
 import threading
@@ -15,6 +14,7 @@ from typing import Any, TypeAlias
 
 from grpc_lite import system
 from grpc_lite.per_process import PerProcess
+from grpc_lite.portable import CONNECTION_REFUSED, connect_socket, set_socket_option
 
 AddressInfo: TypeAlias = tuple[int, int, int, str, Any]
 """A result of :func:`socket.getaddrinfo`: family, type, protocol, name and socket address."""
@@ -166,7 +166,7 @@ async def connect(address: str, found: Sequence[AddressInfo] = ()) -> socket.soc
 
 
 async def connect_to(info: AddressInfo) -> socket.socket:
-    """Connects to a socket address. uvloop's method needs a thread for this, and ends the process if none can start.
+    """Connects to a socket address.
 
     Raises:
         OSError: The attempt failed.
@@ -175,19 +175,10 @@ async def connect_to(info: AddressInfo) -> socket.socket:
         connection = undo.enter_context(system.new_socket(info[0], socket.SOCK_STREAM))
         connection.setblocking(False)
         set_options(connection)
-        code = connection.connect_ex(info[4])
-        if code == errno.EINPROGRESS:
-            loop, ended = asyncio.get_running_loop(), asyncio.Event()
-            loop.add_writer(connection, ended.set)
-            try:
-                await ended.wait()
-            finally:
-                loop.remove_writer(connection)
-            code = connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
-        if not code and connection.getsockname() == connection.getpeername():
-            code = errno.ECONNREFUSED  # The server is down: the kernel chose its port for this socket.
-        if code:
-            raise OSError(code, os.strerror(code))
+        await connect_socket(connection, info[4])
+        if connection.getsockname() == connection.getpeername():
+            # The server is down: the kernel chose its port for this socket.
+            raise OSError(errno.ECONNREFUSED, CONNECTION_REFUSED)
         undo.pop_all()
         return connection
 
@@ -233,5 +224,4 @@ async def listen_all(address: str) -> list[socket.socket]:
 def set_options(connection: socket.socket) -> None:
     """Makes TCP detect within 30 s that the peer is gone."""
     for level, name, value in _OPTIONS:
-        if hasattr(socket, name):  # Some are Linux's own.
-            connection.setsockopt(level, getattr(socket, name), value)
+        set_socket_option(connection, level, name, value)

@@ -3,13 +3,14 @@
 Each thread holds a lock of its own during a guarded call, so threads do not wait for each other. A fork takes them all.
 """
 
-import os
 import threading
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import wraps
 from typing import ParamSpec, TypeVar
 from weakref import WeakSet
+
+from grpc_lite.portable import register_at_fork
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -57,7 +58,7 @@ def _hold(lock: "threading.RLock", held: ExitStack) -> None:
 
 
 _locks = _Locks()
-os.register_at_fork(before=_locks.acquire_all, after_in_parent=_locks.release_all, after_in_child=_locks.reset)
+register_at_fork(before=_locks.acquire_all, after_in_parent=_locks.release_all, after_in_child=_locks.reset)
 
 
 def delays_forks(function: Callable[P, T]) -> Callable[P, T]:

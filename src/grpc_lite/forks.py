@@ -5,6 +5,8 @@ from contextlib import suppress
 from typing import Protocol
 from weakref import WeakSet
 
+from grpc_lite.portable import register_at_fork
+
 
 class _Owner(Protocol):
     def fileno(self) -> int: ...
@@ -31,4 +33,4 @@ def _leave() -> None:
     os.close(null)
 
 
-os.register_at_fork(after_in_child=_leave)
+register_at_fork(after_in_child=_leave)

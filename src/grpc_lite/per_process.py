@@ -4,6 +4,8 @@ import os
 from collections.abc import Callable
 from typing import Generic, TypeVar
 
+from grpc_lite.portable import register_at_fork
+
 T = TypeVar("T")
 
 _generation = 0  # Tells a process from a dead ancestor whose id it has reused.
@@ -14,7 +16,7 @@ def _count_fork() -> None:
     _generation += 1
 
 
-os.register_at_fork(after_in_child=_count_fork)
+register_at_fork(after_in_child=_count_fork)
 
 
 class PerProcess(Generic[T]):

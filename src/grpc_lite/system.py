@@ -7,12 +7,13 @@ import asyncio
 import secrets
 import socket
 import time
-from functools import partial
 from inspect import isbuiltin
 
-monotonic = partial(time.clock_gettime, time.CLOCK_MONOTONIC)
-boot_time = partial(time.clock_gettime, getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))  # Counts suspension.
-unix_time = partial(time.clock_gettime, time.CLOCK_REALTIME)
+from grpc_lite import portable
+
+monotonic = portable.monotonic
+boot_time = portable.boot_time  # Counts suspension.
+unix_time = portable.unix_time
 token_bytes = secrets.token_bytes
 token_hex = secrets.token_hex
 randbits = secrets.randbits

@@ -133,7 +133,7 @@ class Tls:
         for path in self.files:
             try:
                 found = os.stat(path)
-                versions.append((found.st_ino, found.st_ctime_ns, found.st_size))
+                versions.append((found.st_ino, found.st_ctime_ns, found.st_mtime_ns, found.st_size))
             except OSError:
                 versions.append(None)
         return versions

@@ -64,7 +64,7 @@ def html_report(run: Run, parameters: Iterable[tuple[str, object]]) -> str:
     ms_paths = f'<path class="p99" d="{lines[1]}"/><path d="{lines[0]}"/>'
     return Template(Path(__file__).with_suffix(".html").read_text("utf-8")).substitute(
         title=f"{result.acknowledged:,} words in {result.seconds:.1f}&nbsp;s",
-        date=f"{datetime.now().astimezone():%-d %B %Y, %H:%M %Z}",
+        date=f"{datetime.now().astimezone():%d %B %Y, %H:%M %Z}".removeprefix("0"),
         rate=f"{result.per_second:,.0f}",
         p50=f"{result.latency_ms.get('p50', 0):,.1f}",
         gap=f"{result.longest_gap[0]:.2f}",

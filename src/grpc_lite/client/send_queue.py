@@ -1,13 +1,12 @@
 """Tells a slow link from a dead one."""
 
-import fcntl
 import select
 import socket
 import struct
 import sys
-import termios
 from math import inf
 
+from grpc_lite.portable import unacknowledged_bytes
 from grpc_lite.signal_handlers import is_from_signal_handler
 
 _ACKNOWLEDGED, _DELIVERED = 120, 192
@@ -49,7 +48,7 @@ class SendQueue:
             info = self._connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _SIZE)
             (acknowledged,) = struct.unpack_from("=Q", info, _ACKNOWLEDGED)
             (delivered,) = struct.unpack_from("=I", info, _DELIVERED)
-            (queued,) = struct.unpack("=i", fcntl.ioctl(self._connection.fileno(), termios.TIOCOUTQ, bytes(4)))
+            queued = unacknowledged_bytes(self._connection)
         except (OSError, ValueError, struct.error) as error:
             if is_from_signal_handler(error):
                 raise

@@ -1,9 +1,9 @@
 """Decides which connections of a server stay open."""
 
 import asyncio
-from resource import RLIM_INFINITY, RLIMIT_NOFILE, getrlimit
 from typing import Any, Generic, Protocol, TypeVar
 
+from grpc_lite.portable import soft_limit
 from grpc_lite.server.admission import CallLimit
 
 MAX_FILES = 16 * 1024
@@ -16,8 +16,8 @@ peers, and HTTP. A process that may open less than twice as many has half of its
 
 def connection_limit() -> int:
     """Returns how many connections a server may have, by the files that the process may open."""
-    permitted = getrlimit(RLIMIT_NOFILE)[0]
-    files = MAX_FILES if permitted == RLIM_INFINITY else min(permitted, MAX_FILES)
+    permitted = soft_limit("RLIMIT_NOFILE")
+    files = MAX_FILES if permitted is None else min(permitted, MAX_FILES)
     return files - min(OTHER_FILES, files // 2)
 
 

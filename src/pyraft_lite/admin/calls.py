@@ -110,7 +110,8 @@ def call(
 
 def print_json(value: Any) -> None:
     """Prints JSON in which all characters that a terminal would obey are escaped, also those beyond ASCII."""
-    text = json.dumps(value, ensure_ascii=False)
+    is_utf8 = getattr(sys.stdout, "encoding", None) == "utf-8"  # Other encodings lack characters, and JSON is UTF-8.
+    text = json.dumps(value, ensure_ascii=not is_utf8)
     click.echo(re.sub("[^ -~]", lambda x: x[0] if x[0].isprintable() else json.dumps(x[0])[1:-1], text))
 
 

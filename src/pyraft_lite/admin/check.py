@@ -1,6 +1,5 @@
 """``raftadmin PATH check``: what a backup or the data of a node holds, and whether it is intact. Changes nothing."""
 
-import fcntl
 import os
 import shutil
 import tempfile
@@ -16,6 +15,7 @@ from pyraft_lite.history.reader import open_history
 from pyraft_lite.history.versions import LeadingVersions
 from pyraft_lite.program.flags import nodes_in
 from pyraft_lite.program.output import format_time
+from pyraft_lite.program.portable import fcntl, require_posix
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore
 from pyraft_lite.storage.backups import open_backup
 from pyraft_lite.storage.marks import DISK_FSM
@@ -44,6 +44,7 @@ def check(path: Path) -> Iterator[str]:
 
 def _check_node(directory: Path) -> Iterator[str]:
     """Checks copies of the log, because opening it also repairs it."""
+    require_posix("check a data directory")
     _check_unused(directory)
     with _temporary_directory() as name:
         copy = Path(name) / directory.name

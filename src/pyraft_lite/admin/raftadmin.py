@@ -30,6 +30,7 @@ from pyraft_lite.pb.private import raft_admin_pb2 as pb
 from pyraft_lite.pb.private.raft_admin_pb2_grpc import RaftAdminStub
 from pyraft_lite.program.flags import Program, Seconds, client_option
 from pyraft_lite.program.logs import escape_control
+from pyraft_lite.program.portable import PlatformError
 from pyraft_lite.program.process import run_process
 from pyraft_lite.program.security import flags_for, tls_flags
 
@@ -257,7 +258,7 @@ def main(leader: bool, health_check_service: str, timeout: float, tls: Tls | Non
         as_json, values = parse_output(method, command, rest)
         request = parse_request(method, command, values)
         run_process(administer(target, health_check_service if leader else None, method, request, as_json))
-    except (CallError, RaftError, ValueError) as error:
+    except (CallError, PlatformError, RaftError, ValueError) as error:
         log(f"rpc error: code = Unavailable desc = {error}" if isinstance(error, NoNodeError) else str(error))
         sys.exit(1)
 

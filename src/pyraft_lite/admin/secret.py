@@ -8,6 +8,7 @@ from tempfile import TemporaryDirectory
 
 from grpc_lite.tls_secret import NAME
 from pyraft_lite.core.errors import RaftError
+from pyraft_lite.program.portable import stdin_path
 
 _CONFIGURATION = f"""
 [req]
@@ -53,7 +54,7 @@ def write_secret(file: Path) -> None:
 
 
 def _generate(directory: Path) -> bytes:
-    """Returns a key and its certificate. The key passes only through pipes, and never enters ``directory``."""
+    """Returns a key and its certificate. Except on Windows, the key never enters ``directory``."""
     (directory / "config").write_text(_CONFIGURATION, "utf-8")
     (directory / "index").touch()
     subject = f"/CN=pyraft-lite-{secrets.token_hex(16)}"  # OpenSSL looks up trusted certificates by their subject.
@@ -61,8 +62,9 @@ def _generate(directory: Path) -> bytes:
     key = _openssl(
         directory, "genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -pkeyopt ec_param_enc:named_curve"
     )
-    _openssl(directory, f"req -config config -new -key /dev/stdin -subj {subject} -out request", key)
-    sign = "ca -config config -batch -notext -selfsign -create_serial -keyfile /dev/stdin -in request"
+    key_file = stdin_path(key, directory)
+    _openssl(directory, f"req -config config -new -key {key_file} -subj {subject} -out request", key)
+    sign = f"ca -config config -batch -notext -selfsign -create_serial -keyfile {key_file} -in request"
     return key + _openssl(directory, sign, key)
 
 

@@ -1,8 +1,6 @@
 """Chooses the cluster that a client follows, and learns its members from every node that answers."""
 
-import errno
 import logging
-import os
 import random
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
@@ -11,6 +9,7 @@ from dataclasses import dataclass
 from grpc_lite.client.base_call import CallbackCall
 from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.logs import LimitedLog
+from grpc_lite.portable import CONNECTION_REFUSED
 from pyraft_lite.pb.private.raft_status_pb2 import Members
 from pyraft_lite.program.addresses import check_address
 
@@ -218,7 +217,7 @@ class Cluster:
 def _describe(addresses: list[str], failure: str) -> str:
     *others, last = addresses
     names = f"{', '.join(others)} and {last}" if others else last
-    if failure.endswith(os.strerror(errno.ECONNREFUSED)):
+    if failure.endswith(CONNECTION_REFUSED):
         return f"{names} refuse{'' if others else 's'} connections"
     return f"{names}: {failure or 'no answer yet'}"
 

@@ -191,7 +191,7 @@ def _open_directory(directory: Path) -> History | None:
             return None
         paths = [each for each in folder.rglob("*") if each.is_file()]
         snapshots = in_order(Base(x.name, 0, "") for x in directory.glob("snapshots/*") if BASE_NAME.fullmatch(x.name))
-    files = {str(each.relative_to(folder)): partial(_read, each) for each in paths}
+    files = {each.relative_to(folder).as_posix(): partial(_read, each) for each in paths}
     if not snapshots:
         return History(directory, files, None, 0)
     return History(directory, files, directory / "snapshots" / snapshots[-1].name, snapshots[-1].last)

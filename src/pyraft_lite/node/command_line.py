@@ -33,6 +33,7 @@ from pyraft_lite.program.flags import (
 )
 from pyraft_lite.program.logs import FORMATS, LEVELS, configure
 from pyraft_lite.program.output import write_in_background
+from pyraft_lite.program.portable import PlatformError, require_posix
 from pyraft_lite.program.process import run_process
 from pyraft_lite.program.security import security_flags
 from pyraft_lite.runtime import Config
@@ -220,8 +221,9 @@ def node_flags(
         for variable, similar in misspelled_variables(click.get_current_context()).items():
             logger.warning("ignoring the variable %s: did you mean %s?", variable, similar)
         try:
+            require_posix()
             runner(run(options, **others))
-        except (RaftError, ListenError) as error:
+        except (RaftError, ListenError, PlatformError) as error:
             name = click.get_current_context().command.name
             if log_format == "text":
                 sys.exit(f"{name}: {error}")

@@ -49,7 +49,8 @@ from pyraft_lite.pb.private.raft_status_pb2_grpc import RaftStatusStub, add_Raft
 from pyraft_lite.pb.private.raft_transport_pb2_grpc import add_RaftTransportServicer_to_server
 from pyraft_lite.program.addresses import naming_flag, warn_of_exposure
 from pyraft_lite.program.flags import warn_of_stray_text
-from pyraft_lite.program.process import allow_open_files
+from pyraft_lite.program.portable import require_posix
+from pyraft_lite.program.process import allow_open_files, report_open_files
 from pyraft_lite.program.signals import on_stop_signals
 from pyraft_lite.program.systemd import notify
 from pyraft_lite.runtime import FSM, Raft, State
@@ -129,12 +130,15 @@ class Node:
     raft: Raft
 
     def __init__(self, options: NodeOptions, fsm: FSM | DiskFSM) -> None:
+        require_posix()
         check_type("options", options, NodeOptions)
         self._options = options
         self._fsm = fsm
         self._security = options.security
         if options.owns_process:
             allow_open_files()
+        else:
+            report_open_files()
         self._server = new_server(
             options.grpc_engine, GRACE, self._security.tls, plaintext=not self._security.is_required
         )

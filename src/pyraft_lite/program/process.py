@@ -6,14 +6,12 @@ import logging
 import os
 import sys
 from collections.abc import Coroutine
-from contextlib import suppress
 from io import TextIOWrapper
-from resource import RLIM_INFINITY, RLIMIT_NOFILE, getrlimit, setrlimit
 from typing import Any, TypeVar
 
-import uvloop
-
+from grpc_lite.portable import soft_limit
 from grpc_lite.server.connections import MAX_FILES, OTHER_FILES, client_limit, connection_limit
+from pyraft_lite.program.portable import USUAL_FILE_LIMIT, new_fast_loop, raise_file_limit
 
 logger = logging.getLogger("node")
 
@@ -53,7 +51,7 @@ def tune_process() -> None:
 
 def run_on_uvloop(main: Coroutine[Any, Any, T]) -> T:
     """Runs ``main`` like :func:`asyncio.run`, on any thread."""
-    runner = asyncio.Runner(loop_factory=uvloop.new_event_loop)
+    runner = asyncio.Runner(loop_factory=new_fast_loop)
     try:
         return runner.run(main)
     finally:
@@ -65,15 +63,22 @@ def run_on_uvloop(main: Coroutine[Any, Any, T]) -> T:
 
 def allow_open_files() -> None:
     """Lets this process open as many files as a node uses, or warns how many clients it can have."""
-    soft, hard = getrlimit(RLIMIT_NOFILE)
-    if RLIM_INFINITY != soft < MAX_FILES:
-        with suppress(ValueError):  # macOS permits fewer than the hard limit.
-            setrlimit(RLIMIT_NOFILE, (MAX_FILES if hard == RLIM_INFINITY else min(hard, MAX_FILES), hard))
+    raise_file_limit(MAX_FILES)
+    _log_file_limit(logging.WARNING)
+
+
+def report_open_files() -> None:
+    """Logs how many clients a node can have under the application's limit of open files, if that is low."""
+    files = soft_limit("RLIMIT_NOFILE")
+    is_unusual = files is not None and files < USUAL_FILE_LIMIT
+    _log_file_limit(logging.WARNING if is_unusual else logging.INFO)
+
+
+def _log_file_limit(level: int) -> None:
     clients, most = client_limit(connection_limit()), client_limit(MAX_FILES - OTHER_FILES)
     if clients < most:
-        files = getrlimit(RLIMIT_NOFILE)[0]
         text = "only %d open files are permitted, so at most %d clients can connect; permit %d for %d clients"
-        logger.warning(text, files, clients, MAX_FILES, most)
+        logger.log(level, text, soft_limit("RLIMIT_NOFILE"), clients, MAX_FILES, most)
 
 
 def _open_standard_streams() -> None:

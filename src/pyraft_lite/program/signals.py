@@ -6,14 +6,17 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 
+_HANGUPS = [each for each in signal.Signals if each.name in ("SIGHUP", "SIGBREAK")]
+"""Windows has SIGBREAK instead of SIGHUP. Not in ``portable``, whose imports would delay :func:`exit_on_signals`."""
+
 _handlers: list[Callable[[], object]] = [lambda: os._exit(0)]
 """The last one is in effect."""
 
 
 def stop_signals() -> list[signal.Signals]:
     """Returns SIGTERM, SIGINT and SIGHUP, but not a SIGHUP that is ignored, as after ``nohup``."""
-    numbers = [signal.SIGTERM, signal.SIGINT]
-    return numbers if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN else [*numbers, signal.SIGHUP]
+    hangups = [each for each in _HANGUPS if signal.getsignal(each) is not signal.SIG_IGN]
+    return [signal.SIGTERM, signal.SIGINT, *hangups]
 
 
 def exit_on_signals() -> None:

@@ -2,7 +2,8 @@
 
 import threading
 from collections.abc import Callable
-from resource import RLIM_INFINITY, RLIMIT_STACK, getrlimit
+
+from grpc_lite.portable import soft_limit
 
 STACK_BYTES = 8 * 1024 * 1024
 """The usual limit of the stack. Without a limit, glibc gives a new thread only 2 MiB."""
@@ -11,7 +12,7 @@ STACK_BYTES = 8 * 1024 * 1024
 def start_daemon(name: str, function: Callable[[], object]) -> threading.Thread:
     """Starts a daemon thread whose stack is no smaller under ``ulimit -s unlimited`` than under the usual limit."""
     thread = threading.Thread(target=function, name=name, daemon=True)
-    if getrlimit(RLIMIT_STACK)[0] != RLIM_INFINITY:
+    if soft_limit("RLIMIT_STACK") is not None:
         thread.start()
         return thread
     chosen = threading.stack_size()  # This also resets it.

@@ -1,8 +1,9 @@
 """Lets a node's event loop get the GIL soon, while its state thread computes (G20)."""
 
-import os
 import sys
 import threading
+
+from grpc_lite.portable import register_at_fork
 
 BUSY_INTERVAL = 0.0001
 """The event loop waits so many seconds for the GIL after each system call. With Python's default of 5 ms, the calls of
@@ -44,4 +45,4 @@ def _forget_holders() -> None:
     _put_back()
 
 
-os.register_at_fork(after_in_child=_forget_holders)
+register_at_fork(after_in_child=_forget_holders)

@@ -2,13 +2,13 @@
 
 import contextlib
 import errno
-import fcntl
 import os
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import BinaryIO
 
 from pyraft_lite.core.errors import StorageError
+from pyraft_lite.program.portable import CAN_SYNC_DIRECTORIES, fcntl, require_posix
 
 CHUNK_BYTES = 1024 * 1024
 """Bytes per read and write of a snapshot's state."""
@@ -36,7 +36,7 @@ def write_file(path: Path, parts: Iterable[bytes]) -> None:
 
 def rename(source: Path, target: Path) -> None:
     """Renames a file or directory durably. Both names must be in the same directory."""
-    source.rename(target)
+    source.replace(target)
     sync_directory(target.parent)
 
 
@@ -66,6 +66,8 @@ def flush_drive_cache(descriptor: int) -> None:
 
 def sync_directory(path: Path) -> None:
     """Makes created, renamed and removed names in ``path`` durable: an fsync of a file does not cover its name."""
+    if not CAN_SYNC_DIRECTORIES:
+        return
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
         sync_file(descriptor)
@@ -103,6 +105,7 @@ def lock_directory(directory: Path) -> Iterator[BinaryIO]:
     Raises:
         StorageError: the directory cannot be created or written, or is locked already, even by this process.
     """
+    require_posix()
     path = directory / "LOCK"
     try:
         make_directory(directory)

@@ -24,6 +24,7 @@ from grpc_lite.tls_secret import Secret
 from pyraft_lite.core import State
 from pyraft_lite.core.configuration import Configuration, Server
 from pyraft_lite.pb.private import raft_admin_pb2
+from pyraft_lite.program.portable import require_posix
 from pyraft_lite.program.security import tls_from_environment
 from pyraft_lite.runtime import bootstrap_cluster
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore
@@ -70,6 +71,7 @@ class ProcessCluster(ABC):
     """
 
     def __init__(self, directory: Path, names: Sequence[str], flags: Sequence[str] = ()) -> None:
+        require_posix()
         self.directory = directory
         self.flags = tuple(flags)
         directory.mkdir(parents=True, exist_ok=True)

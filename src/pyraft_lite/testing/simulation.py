@@ -23,6 +23,7 @@ from pyraft_lite.objects.inheritance import service_names
 from pyraft_lite.objects.machine.interruptions import Interruptions
 from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.replicated import Replicated
+from pyraft_lite.program.portable import require_posix
 from pyraft_lite.sim import Profile, Violation
 from pyraft_lite.sim.explain import find_causes
 from pyraft_lite.sim.faults import Fault
@@ -139,6 +140,7 @@ class Run(Generic[C]):
         seed: int,
         only: Collection[int] | None = None,
     ) -> None:
+        require_posix("simulate nodes")
         self._programs, self._connect, self._client, self._seed = programs, connect, client, seed
         self.profile = draw_profile(seed)
         self.plan = [each for each in draw_faults(seed) if only is None or each.number in only]

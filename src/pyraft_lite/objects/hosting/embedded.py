@@ -43,6 +43,7 @@ from pyraft_lite.objects.keywords import Duration, Work, to_seconds
 from pyraft_lite.objects.methods import Method, methods_of
 from pyraft_lite.objects.replica.local_queries import LocalQueries
 from pyraft_lite.objects.routes import Routes
+from pyraft_lite.program.portable import require_posix
 from pyraft_lite.runtime.state_loop import StateLoop
 
 WORK_TIMEOUT = 10.0
@@ -336,6 +337,7 @@ class EmbeddedNode:
 
 def new_worker(kind: type[Base], options: NodeOptions, timeout: Duration, work: LeaderWork | None) -> ObjectClient:
     """Returns the client for :meth:`Replicated.node`. The caller must enter it."""
+    require_posix()
     _check_gevent()
     seconds = to_seconds(timeout)
     place = options.raft.local_address

@@ -9,7 +9,7 @@ from fractions import Fraction
 from functools import lru_cache
 from importlib.resources import files
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
-from pathlib import PurePath
+from pathlib import Path, PurePath
 from typing import Any, get_args, get_origin
 from zoneinfo import ZoneInfo
 
@@ -57,6 +57,8 @@ def _is_in_tzdata(key: str | None) -> bool:
 
 def _encode_other(value: Any) -> Any:
     """Encodes a value for whose type msgspec has no encoding."""
+    if isinstance(value, Path):
+        return value.as_posix()  # A node would take backslashes for part of a name.
     if isinstance(value, _TEXTS):
         return str(value)
     if isinstance(value, deque):

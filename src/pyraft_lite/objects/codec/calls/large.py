@@ -5,10 +5,11 @@ decoder's single C call up to six times longer.
 """
 
 import gc
-import os
 from collections.abc import Callable, Sized
 from threading import get_ident
 from typing import Any, TypeVar
+
+from grpc_lite.portable import register_at_fork
 
 D = TypeVar("D", bound=Sized)
 T = TypeVar("T")
@@ -46,4 +47,4 @@ def _resume_in_child() -> None:
         gc.enable()
 
 
-os.register_at_fork(after_in_child=_resume_in_child)
+register_at_fork(after_in_child=_resume_in_child)

@@ -6,7 +6,6 @@ query takes less time than a few system calls. Writes do not, since a full disk 
     fields u64[8] | a byte of 1 for each slot that has been used, then 0 | slots u64[SLOTS]
 """
 
-import fcntl
 import logging
 import mmap
 import os
@@ -18,6 +17,7 @@ from pathlib import Path
 
 from grpc_lite.logs import LimitedLog
 from grpc_lite.signal_handlers import is_from_signal_handler
+from pyraft_lite.program.portable import fcntl
 
 SLOTS = 2 * 1024
 """Two for each process that can record its commands at a time. Any further processes share the last pair."""

@@ -1,6 +1,5 @@
 """The locks by which the workers of a node choose their host. The system releases those of a process that dies."""
 
-import fcntl
 import os
 from collections.abc import Sequence
 from contextlib import ExitStack, closing, suppress
@@ -11,6 +10,7 @@ from grpc_lite.forks import leave_in_children
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.objects.hosting.serving import HOW_TO_SHARE
 from pyraft_lite.objects.hosting.workers.board import PUBLISHING, Board, Field
+from pyraft_lite.program.portable import fcntl
 from pyraft_lite.storage.files import make_directory
 
 _MAX_TEXT = 4096
