@@ -19,6 +19,9 @@ from tests.objects.replica.checks import diverging_shop
 from tests.objects.replica.checks.test_checks import verified_states
 from tests.support.archives import unpack
 
+NEWEST_PYTHON = os.environ.get("NEWEST_PYTHON")
+"""Set only while the tests run on the lowest versions of the dependencies."""
+
 PATIENT = tuple(f"--{name}_timeout=2s" for name in ("heartbeat", "election", "leader_lease"))
 
 
@@ -28,6 +31,8 @@ def old_sources(tmp_path):
 
 
 def sources_of(release, tmp_path):
+    if NEWEST_PYTHON:
+        pytest.skip("previous releases need newer dependencies than the lowest")
     archive = tmp_path / "old.tar"
     command = ["git", "archive", "--output", archive, release, "src"]
     if not shutil.which("git") or subprocess.run(command, cwd=ROOT, capture_output=True, check=False).returncode:

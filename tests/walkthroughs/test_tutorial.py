@@ -3,6 +3,7 @@
 import re
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -48,6 +49,16 @@ def test_tutorial_works_with_a_wheel_from_the_sdist(tmp_path: Path, distribution
     script = [QUICK_PIP, "source .venv/bin/activate", "pip install pytest httpx2", "python -m pytest test_app.py"]
     output, _ = run(script, tmp_path, timeout=90)
     assert "1 passed" in output
+
+
+@pytest.mark.skipif("python3.11" not in interpreters(), reason="the lowest versions lack wheels for newer Pythons")
+def test_tutorial_works_with_the_lowest_dependencies(tmp_path: Path, distributions: Distributions) -> None:
+    dependencies = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
+    pins = tmp_path / "pins.txt"
+    pins.write_text("\n".join(each.replace(">=", "==", 1) for each in dependencies))
+    follow_tutorial(tmp_path, "python3.11", f"export UV_CONSTRAINT={pins}; {QUICK_PIP}", distributions.wheel.as_uri())
+    (floor,) = re.findall(r"protobuf==([\d.]+)", pins.read_text())
+    assert any(tmp_path.rglob(f"protobuf-{floor}.dist-info"))
 
 
 def test_tutorial_works_with_the_last_commit_from_a_git_url(tmp_path: Path) -> None:
