@@ -97,6 +97,27 @@ class CallError(grpc.aio.AioRpcError):
         return copyreg.__newobj__, (type(self), *self.args), vars(self)  # type: ignore[attr-defined]
 
 
+class BrokenStreamError(CallError):
+    """The stream was reset, or closed without a status. A proxy does that after a timeout, or if its server dies."""
+
+
+class HttpError(CallError):
+    """The response has an HTTP error instead of a gRPC status, so it probably comes from a proxy."""
+
+
+class TooLargeError(HttpError):
+    """HTTP status 413: the requests of the stream exceed a proxy's size limit."""
+
+
+def error_class(headers: Headers) -> type[CallError]:
+    """Returns the class of the error for the headers or trailers that have failed a call."""
+    by_name = dict(headers)
+    http_status = by_name.get(b":status", b"200")
+    if http_status == b"200" or b"grpc-status" in by_name:
+        return CallError
+    return TooLargeError if http_status == b"413" else HttpError
+
+
 def with_unknown_effect(error: CallError) -> CallError:
     """Returns the error of one step as the error of an operation whose previous steps may have taken effect."""
     if not error.had_no_effect:

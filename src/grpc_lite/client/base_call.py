@@ -28,8 +28,11 @@ class BaseCall(ABC):
         begun_at: When the call began, by the same clock.
         is_opened: The call has got a stream, so it may have reached the server.
         is_over: The call has ended: nothing more is sent or received.
+        is_broken: Its stream was reset, or closed without a status.
         response_headers, trailers: Empty until they arrive.
     """
+
+    is_broken = False
 
     def __init__(self) -> None:
         self.expiry: asyncio.TimerHandle | None = None
@@ -120,14 +123,17 @@ class BaseCall(ABC):
                     self.message_received(message, self._reader.last_size)
         except CallError as error:
             self.end(*error.status)
-        if ended:
+        if ended and not self.is_over:
+            self.is_broken = True
             self.end(*_NO_STATUS)
 
     def drained(self) -> None:
         self.progressed()
 
     def aborted(self, code: int | None, reason: str) -> None:
-        self.end(*status_of_reset(code, reason))
+        if not self.is_over:
+            self.is_broken = code is not None
+            self.end(*status_of_reset(code, reason))
 
 
 class CallbackCall(BaseCall):

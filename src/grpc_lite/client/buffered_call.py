@@ -13,7 +13,7 @@ from grpc_lite.client.base_call import BaseCall, CallConnection
 from grpc_lite.http2 import frames
 from grpc_lite.http2.headers import Headers
 from grpc_lite.metadata import response_metadata
-from grpc_lite.status import CallError, Status, reason_in, with_unknown_effect
+from grpc_lite.status import BrokenStreamError, CallError, Status, error_class, reason_in, with_unknown_effect
 
 Requests: TypeAlias = AsyncIterable[Any] | Iterable[Any]
 
@@ -129,7 +129,8 @@ class BufferedCall(BaseCall):
         if self._error is not None:
             raise self._error
         if self.status is not None and self.status[0] is not _OK:
-            raise CallError(
+            kind = BrokenStreamError if self.is_broken else error_class(self.trailers)
+            raise kind(
                 *self.status,
                 reason_in(self.trailers),
                 initial_metadata=response_metadata(self.response_headers),

@@ -155,6 +155,13 @@ class Cluster:
         voters = {each.address for each in self._latest.members if each.suffrage == "Voter" and each.id not in reached}
         return set(filter(_is_valid, voters - self._given))
 
+    def misrouted(self) -> list[KnownNode]:
+        """Returns the given nodes that may be load balancers which have chosen a follower, unless a leader answers."""
+        if not self.leadership.leader or self.leaders():
+            return []
+        members = _addresses(self.leadership)
+        return [each for each in self._nodes if each.is_given and each.has_answered and each.address not in members]
+
     def unreachable_leader(self) -> str:
         """Returns why the leader cannot be reached, if other nodes know one; else an empty string."""
         answers = self._answers().values()

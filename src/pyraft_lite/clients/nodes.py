@@ -9,6 +9,7 @@ import grpc
 from google.protobuf.message import Message
 from grpc_health.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
 
+from grpc_lite import system
 from grpc_lite.client.base_call import CallbackCall
 from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.client.connection_group import ConnectionGroup
@@ -38,6 +39,9 @@ elections end before that, and thousands of clients would delay them."""
 
 CLUSTER_CHOICE_TIMEOUT = 1.0
 """Seconds that the given nodes have to say to which cluster they belong."""
+
+SHORTEST_WATCH = 0.2
+"""Seconds that a watch must have lasted for its reset to count as a proxy's idle timeout, instead of a failure."""
 
 M = TypeVar("M", bound=Message)
 
@@ -86,6 +90,7 @@ class Nodes:
         self._connections = ConnectionGroup(tls)
         self.kept: set[GrpcConnection] = set()  # Only closing ends them.
         self._lost = asyncio.Event()
+        self._rerouting: asyncio.Task[None] | None = None
         self._choice_timer: asyncio.TimerHandle | None = None
 
     @property
@@ -207,6 +212,8 @@ class Nodes:
         for address in sorted(new):
             self._spawn(self._resolve(address))
         self._choose(is_new=self.cluster.leadership.term > term)
+        if (self._rerouting is None or self._rerouting.done()) and self.cluster.misrouted():
+            self._rerouting = self._spawn(self._reroute())
         if self.refusal or (nodes and all(node.failure for node in nodes)):
             self._failed()
 
@@ -225,6 +232,14 @@ class Nodes:
             is_elected = is_new and not node.connection and self.cluster.is_leader(node)
             if is_elected or node not in self._followers:
                 self._follow(node, self._pause(node, is_elected))
+
+    async def _reroute(self) -> None:
+        """Reconnects to load balancers while calls wait, since a new connection may reach the leader."""
+        while self.cluster.misrouted():
+            await asyncio.sleep(RECONNECT_LAST * random.uniform(1.1, 1.4))
+            if self.is_awaited:
+                for node in self.cluster.misrouted():
+                    self._follow(node, 0)
 
     def _pause(self, node: KnownNode, is_elected: bool = False) -> float:
         """Returns the seconds until a node is connected. The leader comes first."""
@@ -300,6 +315,9 @@ class Nodes:
                 if code is grpc.StatusCode.UNIMPLEMENTED:
                     answered(default)
                     return
+                if _was_reset_while_idle(call) and connection.accepts_calls:
+                    watches[watches.index(call)] = subscribe(path, request, default, received)
+                    return
                 if not node.is_refused:  # The other watch ends with the connection.
                     node.failure, node.is_refused = details, code is grpc.StatusCode.RESOURCE_EXHAUSTED
                 connection.retire()
@@ -318,3 +336,8 @@ class Nodes:
         else:
             watches.append(subscribe("/RaftStatus/WatchMembers", WatchMembersRequest(), Members(), members_received))
         return watches
+
+
+def _was_reset_while_idle(watch: CallbackCall) -> bool:
+    """Returns whether a proxy may have timed out a watch. If the node has died instead, the next watch fails."""
+    return watch.is_broken and bool(watch.response_headers) and system.monotonic() - watch.begun_at > SHORTEST_WATCH

@@ -98,6 +98,7 @@ class HttpServer:
                 web.get("/metrics", self._show_metrics),
                 web.get("/healthz", self._check_health),
                 web.get("/readyz", self._check_readiness),
+                web.get("/leaderz", self._check_leadership),
                 web.get("/api/status", self._show_status),
             ]
         )
@@ -166,6 +167,10 @@ class HttpServer:
     async def _check_health(self, _: web.Request) -> web.Response:
         """Answers 200 until Raft has shut down: then the process should be restarted."""
         return _answer(_SHUT_DOWN if self._raft.state is State.SHUTDOWN else "")
+
+    async def _check_leadership(self, _: web.Request) -> web.Response:
+        """Answers 200 only on the leader, like the gRPC health service ``quis.RaftLeader``."""
+        return _answer("" if self._raft.state is State.LEADER else "not the leader")
 
     async def _check_readiness(self, request: web.Request) -> web.Response:
         """Answers 200 if the node has what its leader had committed when the probe arrived, or 503 with the reason."""

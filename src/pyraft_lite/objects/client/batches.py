@@ -3,7 +3,7 @@
 import grpc
 import msgspec
 
-from grpc_lite.status import CallError
+from grpc_lite.status import CallError, TooLargeError
 from pyraft_lite.clients.compat import reason_of
 from pyraft_lite.clients.reasons import NO_EFFECT
 from pyraft_lite.objects.client.call import REJECTIONS
@@ -52,7 +52,9 @@ def error_of(failure: Failure) -> CallError:
 
 def with_effect(error: CallError, had_no_effect: bool | None = None) -> CallError:
     """Notes on an error whether the command had no effect: as the node has said, or otherwise as the status implies."""
-    if had_no_effect is None:
+    if isinstance(error, TooLargeError):  # The node has received at most a part of the request.
+        had_no_effect = True
+    elif had_no_effect is None:
         had_no_effect = error.had_no_effect or error.code() in REJECTIONS or reason_of(error) in NO_EFFECT
     error.had_no_effect = had_no_effect
     return error

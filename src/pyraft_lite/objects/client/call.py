@@ -5,7 +5,7 @@ from typing import Any, Protocol, TypeAlias
 import grpc
 import msgspec
 
-from grpc_lite.status import CallError
+from grpc_lite.status import BrokenStreamError, CallError, TooLargeError
 from pyraft_lite.clients.backoff import Backoff
 from pyraft_lite.clients.compat import reason_of
 from pyraft_lite.clients.leader_channel import RETRIED, RefusedError
@@ -156,14 +156,14 @@ class Call:
         has_timed_out = code is grpc.StatusCode.DEADLINE_EXCEEDED
         if has_timed_out and has_more_time:
             return Retry()
-        if code in REJECTIONS:
+        if code in REJECTIONS or isinstance(error, TooLargeError):
             return self.give_up(_public_error(self._client, error))
         if self._client.is_closed:
             return self.give_up(TimeoutError("the connection was closed"))
         if has_timed_out or self.deadline.left < 2 * delay:  # A retry needs time for its response, too.
             cause = self._client.cause(details)
             return self.give_up(TimeoutError(f"no response within {self._client.time_limit:g} s: {cause}"))
-        if code in RETRIED:
+        if is_transient(error):
             return Retry(delay)
         return self.give_up(_public_error(self._client, error))
 
@@ -210,6 +210,11 @@ def is_final(response: ExactResponse) -> bool:
     return response.error != SESSION_ENDED
 
 
+def is_transient(error: CallError) -> bool:
+    """Returns whether another attempt of a call or watch may succeed."""
+    return error.code() in RETRIED or isinstance(error, BrokenStreamError)
+
+
 def after_rejection(client: ClientView, method: Method, arguments: bytes, error: CallError, node: str) -> bytes:
     """Returns the arguments for another attempt of a call or watch. Raises the caller's error if none can succeed."""
     older = client.fallback.after(method, arguments, error, node)
@@ -225,4 +230,6 @@ def _public_error(client: ClientView, error: CallError) -> Exception:
         return UpgradeNeededError(details).because(reason_of(error))
     if code is grpc.StatusCode.INVALID_ARGUMENT:
         return ValueError(details)
+    if isinstance(error, TooLargeError):
+        return ValueError(f"the call is too large for a proxy ({details}): raise the proxy's limit on request bodies")
     return RuntimeError(f"the nodes do not serve {client.kind.__name__}: {error}")

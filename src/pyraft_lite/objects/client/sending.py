@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 import grpc
 import msgspec
 
-from grpc_lite.status import CallError
+from grpc_lite.status import CallError, TooLargeError
 from pyraft_lite.clients.leader_channel import NotSentError
 from pyraft_lite.core.errors import NotLeaderError
 from pyraft_lite.objects.client.batches import (
@@ -153,6 +153,9 @@ class Sender:
             request = encode_batch(Batch(self._node, [call.request for call in batch]))
             index, outcomes = decode_outcomes(await self._attempt(self._batch, request, max(last - loop.time(), 0)))
         except CallError as error:
+            if isinstance(error, TooLargeError) and len(batch) > 1:  # A proxy may accept each call on its own.
+                self._resend(batch, [])
+                return
             if error.code() is not grpc.StatusCode.UNIMPLEMENTED:
                 raise with_effect(error) from None
             self._alone_until = loop.time() + UPGRADE  # A previous release. No call has run.
@@ -169,7 +172,7 @@ class Sender:
             self._resend(batch[len(outcomes) :], outcomes)
 
     def _resend(self, omitted: list[_Pending], outcomes: list[Outcome]) -> None:
-        """Sends the queries again that a response with these outcomes has omitted."""
+        """Sends the calls again that a response with these outcomes has omitted."""
         rest = [call for call in omitted if not call.outcome.done()]
         if not rest:
             return
@@ -177,7 +180,7 @@ class Sender:
         if outcomes and size < LARGE_RESPONSE:  # Slow queries stay together, and take one place in the leader's line.
             self._start(rest)
             return
-        for call in rest:  # Large results need a message each.
+        for call in rest:  # Large calls and results need a message each.
             self._start([call])
 
 

@@ -10,8 +10,10 @@ from weakref import WeakValueDictionary
 import grpc
 import msgspec
 
-from grpc_lite.status import CallError
-from pyraft_lite.clients.leader_channel import FIRST_PAUSE, RETRIED, LeaderChannel
+from grpc_lite.status import BrokenStreamError, CallError, HttpError
+from pyraft_lite.clients.backoff import Backoff
+from pyraft_lite.clients.leader_channel import FIRST_PAUSE, LeaderChannel
+from pyraft_lite.objects.client.call import is_transient
 from pyraft_lite.objects.client.sharing import SharedContext, SharedStream
 from pyraft_lite.objects.messages import Watch
 from pyraft_lite.objects.methods import Method
@@ -97,6 +99,7 @@ class Watches:
         sent = arguments
         is_brief = after > 0  # The first stream, from the leader, closes after one response.
         has_warned = False
+        backoff = Backoff(FIRST_PAUSE)  # For the errors of a proxy.
         clock = asyncio.get_running_loop().time
         deadline = clock() + self._time_limit()
         async with self._any_node as nodes:
@@ -112,6 +115,8 @@ class Watches:
                     text = f"no node answered within {self._time_limit():g} s: {nodes.diagnosis}"
                     raise TimeoutError(text) from None
                 request = msgspec.msgpack.encode(Watch(after, method.name, msgspec.Raw(sent)))
+                pause = 0 if is_brief else FIRST_PAUSE
+                data = b""
                 try:
                     async with aclosing(self._routes.stream(node, "Watch", request)) as stream:
                         async for data in stream:
@@ -122,16 +127,17 @@ class Watches:
                             if is_brief:
                                 break
                 except CallError as error:
-                    if error.code() not in RETRIED:
+                    if not is_transient(error):
                         sent = self._after_rejection(method, sent, error, node.address)
+                    elif isinstance(error, BrokenStreamError | HttpError) and not data:
+                        pause = backoff.after(error)
                     elif error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED and not has_warned:
                         has_warned = True
                         logger.warning(
                             "%s rejects a watch of %s, retrying: %s", node.address, method.name, error.details()
                         )
-                if is_brief:
-                    await asyncio.sleep(0)
-                else:
-                    await asyncio.sleep(FIRST_PAUSE)
+                if data:
+                    backoff = Backoff(FIRST_PAUSE)
+                await asyncio.sleep(pause)
                 deadline = clock() + self._time_limit()
                 is_brief = False

@@ -13,9 +13,9 @@ from pyraft_lite.objects.client.batches import (
     encode_batch,
     error_of,
     malformed,
+    with_effect,
 )
 from pyraft_lite.objects.client.direct.attempt import no_response
-from pyraft_lite.objects.messages import Failure
 from pyraft_lite.objects.routes import Routes
 
 
@@ -89,7 +89,7 @@ def _decode(response: bytes) -> tuple[int, list[bytes | CallError]]:
 def _failures(error: CallError, requests: list[bytes]) -> list[CallError]:
     """Returns the outcomes of a failed request. After a rejection there are none: it may concern only this route."""
     # The traceback of the original would keep the caller's frames alive.
-    copy = error_of(Failure(error.code().value[0], error.status[1], reason=error.reason))
+    copy = with_effect(type(error)(*error.status, error.reason))
     if copy.had_no_effect:
         return []
     return [copy] * len(requests)

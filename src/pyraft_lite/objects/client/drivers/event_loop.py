@@ -188,7 +188,8 @@ class EventLoopDriver:
                 fences = list(session.fences.values())
                 while fences and last >= session.confirmed:
                     fence = msgspec.structs.replace(fences.pop(), number=last, confirmed=session.unconfirmed)
-                    with suppress(UpgradeNeededError, ValueError):  # The leader may lack this method.
+                    # The leader may lack this method, or a proxy may reject its arguments.
+                    with suppress(UpgradeNeededError, ValueError, RuntimeError):
                         await self._ask(own, query, fence)
                         session.confirm(fence.confirmed)
                 if last >= session.confirmed:

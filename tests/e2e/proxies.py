@@ -1,0 +1,105 @@
+"""Runs nginx and HAProxy with the configurations of the manual."""
+
+import os
+import re
+import shutil
+import signal
+import socket
+import subprocess
+from contextlib import contextmanager
+
+import pytest
+
+from pyraft_lite.testing.processes import free_ports
+from tests.docs.walk_through import ROOT
+
+
+def find_program(name):
+    """Returns the path of a proxy. Outside CI, it may skip the test."""
+    path = shutil.which(name) or shutil.which(name, path="/usr/sbin")
+    if path is None:
+        give_up = pytest.fail if os.environ.get("REQUIRE_PROXIES") else pytest.skip
+        give_up(f"{name} is missing: run tests/interop/install {name}")
+    return path
+
+
+def from_manual(language, replacements):
+    (text,) = re.findall(f"```{language}\n(.*?)```", (ROOT / "docs/proxies.md").read_text(), re.DOTALL)
+    for old, new in replacements.items():
+        assert old in text
+        text = text.replace(old, new)
+    return text
+
+
+def is_listening(port):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+@contextmanager
+def running(command, cluster, port):
+    with subprocess.Popen(command) as process:
+        try:
+            cluster.wait_for(lambda: is_listening(port), "the proxy listens")
+            yield process
+        finally:
+            process.terminate()
+
+
+class Nginx:
+    """One port for each node, with a short idle timeout and nginx's default size limit."""
+
+    def __init__(self, cluster, directory):
+        self._cluster = cluster
+        self._directory = directory
+        self._ports = free_ports(len(cluster.nodes))
+        self.addresses = ",".join(f"127.0.0.1:{port}" for port in self._ports)
+
+    @contextmanager
+    def run(self):
+        self._configure("")
+        command = [find_program("nginx"), "-p", self._directory, "-e", "error.log", "-c", "nginx.conf"]
+        with running(command, self._cluster, self._ports[-1]) as self._process:
+            yield self
+
+    def reload(self, rules=""):
+        """Adds rules to each server. Returns once the previous worker has sent GOAWAY."""
+        stopped = self.count("gracefully shutting down")
+        self._configure(rules)
+        self._process.send_signal(signal.SIGHUP)
+        self.wait_for("gracefully shutting down", stopped + 1)
+
+    def count(self, pattern):
+        """Counts the matches in nginx's log of errors and requests."""
+        return len(re.findall(pattern, (self._directory / "error.log").read_text()))
+
+    def wait_for(self, pattern, count=1):
+        self._cluster.wait_for(lambda: self.count(pattern) >= count, f"nginx logs {pattern}")
+
+    def _configure(self, rules):
+        http = ["log_format short '$uri $status';", "access_log error.log short;"]
+        http += [f"{each}_temp_path temp;" for each in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")]
+        for port, node in zip(self._ports, self._cluster.nodes.values(), strict=True):
+            changes = {
+                "6001": f"127.0.0.1:{port}",
+                "raft1": f"raft_{node.name}",
+                "node1:50051": node.address,
+                "timeout 5s": "timeout 1s",
+                "size 0;": f"size 1m; {rules}",
+            }
+            http.append(from_manual("nginx", changes))
+        main = "daemon off; pid pid; error_log error.log notice; events {}"
+        (self._directory / "nginx.conf").write_text(f"{main} http {{ {' '.join(http)} }}")
+
+
+@contextmanager
+def haproxy(cluster, directory, changes):
+    """Yields the address of the leader's port."""
+    (port,) = free_ports(1)
+    changes = {":6000": f"127.0.0.1:{port}", **changes}
+    for number, node in enumerate(cluster.nodes.values(), 1):
+        changes[f"node{number}:50051 port 808{number}"] = f"{node.address} port {cluster.http_ports[node.name]}"
+    configuration = directory / "haproxy.cfg"
+    configuration.write_text(from_manual("haproxy", changes))
+    with running([find_program("haproxy"), "-n", "100", "-f", configuration], cluster, port):
+        yield f"127.0.0.1:{port}"
