@@ -12,6 +12,7 @@ from pyraft_lite.core import messages as core
 from pyraft_lite.core.configuration import Configuration, Server, Suffrage
 from pyraft_lite.core.entry import ZERO_TIME, Entry, EntryType
 from pyraft_lite.core.messages import Peer, SnapshotMeta
+from pyraft_lite.pb import raft_transport_pb2 as public_pb
 from pyraft_lite.pb.private import raft_transport_pb2 as pb
 from pyraft_lite.transport import codec
 from pyraft_lite.transport.codec import MalformedMessageError
@@ -316,3 +317,16 @@ def test_a_request_is_encoded_once_for_all_peers_and_anew_for_the_next() -> None
     assert encode(request(1)) is first
     assert codec.decode(pb.AppendEntriesRequest.FromString(first)) == request(1)
     assert codec.decode(pb.AppendEntriesRequest.FromString(encode(request(2)))) == request(2)
+
+
+@pytest.mark.parametrize(
+    ("name", "fields"),
+    [
+        ("AppendEntriesRequest", {"entries": [{"index": 1, "data": b"a", "appended_at": {"seconds": 1}}]}),
+        ("InstallSnapshotRequest", {"snapshot_version": 1, "configuration": b"\x81\xa7Servers\x90"}),
+        ("IntroduceRequest", {"nodes": ["a:1"]}),
+    ],
+)
+def test_messages_of_the_public_module_decode_like_private_ones(name: str, fields: dict[str, object]) -> None:
+    message = getattr(pb, name)(rpc_header={"protocol_version": 3, "addr": b"a:1"}, **fields)
+    assert codec.decode(getattr(public_pb, name).FromString(message.SerializeToString())) == codec.decode(message)
