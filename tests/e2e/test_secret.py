@@ -29,6 +29,7 @@ from raftexample.pb import example_pb2
 from tests.docs.walk_through import ROOT, blocks
 from tests.e2e.harness import ALONE
 from tests.support.example_cluster import ExampleCluster
+from tests.support.platforms import needs_proc
 from tests.support.programs import run_program
 
 
@@ -151,6 +152,7 @@ def test_an_embedded_node_calls_a_leader_in_the_previous_mode(before, after, sec
             assert (b"tls_secret" in pickle.dumps(counter)) == (after != "allow")  # Forwarding would hide a mistake.
 
 
+@needs_proc
 @pytest.mark.parametrize("has_memfd", [True, False])
 def test_a_pasted_secret_works_and_leaves_no_file_open(has_memfd, secret, monkeypatch):
     if not has_memfd:

@@ -23,8 +23,9 @@ from pyraft_lite.runtime.fsm import Sink
 from pyraft_lite.runtime.guard import DivergedError
 from pyraft_lite.storage import JournaledStore
 from tests.runtime.raft_cluster import STEADY, JournalSnapshot, Member, cluster
+from tests.support.platforms import needs_linux
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small disk")
+pytestmark = [needs_linux("tmpfs"), pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small disk")]
 
 MIB = 1024 * 1024
 COMMAND = bytes(MIB // 2)

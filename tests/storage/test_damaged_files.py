@@ -17,7 +17,7 @@ from pyraft_lite.storage import FileSnapshotStore, JournaledStore, set_aside
 from pyraft_lite.storage.damaged_files import KEPT
 from tests.storage.store_model import commands
 from tests.storage.test_files import crashes
-from tests.support.platforms import needs_namespaces
+from tests.support.platforms import needs_linux, needs_namespaces
 
 DATA = ["data.mdb", "journal", "snapshots"]
 
@@ -45,6 +45,7 @@ def content(directory: Path) -> tuple[int, int]:
     return store.last_index(), len(FileSnapshotStore(directory).list())
 
 
+@needs_linux("a lock file in memory")
 def test_the_node_starts_without_its_data_which_is_kept(node: Path, caplog: pytest.LogCaptureFixture) -> None:
     moved = [set_aside(node)]
     assert names(node) == ["LOCK", moved[0].name, "peers.json"]
@@ -92,6 +93,7 @@ def test_files_in_use_are_not_moved(node: Path) -> None:
     assert content(node) == (3, 1)
 
 
+@needs_linux("mount")
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a volume")
 def test_snapshots_on_a_mount_point_stay_on_their_volume(node: Path) -> None:
     volume = node / "snapshots"

@@ -10,12 +10,14 @@ import pytest
 
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore
+from tests.support.platforms import needs_linux
 
 
 def mode(path: Path) -> int:
     return stat.S_IMODE(path.stat().st_mode)
 
 
+@needs_linux("a lock file in memory")
 def test_created_files_and_directories_are_private(tmp_path: Path) -> None:
     directory = tmp_path / "data" / "nodeA"
     JournaledStore(directory, "A").close()

@@ -2,7 +2,6 @@
 
 import re
 import resource
-import sys
 from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass, field
 from io import BytesIO
@@ -16,6 +15,7 @@ from pyraft_lite.objects.codec.state.packing import MAX_COPY_BYTES
 from pyraft_lite.objects.machine.machine import ObjectMachine
 from tests.objects.codec.state.test_rollback import save
 from tests.objects.machine.test_machine import Log
+from tests.support.platforms import needs_linux
 
 
 @dataclass
@@ -36,7 +36,7 @@ def snapshot_under_a_limit(count):
     machine.snapshot()
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux enforces this limit")
+@needs_linux("RLIMIT_DATA")
 @pytest.mark.parametrize("count", [100, 100_000])
 def test_a_snapshot_that_does_not_fit_raises(count):
     with ProcessPoolExecutor(1, get_context("spawn")) as process, pytest.raises(MemoryError):
