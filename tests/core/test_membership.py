@@ -405,6 +405,16 @@ def test_a_leader_that_is_removed_leads_until_that_is_committed_and_does_not_cou
     assert node.outcomes == {}
 
 
+@pytest.mark.parametrize("successor", "BC")
+def test_a_removed_leader_hands_over_to_the_chosen_successor(successor):
+    node = leader()
+    node.step(ChangeMembership("change", Change(REMOVE, "A"), successor))
+    node.durable()
+    node.answer_all("B")
+    node.answer(node.appends("C")[0][0])
+    assert [send.to.id for send in node.of(Send) if isinstance(send.request, TimeoutNowRequest)] == [successor]
+
+
 def test_a_removed_leader_hands_over_to_the_most_up_to_date_voter_and_shuts_down() -> None:
     node = leader()
     change(node, REMOVE, "A")

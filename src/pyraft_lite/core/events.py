@@ -105,10 +105,15 @@ class Propose(Event):
 
 
 class ChangeMembership(Event):
-    """Changes the configuration. Ends with Complete, which has the index of the new configuration, or with Fail."""
+    """Changes the configuration. Ends with Complete, which has the index of the new configuration, or with Fail.
+
+    Attributes:
+        successor: The id of the voter that should take over if the change ends this node's leadership; empty for any.
+    """
 
     token: Token
     change: Change
+    successor: str = ""
 
 
 class TransferLeadership(Event):

@@ -61,6 +61,7 @@ class MembershipChanges:
         self.queue: deque[ChangeMembership] = deque()
         self.learner: Learner | None = None
         self.maintain_after = 0.0
+        self.successor = ""  # Of the latest change.
         self._last_replaced = ""
 
     def submit(self, event: ChangeMembership) -> None:
@@ -115,6 +116,7 @@ class MembershipChanges:
             # The vote of the lost disk ends with this configuration. The next one gives it to the new disk.
             self.queue.appendleft(ChangeMembership(event.token, replace(change, previous_index=0)))
             token = None
+        self.successor = event.successor
         command, servers = change.command.value, configuration.describe()
         self._node.log_message(Level.INFO, "updating configuration", command=command, servers=servers)
         self._leader.append_configuration(token, configuration.encode())

@@ -234,8 +234,6 @@ def find_exemption(plan: Plan, record: Record) -> str:
     has_other_records = change.has_default or plan.change == "rename a class and a member"
     if record.unchecked and plan.prices != "field" and has_other_records:
         return "a leader crashed whose records its successor cannot digest"
-    if plan.prices != "field" and any(step.action in ("remove", "replace") for step in plan.steps):
-        return "a leader was removed, and so could not choose its successor"
     return ""
 
 
