@@ -23,6 +23,7 @@ from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.program.addresses import check_address
 from pyraft_lite.program.flags import (
     Address,
+    Addresses,
     Duration,
     NodeId,
     UserPath,
@@ -65,10 +66,10 @@ _duration_option = partial(click.option, type=Duration())
 
 # The flags of all nodes. Each group is a table in docs/command-line.md.
 CLUSTER_FLAGS = (
-    _list_option("--peers", type=_parse_peers, help="The comma-separated addresses of all nodes."),
+    _list_option("--peers", type=Addresses(_parse_peers), help="The comma-separated addresses of all nodes."),
     _list_option(
         "--join",
-        type=_parse_addresses,
+        type=Addresses(_parse_addresses),
         help="The addresses of some members, or a DNS name for all nodes. A new node joins their cluster, and never "
         "bootstraps one.",
     ),
