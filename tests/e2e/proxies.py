@@ -100,6 +100,6 @@ def haproxy(cluster, directory, changes):
     for number, node in enumerate(cluster.nodes.values(), 1):
         changes[f"node{number}:50051 port 808{number}"] = f"{node.address} port {cluster.http_ports[node.name]}"
     configuration = directory / "haproxy.cfg"
-    configuration.write_text(from_manual("haproxy", changes))
+    configuration.write_text(from_manual("text", changes))
     with running([find_program("haproxy"), "-n", "100", "-f", configuration], cluster, port):
         yield f"127.0.0.1:{port}"
