@@ -1,7 +1,9 @@
 """A leader logs an error only for trouble that a restart does not explain."""
 
+from pyraft_lite.core.configuration import Change, ChangeCommand
 from pyraft_lite.core.effects import OUTAGE, Level, LogMessage
-from tests.core.driver import leader
+from pyraft_lite.core.events import ChangeMembership
+from tests.core.driver import leader, peer
 
 
 def levels_while_down(node, seconds):
@@ -33,3 +35,12 @@ def test_each_outage_is_one_error_even_without_writes():
     for _ in range(2):
         assert levels_while_down(node, 2 * OUTAGE).count(Level.ERROR) == 1
         let_it_return(node)
+
+
+def test_a_new_member_has_time_to_start():
+    node = leader("AC")
+    assert not levels_while_down(node, OUTAGE)
+    node.step(ChangeMembership("add", Change(ChangeCommand.ADD_NONVOTER, "B", peer("B").address)))
+    node.durable()
+    assert Level.ERROR not in levels_while_down(node, OUTAGE - 2)
+    assert Level.ERROR in levels_while_down(node, 4)

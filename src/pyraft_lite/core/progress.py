@@ -39,6 +39,7 @@ class Progress:
         next: The index of the next entry to send.
         contact: When the latest answered request was sent. The follower accepted this leader no earlier than that.
         heard: When the latest response arrived.
+        added_at: When replication to this server started.
         match: The follower's durable log equals ours up to this index.
         confirmed: The greatest rpc id that the follower has answered.
         sent_commit: The commit index that was last sent.
@@ -85,6 +86,7 @@ class Progress:
     unreachable: tuple[str, ...] | None = None
     is_silent: bool = False
     is_down: bool = False
+    added_at: float = -inf
 
     def forget_failures(self) -> None:
         self.failing_since, self.is_stalled = inf, False
