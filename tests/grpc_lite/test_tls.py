@@ -576,3 +576,22 @@ def test_a_damaged_certificate_beside_a_missing_file_keeps_the_old_certificate(a
     authority.issue("localhost", file="renewed")[0].replace(certificate)
     authority.file.unlink()
     assert tls.server is old
+
+
+async def test_an_abandoned_handshake_fails_without_a_log_line(
+    authority: Authority, caplog: pytest.LogCaptureFixture
+) -> None:
+    loop = asyncio.get_running_loop()
+    other_tasks = asyncio.all_tasks()
+    with socket.create_server(("127.0.0.1", 0)) as listening:
+        listening.setblocking(False)
+        connection = GrpcConnection(f"127.0.0.1:{listening.getsockname()[1]}", tls=authority.tls("client"))
+        accepted, _ = await loop.sock_accept(listening)
+        with accepted:
+            await loop.sock_recv(accepted, 1)
+            connection.retire()
+            await connection.closed
+    await asyncio.wait(asyncio.all_tasks() - other_tasks)
+    del connection
+    gc.collect()  # A task reports its exception when it is destroyed.
+    assert "never retrieved" not in caplog.text
