@@ -48,7 +48,7 @@ def test_the_failover_of_the_readme_works_as_one_block(tmp_path, monkeypatch, sh
 @in_each_shell
 @pytest.mark.xdist_group("documented ports")
 def test_the_replicated_class_of_the_readme_works(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, shell: str) -> None:
-    install, *shown, demo, tests = commands("README.md")
+    demo, tests, install, *shown = commands("README.md")
     assert [install, demo, tests] == [INSTALL, *RUN_ELSEWHERE]
     save_files("README.md", tmp_path)
     monkeypatch.setenv("PATH", f"{ROOT}/.venv/bin", prepend=":")
