@@ -7,8 +7,8 @@ from unittest.mock import patch
 import pytest
 
 from grpc_lite.status import CallError
-from pyraft_lite.admin.phrases import CHECK_FIREWALL
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
+from pyraft_lite.status.phrases import CHECK_FIREWALL
 from pyraft_lite.transport.grpc_transport import GrpcTransport
 from tests.advice.test_flags import status
 from tests.support.sim.harness import add_word, elected, play_tracker

@@ -11,13 +11,10 @@ from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.status import CallError
 from grpc_lite.tls import Tls
 from pyraft_lite.clients.leader_channel import LeaderChannel, RefusedError
-from pyraft_lite.clients.targets import parse_target
+from pyraft_lite.clients.targets import FORWARD_TO, parse_target
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.pb.private.raft_status_pb2 import Member, NodeRequest
 from pyraft_lite.pb.private.raft_status_pb2_grpc import RaftStatusStub
-
-FORWARD_TO = "raft-forward-to-bin"
-"""Metadata: the id of the member that must answer the call."""
 
 DIRECT_TIME = 0.5
 """Seconds to wait for a direct connection to the leader before other nodes are asked to forward calls."""

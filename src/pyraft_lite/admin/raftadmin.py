@@ -22,7 +22,7 @@ from grpc_lite.tls import Tls
 from pyraft_lite.admin.entrance import NoNodeError, Target, reach_leader
 from pyraft_lite.admin.no_effect import CHANGES, explain
 from pyraft_lite.admin.secret import write_secret
-from pyraft_lite.admin.status_json import output_option, to_json
+from pyraft_lite.admin.status_json import output_option
 from pyraft_lite.admin.textformat import multi_line, printable
 from pyraft_lite.clients.leader_channel import RAFT_LEADER
 from pyraft_lite.core.errors import RaftError
@@ -33,6 +33,7 @@ from pyraft_lite.program.logs import escape_control
 from pyraft_lite.program.portable import PlatformError
 from pyraft_lite.program.process import run_process
 from pyraft_lite.program.security import flags_for, tls_flags
+from pyraft_lite.status.json import to_json
 
 SERVICE = pb.DESCRIPTOR.services_by_name["RaftAdmin"]
 MAX_UINT64 = 2**64 - 1

@@ -14,24 +14,18 @@ from rich.table import Column, Table
 
 from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.status import CallError
-from pyraft_lite.admin.comparison import compare, find_leader
 from pyraft_lite.admin.entrance import Target
-from pyraft_lite.admin.phrases import (
-    ASK_ANOTHER,
-    CANNOT_JOIN,
-    CHECK_FIREWALL,
-    GO_VERSION,
-    IDLE_STEPS,
-    IF_BLOCKED,
-    NO_CLUSTER,
-)
-from pyraft_lite.admin.status_json import output_option, to_json
+from pyraft_lite.admin.status_json import output_option
 from pyraft_lite.clients.targets import endpoints_of, parse_target
 from pyraft_lite.pb.private.raft_status_pb2 import ClusterRequest, ClusterResponse, Member
 from pyraft_lite.pb.private.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.program.logs import escape_control
 from pyraft_lite.program.process import run_process
 from pyraft_lite.program.security import flags_for
+from pyraft_lite.status.comparison import compare, find_leader
+from pyraft_lite.status.json import to_json
+from pyraft_lite.status.merge import amend_verdict, authority
+from pyraft_lite.status.phrases import GO_VERSION, IF_BLOCKED, NO_CLUSTER
 
 EXIT_CODES = {ClusterResponse.HEALTHY: 0, ClusterResponse.DEGRADED: 3, ClusterResponse.UNAVAILABLE: 4}
 COLOURS = {ClusterResponse.HEALTHY: "green", ClusterResponse.DEGRADED: "yellow", ClusterResponse.UNAVAILABLE: "red"}
@@ -131,32 +125,8 @@ async def ask_all(target: Target) -> ClusterResponse:
     if found.verdict.startswith(NO_CLUSTER) and (leader := find_leader(found.members)):
         found = max([found, *await ask(leader.address, target)], key=authority)
     compare(found.members)  # A node of 0.11 only relays the findings.
-    if not found.verdict.startswith(NO_CLUSTER):
-        for answer in answers:
-            _mention_outsider(found, answer)
-        arguments = shlex.join([*flags_for(target.tls), "--leader", target.nodes])
-        found.verdict = found.verdict.replace("--leader TARGET", arguments)
-    if len(answers) >= len(found.members):
-        found.verdict = found.verdict.replace(ASK_ANOTHER, CHECK_FIREWALL)
+    amend_verdict(found, answers, shlex.join([*flags_for(target.tls), "--leader", target.nodes]))
     return found
-
-
-def _mention_outsider(found: ClusterResponse, answer: ClusterResponse) -> None:
-    """Extends the verdict if the source of ``answer`` is no member of the cluster that was ``found``."""
-    ours, theirs = ({x.node.cluster_id for x in each.members} - {""} for each in (found, answer))
-    step = answer.verdict.partition("; ")[2] if answer.verdict.startswith(NO_CLUSTER) else ""
-    if ours and theirs and ours.isdisjoint(theirs):
-        remark, needs_attention = f"belongs to a different cluster, {min(theirs)}", True
-    elif answer.source and (step.startswith(CANNOT_JOIN) or all(each.id != answer.source for each in found.members)):
-        remark = f"is not a member: {step}" if step else "is not a member"
-        needs_attention = bool(step) and not step.startswith(IDLE_STEPS)
-    else:
-        return
-    found.verdict += f"; the listed node {answer.source} {remark}"
-    if needs_attention:
-        found.ClearField("only_application_trouble")
-    if needs_attention and found.health == ClusterResponse.HEALTHY:
-        found.health, found.verdict = ClusterResponse.DEGRADED, found.verdict.replace("healthy", "degraded", 1)
 
 
 async def ask(address: str, target: Target) -> list[ClusterResponse]:
@@ -180,14 +150,6 @@ async def _ask(node: GrpcConnection, timeout: float) -> ClusterResponse:
         reason = NO_SERVICE if is_go else f"{error}; {IF_BLOCKED}" if is_silent else error
         return ClusterResponse(health=ClusterResponse.UNAVAILABLE, verdict=f"no status from {node.address}: {reason}")
     return response
-
-
-def authority(answer: ClusterResponse) -> tuple[bool, bool, int, int, bool]:
-    """Ranks the answers of several nodes: first a cluster that works, then the view of a member, then the largest."""
-    term = max((member.node.term for member in answer.members if member.node.role == "Leader"), default=0)
-    works = term > 0 and answer.health != ClusterResponse.UNAVAILABLE
-    is_member = bool(answer.members) and not answer.verdict.startswith(NO_CLUSTER)
-    return works, is_member, len(answer.members), term, bool(answer.source)
 
 
 def row(member: Member) -> list[str]:

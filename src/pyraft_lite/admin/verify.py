@@ -8,7 +8,6 @@ import click
 import grpc
 
 from grpc_lite.status import CallError
-from pyraft_lite.admin.comparison import DIFFERENT, EQUAL, compare, find_leader
 from pyraft_lite.admin.entrance import Target, reach
 from pyraft_lite.admin.status_json import output_option
 from pyraft_lite.admin.status_table import EXIT_CODES, NO_SERVICE, ask_all, print_status
@@ -17,6 +16,7 @@ from pyraft_lite.pb.private.raft_status_pb2 import ClusterResponse, Member, Veri
 from pyraft_lite.pb.private.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.program.logs import escape_control
 from pyraft_lite.program.process import run_process
+from pyraft_lite.status.comparison import DIFFERENT, EQUAL, compare, find_leader
 
 INTERVAL = 0.2
 """Seconds between two status requests."""

@@ -39,12 +39,16 @@ PACKAGES = {"pyraft_lite.rpc", "pyraft_lite.rpc.pb", "pyraft_lite.services", "ra
 
 MODULES = {
     "pyraft_lite.addresses": Deprecation("0.8.0", "pyraft_lite.program.addresses"),
+    "pyraft_lite.admin.comparison": Deprecation("0.15.0", "pyraft_lite.status.comparison"),
+    "pyraft_lite.admin.phrases": Deprecation("0.15.0", "pyraft_lite.status.phrases"),
     "pyraft_lite.flags": Deprecation("0.8.0", "pyraft_lite.program.flags"),
     "pyraft_lite.http": Deprecation("0.8.0", "pyraft_lite.node.http"),
     "pyraft_lite.logs": Deprecation("0.8.0", "pyraft_lite.program.logs"),
     "pyraft_lite.metrics": Deprecation("0.8.0", "pyraft_lite.node.metrics"),
     "pyraft_lite.node.program": Deprecation("0.13.0", "pyraft_lite.node.command_line"),
+    "pyraft_lite.node.services.links": Deprecation("0.15.0", "pyraft_lite.status.links"),
     "pyraft_lite.node.services.replicated_service": Deprecation("0.12.0", _GENERATORS, _COROUTINES),
+    "pyraft_lite.node.services.verdict": Deprecation("0.15.0", "pyraft_lite.status.verdict"),
     "pyraft_lite.output": Deprecation("0.8.0", "pyraft_lite.program.output"),
     "pyraft_lite.process": Deprecation("0.8.0", "pyraft_lite.program.process"),
     "pyraft_lite.rpc.address": Deprecation("0.2.0", _RPC, "grpc_lite.addresses"),
@@ -88,6 +92,7 @@ MODULES = {
 }
 
 NAMES = {
+    "pyraft_lite.admin.status_json.to_json": Deprecation("0.15.0", "pyraft_lite.status.json.to_json"),
     "pyraft_lite.clients.leader_channel.call_leader": Deprecation("0.2.0", _RPC, "pyraft_lite.LeaderChannel"),
     "pyraft_lite.clients.leader_channel.channel_options": Deprecation("0.2.0", _RPC, "pyraft_lite.LeaderChannel"),
     "pyraft_lite.clients.leader_stream.stream_to_leader": Deprecation("0.2.0", _RPC, "pyraft_lite.LeaderStream"),

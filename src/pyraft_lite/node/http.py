@@ -16,13 +16,13 @@ from grpc_lite import system
 from grpc_lite.addresses import listen_all
 from grpc_lite.server.interface import GrpcServer
 from grpc_lite.server.listener import Listener
-from pyraft_lite.admin.status_json import to_json
 from pyraft_lite.core.configuration import Suffrage
 from pyraft_lite.node.metrics import NodeMetrics
 from pyraft_lite.node.services.cluster_status import StatusService
-from pyraft_lite.node.services.verdict import LARGEST_LAG
 from pyraft_lite.program.logs import escape_control
 from pyraft_lite.runtime import Raft, State
+from pyraft_lite.status.json import to_json
+from pyraft_lite.status.verdict import LARGEST_LAG
 
 INTERVAL = 0.5
 """Seconds between two updates of open pages."""

@@ -14,11 +14,11 @@ from grpc_lite import system
 from grpc_lite.server.interface import GrpcServer
 from pyraft_lite.core.effects import LinkFault, RoleChanged
 from pyraft_lite.node.services.cluster_status import findings_of
-from pyraft_lite.node.services.verdict import LONGEST_SILENCE, is_rewrite
 from pyraft_lite.pb.private.raft_status_pb2 import Findings
 from pyraft_lite.runtime import Raft, State
 from pyraft_lite.runtime.api import BUCKETS, Application
 from pyraft_lite.runtime.guard import Outcome
+from pyraft_lite.status.verdict import LONGEST_SILENCE, is_rewrite
 
 _INTERVAL = 0.5
 """Seconds between two measurements of the event loop and of the peers' progress."""

@@ -14,22 +14,12 @@ from grpc_lite.client.connection import Cause, ConnectFailure, GrpcConnection
 from grpc_lite.server.interface import CallContext, GrpcServer
 from grpc_lite.status import CallError
 from grpc_lite.tls import Tls
-from pyraft_lite.admin.comparison import EQUAL, compare, find_leader
-from pyraft_lite.admin.phrases import GO_VERSION
 from pyraft_lite.core.configuration import Configuration, Server
 from pyraft_lite.core.entry import NANOSECONDS
 from pyraft_lite.core.messages import Peer
 from pyraft_lite.core.recovery import first_id
 from pyraft_lite.node.services.replay import ReplayProgress
 from pyraft_lite.node.services.trouble import add_trouble, trouble_of
-from pyraft_lite.node.services.verdict import (
-    LONGEST_SILENCE,
-    is_blocked,
-    judge,
-    judge_cut_off,
-    judge_outsider,
-    judge_without_answer,
-)
 from pyraft_lite.node.services.watches import Watches
 from pyraft_lite.pb.private.raft_admin_pb2 import StatsRequest
 from pyraft_lite.pb.private.raft_admin_pb2_grpc import RaftAdminStub
@@ -51,6 +41,16 @@ from pyraft_lite.pb.private.raft_status_pb2 import (
 from pyraft_lite.pb.private.raft_status_pb2_grpc import RaftStatusServicer, RaftStatusStub
 from pyraft_lite.runtime import Raft, State
 from pyraft_lite.runtime.transport import TransportError
+from pyraft_lite.status.comparison import EQUAL, compare, find_leader
+from pyraft_lite.status.phrases import GO_VERSION
+from pyraft_lite.status.verdict import (
+    LONGEST_SILENCE,
+    is_blocked,
+    judge,
+    judge_cut_off,
+    judge_outsider,
+    judge_without_answer,
+)
 from pyraft_lite.transport.grpc_transport import GrpcTransport
 
 TIMEOUT = 1.4

@@ -7,7 +7,7 @@ import grpc
 
 from grpc_lite.server.interface import CallContext
 from grpc_lite.status import CallError
-from pyraft_lite.admin.entrance import FORWARD_TO
+from pyraft_lite.clients.targets import FORWARD_TO
 from pyraft_lite.node.services.interceptor import Interceptor
 from pyraft_lite.node.services.origin import origin_of
 from pyraft_lite.program.security import Security

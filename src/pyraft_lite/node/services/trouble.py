@@ -2,9 +2,9 @@
 
 from collections.abc import Iterator, Sequence
 
-from pyraft_lite.node.services.verdict import LONGEST_SILENCE
 from pyraft_lite.pb.private.raft_status_pb2 import ClusterResponse, Member, NodeResponse
 from pyraft_lite.runtime import Raft
+from pyraft_lite.status.verdict import LONGEST_SILENCE
 
 LOAD_TIME = 30.0
 """Seconds after a snapshot's transfer within which a follower's exit may be due to that snapshot."""

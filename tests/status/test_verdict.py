@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from pyraft_lite.node.services.verdict import judge
 from pyraft_lite.pb.private.raft_status_pb2 import ClusterResponse, Member, NodeResponse
+from pyraft_lite.status.verdict import judge
 
 """What the status of a cluster advises."""
 

@@ -8,11 +8,11 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from grpc_lite import system
-from pyraft_lite.admin.comparison import DIFFERENT, find_leader
-from pyraft_lite.admin.phrases import ADD_IT, ASK_ANOTHER, CHECK_FIREWALL, IF_BLOCKED, NO_CLUSTER, REMOVED
 from pyraft_lite.core.messages import Peer
-from pyraft_lite.node.services.links import count_lost_voters, find_cuts, find_witness
 from pyraft_lite.pb.private.raft_status_pb2 import ClusterResponse, Difference, Member
+from pyraft_lite.status.comparison import DIFFERENT, find_leader
+from pyraft_lite.status.links import count_lost_voters, find_cuts, find_witness
+from pyraft_lite.status.phrases import ADD_IT, ASK_ANOTHER, CHECK_FIREWALL, IF_BLOCKED, NO_CLUSTER, REMOVED
 
 LARGEST_LAG = 10_000
 """Largest number of committed but unapplied entries of a healthy member."""

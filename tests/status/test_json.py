@@ -1,7 +1,7 @@
 import json
 
-from pyraft_lite.admin.status_json import to_json
 from pyraft_lite.pb.private.raft_status_pb2 import ClusterResponse, Member, NodeResponse
+from pyraft_lite.status.json import to_json
 
 """``raftadmin status`` as JSON."""
 

@@ -5,10 +5,10 @@ from random import Random
 
 import pytest
 
-from pyraft_lite.node.services.links import Cut, count_lost_voters
-from pyraft_lite.node.services.verdict import judge
 from pyraft_lite.pb.private.raft_status_pb2 import Member
-from tests.node.services.test_verdict import member
+from pyraft_lite.status.links import Cut, count_lost_voters
+from pyraft_lite.status.verdict import judge
+from tests.status.test_verdict import member
 
 WORKS = {"rounds": 3}
 FAILS = {"rounds": 3, "failures": 3, "error": "no route"}
