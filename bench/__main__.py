@@ -15,30 +15,30 @@ from typing import Any
 
 import click
 
-from bench import chart
-from bench.base import extract, on_sources
-from bench.busy import EmbeddedCluster, ServedCluster, busy
-from bench.calls import reads, streamed, unary
-from bench.classes import CounterCluster, SyncObjCluster, class_failover, classes
-from bench.clusters import ROOT, BenchCluster, EtcdCluster, GoCluster
-from bench.embedded import Machines, embedded
-from bench.failover import failover
-from bench.idle_clients import idle_clients
-from bench.log_size import log_size
-from bench.network import SYSTEMS as NETWORK_SYSTEMS
-from bench.network import network
-from bench.objects import ObjectCluster, records
-from bench.overload import overload
-from bench.peers import Etcd, Redis, install_peers, peer_versions
-from bench.results import Measurement, Samples, table
-from bench.simulated_network import why_unavailable
-from bench.snapshot import LargeStateCluster, snapshot
-from bench.sqlite_kv import SqliteCluster, sqlite_writes
-from bench.sqlite_size import sqlite_size
-from bench.takeover import Workers, takeover
-from bench.values import MSGSPEC, PICKLE, ValueCluster, values
-from bench.web import LOCAL_READS, NoStore, StoreCluster, web
-from bench.workers import TableCluster, workers
+from bench.report import chart
+from bench.report.results import Measurement, Samples, table
+from bench.systems.base import extract, on_sources
+from bench.systems.clusters import ROOT, BenchCluster, EtcdCluster, GoCluster
+from bench.systems.peers import Etcd, Redis, install_peers, peer_versions
+from bench.systems.simulated_network import why_unavailable
+from bench.workloads.busy import EmbeddedCluster, ServedCluster, busy
+from bench.workloads.calls import reads, streamed, unary
+from bench.workloads.classes import CounterCluster, SyncObjCluster, class_failover, classes
+from bench.workloads.embedded import Machines, embedded
+from bench.workloads.failover import failover
+from bench.workloads.idle_clients import idle_clients
+from bench.workloads.log_size import log_size
+from bench.workloads.network import SYSTEMS as NETWORK_SYSTEMS
+from bench.workloads.network import network
+from bench.workloads.objects import ObjectCluster, records
+from bench.workloads.overload import overload
+from bench.workloads.snapshot import LargeStateCluster, snapshot
+from bench.workloads.sqlite_kv import SqliteCluster, sqlite_writes
+from bench.workloads.sqlite_size import sqlite_size
+from bench.workloads.takeover import Workers, takeover
+from bench.workloads.values import MSGSPEC, PICKLE, ValueCluster, values
+from bench.workloads.web import LOCAL_READS, NoStore, StoreCluster, web
+from bench.workloads.workers import TableCluster, workers
 from pyraft_lite.testing.processes import LocalClusterError
 
 BUILD = ROOT / "build" / "bench"

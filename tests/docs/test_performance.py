@@ -1,4 +1,4 @@
-"""The benchmark's figures in the docs are those of the reference run, and `python -m bench.reference` updates them."""
+"""The benchmark's figures in the docs are those of the reference run, and `bench.report.reference` updates them."""
 
 import json
 import shutil
@@ -6,8 +6,8 @@ import shutil
 import click
 import pytest
 
-from bench.reference import FULL_TABLES, PAGES, REFERENCE, TABLE, adopt, adopt_workloads, rewritten
-from bench.results import table
+from bench.report.reference import FULL_TABLES, PAGES, REFERENCE, TABLE, adopt, adopt_workloads, rewritten
+from bench.report.results import table
 from tests.docs.walk_through import ROOT
 
 KEPT = json.loads((ROOT / REFERENCE / "results.json").read_text())
@@ -33,7 +33,7 @@ def test_every_workload_of_the_reference_run_has_a_table():
 
 
 def test_the_chart_names_the_versions_and_the_shared_cores(tmp_path):
-    from bench import chart  # Otherwise each worker would spend two seconds on importing matplotlib.
+    from bench.report import chart  # Otherwise each worker would spend two seconds on importing matplotlib.
 
     shutil.copy(ROOT / REFERENCE / "results.json", tmp_path)
     chart.draw(KEPT["unary"], tmp_path / "unary.svg")

@@ -7,16 +7,16 @@ from pathlib import Path
 
 import pytest
 
-from bench import sqlite_size
-from bench.base import on_sources
-from bench.calls import unary
-from bench.classes import CounterCluster, SyncObjCluster, classes
-from bench.clusters import BenchCluster, GoCluster
-from bench.processes import tree_cpu_seconds
-from bench.results import Samples
-from bench.sqlite_kv import SqliteCluster, sqlite_writes
-from bench.values import MSGSPEC, PICKLE, ValueCluster, values
-from bench.workers import Callers, TableCluster, workers
+from bench.report.results import Samples
+from bench.systems.base import on_sources
+from bench.systems.clusters import BenchCluster, GoCluster
+from bench.systems.processes import tree_cpu_seconds
+from bench.workloads import sqlite_size
+from bench.workloads.calls import unary
+from bench.workloads.classes import CounterCluster, SyncObjCluster, classes
+from bench.workloads.sqlite_kv import SqliteCluster, sqlite_writes
+from bench.workloads.values import MSGSPEC, PICKLE, ValueCluster, values
+from bench.workloads.workers import Callers, TableCluster, workers
 from pyraft_lite.testing.processes import LocalClusterError
 from tests.interop.mixed_cluster import ROOT
 
@@ -81,7 +81,7 @@ def test_workers_and_nodes_run_the_sources_of_their_system(tmp_path, monkeypatch
     (tmp_path / "sitecustomize.py").write_text(f"import sys; print(sys.orig_argv[2], file=open('{programs}', 'a'))")
     systems = [TableCluster, on_sources(TableCluster, tmp_path, "base")]
     measured = list(workers(systems, tmp_path / "data", seconds=0.02))
-    assert programs.read_text().split() == ["bench.table_clients"] * 3 + ["bench.worker_pool"]
+    assert programs.read_text().split() == ["bench.programs.table_clients"] * 3 + ["bench.programs.worker_pool"]
     # These sources have no package for shared nodes, so the base skips the last two cases.
     assert [title for title, _ in measured] == ["Replicated", "base"] * 8 + ["Replicated"] * 2
     for _, (case, metrics) in measured:

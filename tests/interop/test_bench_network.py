@@ -9,9 +9,9 @@ from functools import partial
 
 import pytest
 
-from bench.clusters import BenchCluster
-from bench.network import SYSTEMS, network
-from bench.simulated_network import Link, SimulatedNetwork, why_unavailable
+from bench.systems.clusters import BenchCluster
+from bench.systems.simulated_network import Link, SimulatedNetwork, why_unavailable
+from bench.workloads.network import SYSTEMS, network
 from tests.interop.mixed_cluster import ROOT
 
 

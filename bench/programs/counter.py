@@ -1,0 +1,208 @@
+"""The program that :mod:`bench.workloads.classes` measures: a counter, and threads or tasks that call it.
+
+    python -m bench.programs.counter {threads,tasks,pysyncobj} PEERS [ADDRESS DIRECTORY]
+
+With an address, the program has a node inside; otherwise it is a client. It answers each JSON request on stdin with a
+line of JSON. It uses only the public API, so that it also runs on the sources of a different commit.
+"""
+
+import asyncio
+import json
+import os
+import sys
+import threading
+import time
+from collections.abc import Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from functools import partial
+from itertools import pairwise
+from typing import Any
+
+from pyraft_lite import Replicated, command, query
+
+TIMEOUT = 10
+START_TIMEOUT = 60
+
+Calls = dict[str, Callable[[], Any]]
+Metrics = dict[str, float]
+
+
+@dataclass
+class Counter(Replicated):
+    value: int = 0
+
+    @command
+    def add(self, amount: int) -> int:
+        self.value += amount
+        return self.value
+
+    @query
+    def read(self) -> int:
+        return self.value
+
+    @query(local=True)
+    def peek(self) -> int:
+        return self.value
+
+
+class Stopwatch:
+    """Measures real time, and the CPU time of all threads of the process."""
+
+    def start(self, seconds: float) -> None:
+        self._started, self._cpu = time.perf_counter(), time.process_time()
+        self.deadline = self._started + seconds
+
+    def metrics(self, calls: int) -> Metrics:
+        return {
+            "calls/s": calls / (time.perf_counter() - self._started),
+            "caller CPU µs/call": 1e6 * (time.process_time() - self._cpu) / calls,
+        }
+
+
+def call_from_threads(call: Callable[[], object], callers: int, seconds: float) -> Metrics:
+    """Measures threads that each wait for a response before their next call. The first call is a warm-up."""
+    watch = Stopwatch()
+    warmed_up = threading.Barrier(callers, partial(watch.start, seconds), START_TIMEOUT)
+
+    def caller(_: int) -> int:
+        call()
+        warmed_up.wait()
+        call()  # On a busy machine, the deadline may have passed already.
+        count = 1
+        while time.perf_counter() < watch.deadline:
+            call()
+            count += 1
+        return count
+
+    with ThreadPoolExecutor(callers) as pool:
+        return watch.metrics(sum(pool.map(caller, range(callers))))
+
+
+async def call_from_tasks(call: Callable[[], Awaitable[object]], callers: int, seconds: float) -> Metrics:
+    """Measures tasks as :func:`call_from_threads` measures threads."""
+    watch = Stopwatch()
+
+    async def caller() -> int:
+        await call()
+        count = 1
+        while time.perf_counter() < watch.deadline:
+            await call()
+            count += 1
+        return count
+
+    await asyncio.gather(*(call() for _ in range(callers)))
+    watch.start(seconds)
+    return watch.metrics(sum(await asyncio.gather(*(caller() for _ in range(callers)))))
+
+
+def count_through_failure(add: Callable[[], int], error: type[Exception], callers: int, seconds: float) -> Metrics:
+    """Adds from threads while the leader fails, then compares the counter with the number of acknowledged calls."""
+    before = add()
+    started = time.perf_counter()
+    acknowledged: list[float] = []
+    failures: list[Exception] = []
+
+    def caller(_: int) -> None:
+        while time.perf_counter() < started + seconds:
+            try:
+                add()
+                acknowledged.append(time.perf_counter())
+            except error as failure:
+                failures.append(failure)
+
+    with ThreadPoolExecutor(callers) as pool:
+        answer("started")
+        list(pool.map(caller, range(callers)))
+    times = [started, *sorted(acknowledged), started + seconds]
+    return {
+        "ms without a write": 1000 * max(later - previous for previous, later in pairwise(times)),
+        "failed calls": len(failures),
+        "counted minus acknowledged": add() - 1 - before - len(acknowledged),
+    }
+
+
+def answer(value: object) -> None:
+    """Prints one line of JSON."""
+    print(json.dumps(value), flush=True)
+
+
+def calls_of(counter: Any) -> Calls:
+    """Returns the calls of a replicated counter by their names in the results."""
+    return {"command": partial(counter.add, 1), "query": counter.read, "local query": counter.peek}
+
+
+def answer_requests(calls: Calls, error: type[Exception]) -> None:
+    """Answers requests until stdin closes. A failed call raises ``error``."""
+    answer("ready")
+    for line in sys.stdin:
+        match json.loads(line):
+            case ["measure", name, callers, seconds]:
+                answer(call_from_threads(calls[name], callers, seconds))
+            case ["failover", callers, seconds]:
+                answer(count_through_failure(calls["command"], error, callers, seconds))
+            case [name]:
+                answer(calls[name]())
+
+
+def connection_to(peers: str, address: str = "", directory: str = "") -> Any:
+    """Returns a connection with a node inside if there is an address, and otherwise that of a client."""
+    if address:
+        names = {"tls_peer_names": ["node"]} if "RAFT_TLS_CERT" in os.environ else {}
+        return Counter.node(address, data=directory, peers=peers, timeout=TIMEOUT, **names)
+    return Counter.connect(peers, timeout=TIMEOUT)
+
+
+def run_threads(*arguments: str) -> None:
+    """Runs a program that calls from threads."""
+    connection = connection_to(*arguments)
+    with connection as counter:
+        connection.wait_ready(START_TIMEOUT)
+        answer_requests(calls_of(counter), TimeoutError)
+
+
+async def run_tasks(*arguments: str) -> None:
+    """Runs a program that calls from asyncio."""
+    connection = connection_to(*arguments)
+    async with connection as counter:
+        await connection.ready(START_TIMEOUT)
+        answer("ready")
+        while line := await asyncio.to_thread(sys.stdin.readline):
+            _, name, callers, seconds = json.loads(line)
+            answer(await call_from_tasks(calls_of(counter)[name], callers, seconds))
+
+
+def run_pysyncobj(peers: str, address: str, directory: str) -> None:
+    """Runs the same counter on PySyncObj. It gets a journal, since by default it keeps the data only in memory."""
+    from pysyncobj import SyncObj, SyncObjConf, SyncObjException, replicated
+
+    class SyncCounter(SyncObj):
+        def __init__(self) -> None:
+            conf = SyncObjConf(journalFile=f"{directory}.journal", fullDumpFile=f"{directory}.dump")
+            super().__init__(address, [each for each in peers.split(",") if each != address], conf)
+            self.value = 0
+
+        @replicated
+        def add(self, amount: int) -> int:
+            self.value += amount
+            return self.value
+
+        def peek(self) -> int:
+            return self.value
+
+    counter = SyncCounter()
+    counter.add(0, sync=True, timeout=START_TIMEOUT)
+    add = partial(counter.add, 1, sync=True, timeout=TIMEOUT)
+    answer_requests({"command": add, "local query": counter.peek, "leads": counter._isLeader}, SyncObjException)
+
+
+if __name__ == "__main__":
+    match sys.argv[1:]:
+        case ["threads", *arguments]:
+            run_threads(*arguments)
+        case ["tasks", *arguments]:
+            asyncio.run(run_tasks(*arguments))
+        case ["pysyncobj", *arguments]:
+            run_pysyncobj(*arguments)
+        case _:
+            sys.exit(__doc__)

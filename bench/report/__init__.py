@@ -1,0 +1,1 @@
+"""Turns measurements into tables, the chart and the reference results."""

@@ -1,0 +1,146 @@
+"""Makes a run the reference: ``python -m bench.report.reference [DIRECTORY]`` copies its results and rewrites the docs.
+
+A table in the docs follows a line ``<!-- bench: NAME -->``, which names its workload, or one of ``SUMMARIES``.
+``FULL_TABLES`` is the page with the table of each workload.
+"""
+
+import json
+import re
+import shutil
+from collections.abc import Callable, Sequence
+from functools import partial
+from pathlib import Path
+
+import click
+
+from bench.report.results import Cases, markdown, shown, table
+from bench.systems.clusters import ROOT
+
+REFERENCE = Path("bench/results/reference")
+FULL_TABLES = "docs/benchmarks.md"
+PAGES = ("README.md", "docs/pysyncobj.md", "docs/performance.md", FULL_TABLES)
+
+TABLE = re.compile(r"^(<!-- bench: (.+) -->\n)(?:\n(?:\|.*\n)+)?", re.MULTILINE)
+
+
+def rewritten(page: str, results: dict[str, Cases]) -> str:
+    """Returns the text of a page with the figures of ``results``; raises KeyError if they lack one."""
+
+    def replace(match: re.Match[str]) -> str:
+        marker, name = match.groups()
+        if match[0] == marker and name not in results and name not in SUMMARIES:
+            return marker  # A new workload has no table until its first run.
+        return f"{marker}\n{SUMMARIES[name](results) if name in SUMMARIES else table(results[name])}\n"
+
+    return TABLE.sub(replace, page)
+
+
+def _rewritten_pages(root: Path, results: dict[str, Cases]) -> dict[str, str]:
+    try:
+        return {name: rewritten((root / name).read_text(), results) for name in PAGES}
+    except KeyError as missing:
+        advice = "run scripts/bench with all workloads and systems"
+        raise click.ClickException(f"the run has no results for {missing}; {advice}") from None
+
+
+def _beside_pysyncobj(results: dict[str, Cases]) -> str:
+    rows = [
+        [case, *(shown(systems[system]["calls/s"][0]) for system in ("Replicated", "PySyncObj"))]
+        for case, systems in results["classes"].items()
+        if "PySyncObj" in systems
+    ]
+    return markdown(["calls/s", "pyraft-lite", "PySyncObj"], rows)
+
+
+def _beside_other_stores(results: dict[str, Cases]) -> str:
+    others = ("etcd", "PostgreSQL", "Redis")
+    rows = [
+        [case, *(_rounded(results["workers"][case][system]["calls/s"][0]) for system in ("Replicated", *others))]
+        for case in ("set, 1 worker", "set, 8 workers", "get, 1 worker", "get, 8 workers")
+    ]
+    return markdown(["calls/s", "pyraft-lite", *others], rows)
+
+
+def _beside_hashicorp(results: dict[str, Cases]) -> str:
+    systems = ("raft-example", "hashicorp/raft")
+    figures = {
+        "writes/s, 1 caller": ("unary", "1 caller", "ops/s"),
+        "writes/s, 64 callers": ("unary", "64 callers", "ops/s"),
+        "local reads/s, 10 callers": ("reads", "10 callers", "ops/s"),
+        "local reads/s, 64 callers": ("reads", "64 callers", "ops/s"),
+        "ms without a write after `kill -9` of the leader": ("failover", "kill -9", "ms without a write"),
+    }
+    rows = [
+        [title, *(_rounded(results[workload][case][system][metric][0]) for system in systems)]
+        for title, (workload, case, metric) in figures.items()
+    ]
+    return markdown(["", *systems], rows)
+
+
+def _one_metric(workload: str, metric: str, results: dict[str, Cases]) -> str:
+    """Returns a table of one metric, with a row for each case and a column for each system."""
+    cases = results[workload]
+    columns = dict.fromkeys(system for systems in cases.values() for system in systems)
+    rows = [
+        [case, *(shown(systems[system][metric][0]) if system in systems else "" for system in columns)]
+        for case, systems in cases.items()
+    ]
+    return markdown([metric, *columns], rows)
+
+
+def _rounded(value: float) -> str:
+    return shown(float(f"{value:.2g}"))
+
+
+SUMMARIES: dict[str, Callable[[dict[str, Cases]], str]] = {
+    "web, requests/s": partial(_one_metric, "web", "requests/s"),
+    "workers, calls/s": partial(_one_metric, "workers", "calls/s"),
+    "failover, ms without a write": partial(_one_metric, "failover", "ms without a write"),
+    "beside PySyncObj": _beside_pysyncobj,
+    "beside other stores": _beside_other_stores,
+    "beside hashicorp/raft": _beside_hashicorp,
+}
+
+
+def adopt(run: Path, root: Path) -> None:
+    """Makes the run in the directory ``run`` the reference of the repository at ``root``."""
+    results = json.loads((run / "results.json").read_text())
+    pages = _rewritten_pages(root, results)
+    if run.resolve() != (root / REFERENCE).resolve():
+        for name in ("unary.svg", "results.json"):
+            shutil.copyfile(run / name, root / REFERENCE / name)
+    for name, text in pages.items():
+        (root / name).write_text(text)
+
+
+def adopt_workloads(run: Path, root: Path, names: Sequence[str]) -> None:
+    """Replaces only some workloads of the reference, and records the run that they come from."""
+    new = json.loads((run / "results.json").read_text())
+    file = root / REFERENCE / "results.json"
+    results = json.loads(file.read_text())
+    for name in names:
+        if name == "unary":
+            raise click.ClickException("the chart shows unary; adopt a run of all workloads to replace it")
+        if name not in new:
+            raise click.ClickException(f"{run} has no results for {name!r}; run scripts/bench --only {name}")
+        results[name] = new[name]
+        results["run"].setdefault("measured separately", {})[name] = new["run"]
+    pages = _rewritten_pages(root, results)
+    file.write_text(json.dumps(results, indent=1, ensure_ascii=False) + "\n")
+    for name, text in pages.items():
+        (root / name).write_text(text)
+
+
+@click.command()
+@click.option("--only", multiple=True, metavar="WORKLOAD", help="Replace only this workload's results; repeatable.")
+@click.argument("run", type=click.Path(exists=True, path_type=Path), default=ROOT / "build/bench/results")
+def main(only: tuple[str, ...], run: Path) -> None:
+    """Makes the results in the directory RUN the reference, by default those of the last run of scripts/bench."""
+    if only:
+        adopt_workloads(run, ROOT, only)
+    else:
+        adopt(run, ROOT)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,1 @@
+"""Starts and observes the systems under test, their network and the load generator."""

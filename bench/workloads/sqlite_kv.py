@@ -1,0 +1,60 @@
+"""The service in ``examples/sqlite_kv``, and its writes beside those of etcd."""
+
+import math
+import statistics
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
+from pathlib import Path
+
+from bench.report.results import Measurement
+from bench.systems.clusters import ROOT, BenchCluster
+from bench.systems.load import run_load
+from bench.systems.processes import cpu_seconds
+
+TOKEN = "bench"
+AUTHORIZATION = f"Bearer {TOKEN}"
+
+CALLERS = {"1 caller": 1, "64 callers": 64}
+SLICE_SECONDS = 1.0
+
+
+class SqliteCluster(BenchCluster):
+    """Nodes of the example with default settings."""
+
+    title = "sqlite_kv"
+    program = (sys.executable, str(ROOT / "examples/sqlite_kv/server.py"), "--token", TOKEN)
+    write = "kv_put"
+
+
+def sqlite_writes(
+    systems: Sequence[type[BenchCluster]], directory: Path, seconds: float
+) -> Iterator[tuple[str, Measurement]]:
+    """Measures ``Put`` for ``seconds`` on each system, in interleaved slices. Yields the means of the slices."""
+    count = math.ceil(seconds / SLICE_SECONDS)
+    with ExitStack() as stack:
+        clusters = [stack.enter_context(system(directory / str(number))) for number, system in enumerate(systems)]
+        for cluster in clusters:
+            cluster.form()
+        for case, callers in CALLERS.items():
+            slices: dict[str, list[dict[str, float]]] = {cluster.title: [] for cluster in clusters}
+            for number in range(count):
+                for cluster in reversed(clusters) if number % 2 else clusters:
+                    slices[cluster.title].append(_measure_slice(cluster, callers, seconds / count))
+            for title, measured in slices.items():
+                means = {name: statistics.mean(each[name] for each in measured) for name in measured[0]}
+                yield title, (case, means)
+
+
+def _measure_slice(cluster: BenchCluster, callers: int, seconds: float) -> dict[str, float]:
+    leader = cluster.nodes[cluster.leader()]
+    authorization = AUTHORIZATION if isinstance(cluster, SqliteCluster) else ""  # etcd rejects an unknown token.
+    cpu_before = cpu_seconds(leader)
+    result = run_load([leader.address], cluster.write, seconds, concurrency=callers, authorization=authorization)
+    return {
+        "ops/s": result.per_second,
+        "p50 ms": result.p50_ms,
+        "p99 ms": result.p99_ms,
+        "leader CPU µs/op": 1e6 * (cpu_seconds(leader) - cpu_before) / result.values,
+        "failed calls/s": sum(result.failures.values()) / seconds,
+    }
