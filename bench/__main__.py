@@ -111,8 +111,9 @@ def main(only: tuple[str, ...], rounds: int, seconds: float, output: Path, base:
         for number in range(1, rounds + 1):
             for name, systems in plan.items():
                 print(f"round {number} of {rounds}: {name}", file=sys.stderr)
-                # The two commits take turns to go first, so that the order favors neither.
-                ordered = systems[::-1] if base and number % 2 == 0 else systems
+                # The systems take turns to go first, so that the order favors none. Interleaved slices do that already.
+                takes_turns = base is not None or name not in INTERLEAVED
+                ordered = systems[::-1] if takes_turns and number % 2 == 0 else systems
                 succeeded &= measure(name, ordered, seconds, samples)
     results = samples.summary()
     has_peers = any(Redis in systems for systems in plan.values())

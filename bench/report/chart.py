@@ -24,7 +24,7 @@ def draw(unary: Cases, file: Path) -> None:
     figure = Figure(figsize=(7, 3.5), layout="constrained")
     axes = figure.subplots()
     for system in next(iter(unary.values())):
-        medians, lows, highs = zip(*(systems[system]["ops/s"] for systems in unary.values()), strict=True)
+        medians, lows, highs = zip(*(systems[system]["ops/s"][:3] for systems in unary.values()), strict=True)
         below = [median - low for median, low in zip(medians, lows, strict=True)]
         above = [high - median for median, high in zip(medians, highs, strict=True)]
         axes.errorbar(list(unary), medians, [below, above], label=_label(system, run), marker="o", capsize=3)

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import click
 
-from bench.report.results import Cases, markdown, shown, table
+from bench.report.results import Cases, is_tie, markdown, shown, table
 from bench.systems.clusters import ROOT
 
 REFERENCE = Path("bench/results/reference")
@@ -55,7 +55,7 @@ def _beside_pysyncobj(results: dict[str, Cases]) -> str:
 def _beside_other_stores(results: dict[str, Cases]) -> str:
     others = ("etcd", "PostgreSQL", "Redis")
     rows = [
-        [case, *(_rounded(results["workers"][case][system]["calls/s"][0]) for system in ("Replicated", *others))]
+        [case, *_compared([results["workers"][case][system]["calls/s"] for system in ("Replicated", *others)])]
         for case in ("set, 1 worker", "set, 8 workers", "get, 1 worker", "get, 8 workers")
     ]
     return markdown(["calls/s", "pyraft-lite", *others], rows)
@@ -71,7 +71,7 @@ def _beside_hashicorp(results: dict[str, Cases]) -> str:
         "ms without a write after `kill -9` of the leader": ("failover", "kill -9", "ms without a write"),
     }
     rows = [
-        [title, *(_rounded(results[workload][case][system][metric][0]) for system in systems)]
+        [title, *_compared([results[workload][case][system][metric] for system in systems])]
         for title, (workload, case, metric) in figures.items()
     ]
     return markdown(["", *systems], rows)
@@ -86,6 +86,16 @@ def _one_metric(workload: str, metric: str, results: dict[str, Cases]) -> str:
         for case, systems in cases.items()
     ]
     return markdown([metric, *columns], rows)
+
+
+def _compared(figures: Sequence[Sequence[float]]) -> list[str]:
+    """Returns the median of each system, and marks the systems that tie with the first."""
+    ours, *peers = figures
+    cells = [_rounded(ours[0])]
+    for theirs in peers:
+        median = _rounded(theirs[0])
+        cells.append(f"{median} (tie)" if is_tie(ours, theirs) else median)
+    return cells
 
 
 def _rounded(value: float) -> str:
@@ -119,13 +129,13 @@ def adopt_workloads(run: Path, root: Path, names: Sequence[str]) -> None:
     file = root / REFERENCE / "results.json"
     results = json.loads(file.read_text())
     for name in names:
-        if name == "unary":
-            raise click.ClickException("the chart shows unary; adopt a run of all workloads to replace it")
         if name not in new:
             raise click.ClickException(f"{run} has no results for {name!r}; run scripts/bench --only {name}")
         results[name] = new[name]
         results["run"].setdefault("measured separately", {})[name] = new["run"]
     pages = _rewritten_pages(root, results)
+    if "unary" in names:
+        shutil.copyfile(run / "unary.svg", root / REFERENCE / "unary.svg")
     file.write_text(json.dumps(results, indent=1, ensure_ascii=False) + "\n")
     for name, text in pages.items():
         (root / name).write_text(text)

@@ -8,7 +8,12 @@ Measurement = tuple[str, Mapping[str, float]]
 """A case, such as "10 callers", and its metrics by name and unit."""
 
 Cases = dict[str, dict[str, dict[str, list[float]]]]
-"""The results of a workload by case, system and metric: median, lowest and highest value of all rounds."""
+"""The results of a workload by case, system and metric: the median, the lowest and the highest value, followed by the
+value of each round."""
+
+LEAD = 0.8
+"""The share of the rounds that a system must win to lead. Of two equal systems, one wins at least 12 of 15 rounds in
+3.5 % of all runs."""
 
 
 class Samples:
@@ -28,7 +33,8 @@ class Samples:
         results: dict[str, Cases] = {}
         for (workload, case, system, metric), values in self._values.items():
             metrics = results.setdefault(workload, {}).setdefault(case, {}).setdefault(system, {})
-            metrics[metric] = [round(value, 3) for value in (statistics.median(values), min(values), max(values))]
+            figures = statistics.median(values), min(values), max(values), *values
+            metrics[metric] = [round(value, 3) for value in figures]
         return results
 
     def ratios(self, workload: str, system: str, base: str) -> str:
@@ -48,6 +54,21 @@ class Samples:
         names = next(iter(cases.values()))
         rows = [[case, *(cells.get(name, "") for name in names)] for case, cells in cases.items()]
         return markdown(["", *names], rows)
+
+
+def is_tie(ours: Sequence[float], theirs: Sequence[float]) -> bool:
+    """Returns whether neither of two systems leads, given their figures for one metric in ``Cases``.
+
+    The systems are compared round by round, since their ranges only widen with more rounds.
+    """
+    _, our_lowest, our_highest, *our_rounds = ours
+    _, their_lowest, their_highest, *their_rounds = theirs
+    if len(our_rounds) != len(their_rounds):  # After a failure, the rounds no longer pair up.
+        return our_lowest <= their_highest and their_lowest <= our_highest
+    pairs = list(zip(our_rounds, their_rounds, strict=True))
+    higher = sum(our > their for our, their in pairs)
+    lower = sum(our < their for our, their in pairs)
+    return max(higher, lower) < LEAD * len(pairs)
 
 
 def table(cases: Cases) -> str:

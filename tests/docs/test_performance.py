@@ -7,7 +7,7 @@ import click
 import pytest
 
 from bench.report.reference import FULL_TABLES, PAGES, REFERENCE, TABLE, adopt, adopt_workloads, rewritten
-from bench.report.results import table
+from bench.report.results import Samples, table
 from tests.docs.walk_through import ROOT
 
 KEPT = json.loads((ROOT / REFERENCE / "results.json").read_text())
@@ -107,6 +107,38 @@ def test_adopting_one_workload_keeps_the_others(tmp_path, repository):
     assert saved["run"]["measured separately"]["network"] == {"commit": "abc"}
     assert saved == KEPT | {"run": saved["run"], "network": network}
     assert "| 30 ms | raft-example | 1.03 |\n\n" in (repository / FULL_TABLES).read_text()
+
+
+def test_adopting_unary_replaces_the_chart(tmp_path, repository):
+    save_run(tmp_path, KEPT)
+    adopt_workloads(tmp_path, repository, ["unary"])
+    assert (repository / REFERENCE / "unary.svg").read_text() == "<svg/>"
+
+
+@pytest.mark.parametrize(
+    ("rounds", "cell"),
+    [
+        pytest.param([11, 21, 29, 39, 49], "29 (tie)", id="three wins of five"),
+        pytest.param([11, 19, 29, 39, 49], "29", id="four wins on a drifting machine"),
+        pytest.param([11, 21, 31, 41, 49], "31", id="four losses"),
+        pytest.param([10, 20, 30, 40, 50], "30 (tie)", id="equal"),
+        pytest.param([45, 60, 70], "60 (tie)", id="failed rounds, overlapping ranges"),
+        pytest.param([55, 60, 70], "60", id="failed rounds, separate ranges"),
+    ],
+)
+def test_the_readme_shows_a_tie_as_a_tie(rounds, cell):
+    samples = Samples()
+    for workload, case, metric, ours, peers in [
+        ("reads", "64 callers", "ops/s", "raft-example", ["hashicorp/raft"]),
+        ("workers", "get, 1 worker", "calls/s", "Replicated", ["etcd", "PostgreSQL", "Redis"]),
+    ]:
+        for system, values in ({ours: [10, 20, 30, 40, 50]} | dict.fromkeys(peers, rounds)).items():
+            for value in values:
+                samples.add(workload, system, (case, {metric: value}))
+    results = KEPT | {name: KEPT[name] | cases for name, cases in samples.summary().items()}
+    page = rewritten("<!-- bench: beside hashicorp/raft -->\n<!-- bench: beside other stores -->\n", results)
+    assert f"| local reads/s, 64 callers | 30 | {cell} |" in page
+    assert f"| get, 1 worker | 30 | {cell} | {cell} | {cell} |" in page
 
 
 def test_a_new_workload_gets_its_table_from_its_first_run():
