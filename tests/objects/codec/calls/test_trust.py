@@ -26,8 +26,9 @@ from pyraft_lite import Replicated, command, query
 from pyraft_lite.objects.codec.classes import Names
 from pyraft_lite.objects.codec.records import info_of
 from pyraft_lite.objects.codec.standard import CLASSES
-from pyraft_lite.objects.codec.state import encoder as tags
+from pyraft_lite.objects.codec.state import tags
 from pyraft_lite.objects.codec.state.decoder import Decoder
+from pyraft_lite.objects.codec.state.encoder import Encoder
 from pyraft_lite.objects.codec.state.field_changes import Writer
 from pyraft_lite.objects.errors import UpgradeNeededError
 from pyraft_lite.objects.messages import Command
@@ -187,7 +188,7 @@ def send(echo, value):
         except (UpgradeNeededError, ValueError):
             continue
         names = RecordingNames()
-        parts = tags.Encoder(names).encode(method.decode_arguments(data))
+        parts = Encoder(names).encode(method.decode_arguments(data))
         others = names.named - {*CLASSES.values(), *method.arguments.schema.classes.values()}
         assert {each.__name__ for each in others} <= {"compile", "timezone"}, value
         models = {kind: [*info_of(kind).fields] for kind in method.arguments.schema.classes.values()}

@@ -10,7 +10,7 @@ import pytest
 from pyraft_lite.objects.codec.classes import Names
 from pyraft_lite.objects.codec.exceptions import unpack_exception
 from pyraft_lite.objects.codec.state.data_only import DataDecoder, DataEncoder
-from pyraft_lite.objects.codec.state.encoder import CALL, LIST, MEMBER, NAME, NEW, TUPLE
+from pyraft_lite.objects.codec.state.tags import CALL, LIST, MEMBER, NAME, NEW, TUPLE
 from pyraft_lite.objects.messages import ExactResponse, Raised
 from tests.objects.codec.state.test_digests import EQUAL, Box, awkward, outcome
 

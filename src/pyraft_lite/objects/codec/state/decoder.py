@@ -26,7 +26,7 @@ from pyraft_lite.objects.codec.records import (
     qualify,
 )
 from pyraft_lite.objects.codec.standard import compile_pattern
-from pyraft_lite.objects.codec.state import encoder as tags
+from pyraft_lite.objects.codec.state import tags
 from pyraft_lite.objects.codec.state.appendix import find_appendix
 from pyraft_lite.objects.codec.state.field_changes import StoredFields, Writer, match_fields, update_fields
 from pyraft_lite.objects.codec.state.rebuilding import initialize_exception, set_contents, set_state

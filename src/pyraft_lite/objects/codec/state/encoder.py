@@ -2,18 +2,7 @@
 
 A decoded state equals the encoded one: the types of all values, their order, and objects that are in several places.
 
-The encoding is MessagePack. Plain values, and dictionaries with plain keys, stand for themselves. An array stands for
-any other value, and begins with a tag. Objects that can be in several places have numbers, in the order in which they
-begin. So have classes, constants and the names of attributes, which are defined where they are used first.
-
-Objects may refer to each other in long chains, which recursion could not follow. So the contents of an object on a low
-level follow after the value, in the order in which these objects begin.
-
-An object that is more than its attributes is stored as ``pickle`` would store it: see ``reduction``. An ``appendix``
-may follow the chunks.
-
-From cluster version 4, a last part has the marks: for each record class, the fields that have their defaults in all its
-objects. A version of the class that lacks such a field can ignore it.
+``tags`` lists the layouts, and ``docs/contributing/formats.md`` specifies the numbering, the chunks and the marks.
 """
 
 import copyreg
@@ -48,6 +37,7 @@ from pyraft_lite.objects.codec.records import (
     stored_fields,
 )
 from pyraft_lite.objects.codec.standard import LEAVES, SCALARS
+from pyraft_lite.objects.codec.state import tags
 from pyraft_lite.objects.codec.state.appendix import Appendix, encode_appendix
 from pyraft_lite.objects.codec.state.defaults import is_mutable, is_same
 from pyraft_lite.objects.codec.state.ordering import CHUNK, chunks_of, in_order
@@ -59,11 +49,6 @@ from pyraft_lite.objects.codec.state.reduction import (
     is_stored_by_attributes,
     reducer_for,
 )
-
-# The tags. Higher numbers are definitions. All numbers are part of the format.
-REFERENCE, LIST, TUPLE, SET, FROZENSET, PAIRS, INTEGER, TEXT = range(8)
-NAME, MEMBER, ZONE, FACTORY, SHAPE, NEW, CALL, CHUNKS, DICT, EMPTY, WITH_CONTENTS = range(8, 19)
-FIRST_DEFINITION = 32
 
 OPAQUE = re.Pattern, memoryview, msgspec.Raw, msgspec.msgpack.Ext, msgspec.UnsetType  # They do not reduce to parts.
 _PLAIN = frozenset(SCALARS)
@@ -126,17 +111,17 @@ class Encoder:
         self._later: deque[Any] = deque()  # Objects without their contents.
         self._unfinished: set[int] = set()  # Ids of objects to which nothing can refer yet.
         self._contents: dict[type, Callable[[Any], Any]] = {  # Of objects that can be empty at first.
-            list: partial(self._items, LIST),
+            list: partial(self._items, tags.LIST),
             dict: self._pairs,
         }
         self._rules: dict[type, Callable[[Any], Any]] = {
-            list: lambda value: self._reference(value) or self._items(LIST, value),
-            tuple: partial(self._items, TUPLE),
-            set: lambda value: self._reference(value) or self._items(SET, in_order(value)),
-            frozenset: lambda value: self._items(FROZENSET, in_order(value)),
+            list: lambda value: self._reference(value) or self._items(tags.LIST, value),
+            tuple: partial(self._items, tags.TUPLE),
+            set: lambda value: self._reference(value) or self._items(tags.SET, in_order(value)),
+            frozenset: lambda value: self._items(tags.FROZENSET, in_order(value)),
             dict: self._dict,
             ZoneInfo: self._zone,
-            PublicName: lambda value: self._define(value, NAME, *value),
+            PublicName: lambda value: self._define(value, tags.NAME, *value),
             _Call: self._call,
             FunctionType: self._function,
             **dict.fromkeys(OPAQUE, lambda value: self._reference(value) or self._opaque(value)),
@@ -163,7 +148,9 @@ class Encoder:
         names, kind = tuple(attributes), type(value)
         with closing(self):
             self._unmark(kind, attributes)
-            root = self._define((kind, names), SHAPE, None, tuple(self._fields_of(kind)), names, *attributes.values())
+            root = self._define(
+                (kind, names), tags.SHAPE, None, tuple(self._fields_of(kind)), names, *attributes.values()
+            )
             parts = self._finish(root, lists_fields=lists_fields)
             return (*parts, self._encode_marks(kind, names)) if self._has_marks else parts
 
@@ -173,7 +160,7 @@ class Encoder:
 
     def _finish(self, encoded: Any, *, lists_fields: bool = False) -> tuple[bytes, ...]:
         first = _pack_any(self._with_contents(encoded))
-        appendix = Appendix(attributes=self._chunked(LIST, self._encode_undeclared(), list)[2:])
+        appendix = Appendix(attributes=self._chunked(tags.LIST, self._encode_undeclared(), list)[2:])
         if lists_fields:
             models = dict.fromkeys(generic_of(kind) for kind in self._marked if info_of(kind).is_model)
             named = filter(self._names.has_name, models)
@@ -184,7 +171,7 @@ class Encoder:
         """Adds the contents that were left for later."""
         if not self._later:
             return encoded
-        return [WITH_CONTENTS, encoded, *self._chunked(LIST, self._encode_later(), list)[2:]]
+        return [tags.WITH_CONTENTS, encoded, *self._chunked(tags.LIST, self._encode_later(), list)[2:]]
 
     def _encode_undeclared(self) -> Iterator[Any]:
         """Omits attributes that cannot be stored, such as a lock, which ``__post_init__`` creates again."""
@@ -232,7 +219,7 @@ class Encoder:
         if reference := self._reference(value):
             return reference
         self._later.append(value)
-        return [EMPTY, self._named(type(value))]
+        return [tags.EMPTY, self._named(type(value))]
 
     def _rule_for(self, kind: type, value: Any) -> Callable[[Any], Any]:
         if issubclass(kind, type):
@@ -280,7 +267,7 @@ class Encoder:
         if number == new:
             return None
         self._numbers[id(value)] = -abs(number)
-        return [REFERENCE, abs(number)]
+        return [tags.REFERENCE, abs(number)]
 
     def _defined(self, key: object) -> list[int] | None:
         """Returns a reference to an existing definition, which saves the caller from computing its content."""
@@ -291,7 +278,7 @@ class Encoder:
         """Returns a reference to a definition; or the definition, where it is used first."""
         if reference := self._defined(key):
             return reference
-        self._definitions[key] = FIRST_DEFINITION + len(self._definitions)
+        self._definitions[key] = tags.FIRST_DEFINITION + len(self._definitions)
         return [tag, *map(self._encode, content)]
 
     # -- containers ---------------------------------------------------------------------------------------------------
@@ -299,7 +286,7 @@ class Encoder:
     def _items(self, tag: int, values: Sequence[Any]) -> Any:
         if len(values) <= CHUNK:
             return [tag, *values] if are_scalars(map(type, values)) else [tag, *map(self._encode, values)]
-        return self._chunked(tag, self._encode_items(values) if tag == LIST else map(self._encode, values), list)
+        return self._chunked(tag, self._encode_items(values) if tag == tags.LIST else map(self._encode, values), list)
 
     def _encode_items(self, values: Iterable[Any]) -> Iterator[Any]:
         """Encodes the values of a list or dictionary. To remember them all would take 100 MB for a million.
@@ -318,14 +305,16 @@ class Encoder:
         if not _can_be_keys(value):
             return self._pairs(value)
         if _has_only_scalars(value.values()):
-            return value if len(value) <= CHUNK else self._chunked(DICT, iter(value.items()), dict)
+            return value if len(value) <= CHUNK else self._chunked(tags.DICT, iter(value.items()), dict)
         items = zip(value, self._encode_items(value.values()), strict=True)
-        return dict(items) if len(value) <= CHUNK else self._chunked(DICT, items, dict)
+        return dict(items) if len(value) <= CHUNK else self._chunked(tags.DICT, items, dict)
 
     def _pairs(self, value: dict[Any, Any]) -> Any:
         each = chain.from_iterable(value.items())
         return (
-            self._items(PAIRS, [*each]) if len(value) <= CHUNK else self._chunked(PAIRS, map(self._encode, each), list)
+            self._items(tags.PAIRS, [*each])
+            if len(value) <= CHUNK
+            else self._chunked(tags.PAIRS, map(self._encode, each), list)
         )
 
     def _chunked(self, tag: int, items: Iterator[Any], kind: Callable[[Iterator[Any]], Any]) -> list[int]:
@@ -335,7 +324,7 @@ class Encoder:
             packed = _pack_any(chunk)
             self._chunks.append(packed)
             numbers.append(len(self._chunks))
-        return [CHUNKS, tag, *numbers]
+        return [tags.CHUNKS, tag, *numbers]
 
     # -- objects ------------------------------------------------------------------------------------------------------
 
@@ -344,7 +333,7 @@ class Encoder:
         names, values = tuple(attributes), attributes.values()
         if (number := self._definitions.get((kind, names))) is None:
             self._unmark(kind, attributes)
-            return self._define((kind, names), SHAPE, kind, tuple(self._fields_of(kind)), names, *values)
+            return self._define((kind, names), tags.SHAPE, kind, tuple(self._fields_of(kind)), names, *values)
         for name, default in self._marked[kind]:  # Saves a call in the common cases.
             value = attributes.get(name, self)
             if value is default:
@@ -398,31 +387,31 @@ class Encoder:
         if reference := self._reference(call):
             return reference
         self._temporary.append(call)
-        return [CALL, self._encode(call.function), self._encode(call.args), None, None, None]
+        return [tags.CALL, self._encode(call.function), self._encode(call.args), None, None, None]
 
     def _zone(self, zone: ZoneInfo) -> list[Any]:
         if zone.key is None:
             raise TypeError("a ZoneInfo from a file has no name by which it can be found: use ZoneInfo(name)")
-        return self._define(("zone", zone.key), ZONE, zone.key)
+        return self._define(("zone", zone.key), tags.ZONE, zone.key)
 
     def _named(self, value: Any) -> list[Any]:
         """Encodes a class or function by its name."""
-        return self._defined(value) or self._define(value, NAME, *self._names.of(value))
+        return self._defined(value) or self._define(value, tags.NAME, *self._names.of(value))
 
     def _member(self, value: Enum) -> list[Any]:
         if reference := self._defined(id(value)):
             return reference
         if value.name in type(value).__members__:
-            return self._define(id(value), MEMBER, type(value), value.name)
+            return self._define(id(value), tags.MEMBER, type(value), value.name)
         if isinstance(value.value, str):  # From ``_missing_``. The decoder would take it for a name.
             return self._call(_Call(type(value), (value.value,)))
-        return self._define(id(value), MEMBER, type(value), value.value)  # Such as a combination of flags.
+        return self._define(id(value), tags.MEMBER, type(value), value.value)  # Such as a combination of flags.
 
     def _reduced(self, reduce: Reducer, value: Any) -> Any:
         """Encodes the parts into which a reducer takes an object."""
         if id(value) in self._numbers:
             return self._reference(value)
-        kind, tag = type(value), CALL
+        kind, tag = type(value), tags.CALL
         try:
             parts = reduce(value)
             if not isinstance(parts, str):
@@ -434,7 +423,7 @@ class Encoder:
         if isinstance(parts, str):
             return self._encode(PublicName(*self._names.of_global(value, parts)))
         if build is NEW_OBJECT:
-            build, tag, args = args[0], NEW, args[1:]
+            build, tag, args = args[0], tags.NEW, args[1:]
         self._reference(value)
         if kind not in self._marked and not fields_of(kind):
             self._unmark(kind, {})
@@ -457,11 +446,11 @@ class Encoder:
 
     def _opaque(self, value: Any) -> list[Any]:
         build = re.compile if type(value) is re.Pattern else type(value)
-        return [CALL, self._named(build), [TUPLE, *LEAVES[type(value)][0](value)], None, None, None]
+        return [tags.CALL, self._named(build), [tags.TUPLE, *LEAVES[type(value)][0](value)], None, None, None]
 
     def _function(self, value: FunctionType) -> list[Any]:
         place = self._names.place_of(value)
-        return self._define(place, FACTORY, *place) if place else self._named(value)
+        return self._define(place, tags.FACTORY, *place) if place else self._named(value)
 
     # -- marks --------------------------------------------------------------------------------------------------------
 
@@ -555,9 +544,9 @@ def _escape(value: Any) -> Any:
     if isinstance(value, dict):
         return {key: _escape(each) for key, each in value.items()}
     if type(value) is int and not can_pack(value):
-        return [INTEGER, value.to_bytes(value.bit_length() // 8 + 1, "big", signed=True)]
+        return [tags.INTEGER, value.to_bytes(value.bit_length() // 8 + 1, "big", signed=True)]
     if type(value) is str and not can_pack(value):
-        return [TEXT, value.encode(errors="surrogatepass")]
+        return [tags.TEXT, value.encode(errors="surrogatepass")]
     return value
 
 
