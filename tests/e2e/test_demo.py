@@ -38,6 +38,8 @@ def test_the_demo_ends_with_hammers_line_and_leaves_no_process_and_no_file(tmp_p
     with demo(tmp_path) as process:
         output, _ = process.communicate(timeout=150)
         assert process.returncode == 0, output
+        for command in ("raft-example --raft_id nodeA", "raftadmin --leader $NODES", "hammer", "kill -9", "rm -r"):
+            assert f"$ {command} " in output
         assert HAMMER_LINE.fullmatch(output.splitlines(keepends=True)[-1])
         assert not processes_of_session(process.pid)
         assert not list(tmp_path.iterdir())
@@ -47,7 +49,7 @@ def test_a_demo_that_is_told_to_stop_leaves_no_process(tmp_path: Path) -> None:
     with demo(tmp_path, "--tls", "--keep") as process:
         assert process.stdout is not None
         for line in process.stdout:
-            if "hammer adds the words" in line:
+            if "$ hammer" in line:
                 break
         assert len(processes_of_session(process.pid)) > 3, "the nodes run"
         process.terminate()
