@@ -130,7 +130,7 @@ async def test_every_unsigned_64_bit_number_is_taken(number):
 
 def test_a_line_begins_with_the_time():
     _, _, errors = run_here("raftadmin", "localhost:1", "frobnicate")
-    assert re.fullmatch(r'\d{4}/\d\d/\d\d \d\d:\d\d:\d\d unknown command "frobnicate"\n', errors)
+    assert re.fullmatch(r'\d{4}/\d\d/\d\d \d\d:\d\d:\d\d unknown command "frobnicate"\nhint: .*\n', errors)
 
 
 @pytest.mark.parametrize(

@@ -32,6 +32,7 @@ def runs(transcript: str) -> Iterator[Run]:
 
 
 def normal(stderr: str) -> str:
-    """Returns the output without the parts that differ between runs: times, tokens, and Go's random spaces."""
+    """Returns the output without our hints, and the parts that vary: times, tokens, and Go's random spaces."""
+    stderr = re.sub(r"\nhint: .*", "", stderr)
     text = _TOKEN.sub("TOKEN", _TIME.sub("", stderr.expandtabs()))
     return "\n".join(line.replace(":  ", ": ").rstrip() for line in text.rstrip().split("\n"))

@@ -8,7 +8,7 @@ from pyraft_lite.admin.raftadmin import SERVICE, command_name
 from tests.admin import test_backup, test_no_effect, test_raftadmin
 from tests.advice import test_commands
 from tests.compat import test_interrupted_replay
-from tests.e2e import test_secret
+from tests.e2e import test_first_run, test_secret
 from tests.history import test_recorder
 from tests.stories import test_moves
 
@@ -22,13 +22,16 @@ TESTS = {
     ("check.py", "is in use"): test_backup.test_check_says_what_there_is_and_changes_nothing,
     ("follower.py", "add_voter {shlex"): test_commands.test_the_log_adds_an_empty_node,
     ("formation.py", "raftadmin --leader"): test_moves.test_a_node_that_moved_without_its_disk_prints_the_command,
+    ("hints.py", "get_configuration"): test_first_run.test_a_change_with_a_wrong_index_succeeds_with_the_latest,
     ("machine.py", "FILE check"): test_interrupted_replay.test_a_later_base_avoids_the_call,
     ("membership_changes.py", "remove_server"): test_moves.test_the_leader_names_the_member_that_blocks_an_address,
     ("start.py", "raftadmin --leader"): test_moves.test_a_moved_node_without_a_list_prints_the_command,
     ("start.py", "add_voter"): test_moves.test_a_moved_node_without_a_list_prints_the_command,
+    ("start.py", "bootstrap flag"): test_first_run.test_a_second_bootstrapped_node_is_told_to_move_its_own_directory,
     ("start.py", "demote_voter"): test_moves.test_a_node_joins_without_a_vote_and_says_when_it_has_one,
     ("no_effect.py", "run: "): test_no_effect.test_the_remark_names_a_command_that_has_the_effect,
     ("raftadmin.py", "await {request"): test_raftadmin.test_after_a_timeout_the_outcome_can_be_asked_for,
+    ("raftadmin.py", "--help"): test_first_run.test_the_help_of_raftadmin_lists_every_command,
     ("run.py", "ADDRESS backup FILE --history --stale"): test_recorder.test_a_stale_export_takes_the_named_node,
     ("verdict.py", "add_voter {shlex"): test_commands.test_the_status_adds_an_empty_node_and_a_removed_one,
 }

@@ -151,13 +151,15 @@ async def test_get_words_that_fails_ends_it_with_the_reason():
 
 async def test_it_gives_up_without_a_leader_or_node():
     async with serving(ScriptedRaft(State.FOLLOWER)) as address:
-        assert await hammer("--target", address, "--timeout", "0.3") == (1, "", "hammer: no response within 0.3 s\n")
+        code, output, errors = await hammer("--target", address, "--timeout", "0.3")
+    assert (code, output) == (1, "")
+    assert re.fullmatch(rf"hammer: no response within 0.3 s: .*\nhint: .* raftadmin {address} status\n", errors)
     for timeout in growing_timeouts(0.3):
         code, output, errors = await hammer("--target", address, "--timeout", str(timeout))
-        if "failed to connect" in errors:
+        if "refuses connections" in errors:
             break
     assert (code, output) == (1, "")
-    assert errors == f"hammer: no response within {timeout:g} s: failed to connect: Connection refused\n"
+    assert f"hammer: no response within {timeout:g} s: {address} refuses connections\n" in errors
 
 
 @pytest.mark.parametrize("target", ["", "localhost", "multi:///", "foo:///localhost:1"])
@@ -353,9 +355,9 @@ async def test_a_terminal_shows_the_progress():
 async def test_a_terminal_shows_why_there_is_no_leader():
     for timeout in growing_timeouts(0.5):
         _, _, shown = await hammer_on_a_terminal("--target", "127.0.0.1:1", "--timeout", str(timeout))
-        if "no leader: failed" in shown:
+        if "refuses connections" in shown:
             break
-    assert "no leader: failed to connect: Connection refused" in shown
+    assert "no leader: 127.0.0.1:1 refuses connections" in shown
 
 
 async def hammer_process(*arguments: str, **options: Any) -> asyncio.subprocess.Process:

@@ -74,6 +74,9 @@ async def reach_leader(
                 if isinstance(error, RefusedError) or (left := deadline - system.monotonic()) <= 0:
                     wanted = "no connection to" if service is None else "no leader found at"
                     reason = channel.failure or f'no node has "{service}" SERVING'
+                    is_list = len(parse_target(target.nodes)) > 1
+                    if service and is_list and channel.failure and not isinstance(error, RefusedError):
+                        reason = channel.diagnosis  # One node's failure does not explain why the others do not lead.
                     raise NoNodeError(f"{wanted} {target.nodes} within {target.timeout:g} s: {reason}") from error
                 try:
                     if leader := channel.hidden_leader:

@@ -19,6 +19,7 @@ from google.protobuf.message import Message
 from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.status import CallError
 from grpc_lite.tls import Tls
+from pyraft_lite.admin import hints
 from pyraft_lite.admin.entrance import NoNodeError, Target, reach_leader
 from pyraft_lite.admin.no_effect import CHANGES, explain
 from pyraft_lite.admin.secret import write_secret
@@ -72,7 +73,8 @@ def find_method(command: str) -> MethodDescriptor:
     for method in SERVICE.methods:
         if method.name.lower() == wanted:
             return method
-    raise RaftError(f'unknown command "{command}"')
+    hint = "flags go before the address" if command.startswith("-") else "raftadmin --help lists the commands"
+    raise RaftError(f'unknown command "{command}"\nhint: {hint}')
 
 
 def parse_output(method: MethodDescriptor, command: str, arguments: list[str]) -> tuple[bool, tuple[str, ...]]:
@@ -90,7 +92,12 @@ def parse_request(method: MethodDescriptor, command: str, arguments: tuple[str, 
     fields = sorted(method.input_type.fields, key=lambda field: field.number)
     if len(fields) != len(arguments):
         usage = ["Usage: raftadmin <host:port>", command, *(f"<{field.name}>" for field in fields)]
-        raise RaftError(" ".join(usage))
+        text = " ".join(usage)
+        if {"--leader", "-leader"} & {command, *arguments}:
+            text += "\nhint: --leader goes before the address"
+        elif "previous_index" in method.input_type.fields_by_name:
+            text += f"\nhint: {hints.ANY_INDEX}"
+        raise RaftError(text)
     request = message_factory.GetMessageClass(method.input_type)()
     for field, argument in zip(fields, arguments, strict=True):
         setattr(request, field.name, parse_value(field, argument))
@@ -146,6 +153,8 @@ async def administer(
         if isinstance(response, pb.AwaitResponse) and response.error:
             if as_json:  # A script that captures stdout would otherwise fail silently.
                 log(response.error)
+            if hint := await hints.after_failure(response.error, command_name(method), connection, target):
+                click.echo(escape_control(f"hint: {hint}"), err=True)
             sys.exit(1)
         if members and (remark := explain(method.name, request, members, *flags_for(target.tls), target.nodes)):
             log(remark)
@@ -228,17 +237,55 @@ def _secret_command(command: Callable[..., None]) -> Callable[..., None]:
 def main(leader: bool, health_check_service: str, timeout: float, tls: Tls | None, arguments: tuple[str, ...]) -> None:
     """Inspects or administers the node at TARGET, which is host:port or a list: host:port,host:port,…
 
-    "PATH check" describes a backup or the data of a stopped node, and checks that it is intact.
+    \b
+    Examples:
+      raftadmin localhost:50051 add_voter nodeB localhost:50052 0
+      raftadmin --leader localhost:50051,localhost:50052 leadership_transfer
+      raftadmin localhost:50051 status
 
-    "FILE secret" writes a new secret for --tls_secret_file.
+    \b
+    Commands for the cluster:
+      status                         Show the members, and the next step.
+      backup FILE                    Save the state.
 
-    COMMAND is "status", which describes the whole cluster, "verify", which compares the states of its members,
-    "backup FILE", which saves its state, or a method of the RaftAdmin service in any spelling: add_voter, AddVoter,
-    add-voter. With "--output json" after it, a method prints its response to stdout as JSON. Without COMMAND, all
-    commands are listed.
+    \b
+    Commands for the leader (see --leader):
+      add_voter ID ADDRESS INDEX     Add a running node as a voter.
+      add_nonvoter ID ADDRESS INDEX  Add a member that does not vote.
+      demote_voter ID INDEX          Turn a voter into a nonvoter.
+      remove_server ID INDEX         Remove a member.
+      leadership_transfer            Make a different voter the leader.
+      leadership_transfer_to_server ID ADDRESS
+                                     Make the given voter the leader.
+      apply_log DATA EXTENSIONS      Replicate bytes as a command.
+      barrier                        Wait until all commands are applied.
+      verify_leader                  Confirm the leadership with a quorum.
 
-    For a replicated class, "methods" lists its commands and queries, "call METHOD NAME=VALUE…" calls one,
-    "dump [FIELD]" prints its state, and "log" prints its latest commands.
+    \b
+    Commands for one node:
+      state, leader, stats           Print its role, leader or statistics.
+      get_configuration              Print its list of members.
+      last_index, applied_index      Print its position in the log.
+      last_contact                   Print when it last heard from the leader.
+      snapshot                       Take a snapshot.
+      shutdown                       Stop Raft.
+      await TOKEN, forget TOKEN      Wait for an outcome, or discard it.
+
+    \b
+    Commands for a replicated class:
+      methods                        List its commands and queries.
+      call METHOD [NAME=VALUE]...    Call a command or query.
+      dump [FIELD]                   Print its state.
+      log                            Print its latest commands.
+      verify                         Compare its replicas.
+
+    \b
+    Commands that take a path as TARGET:
+      check                          Check a backup, or a stopped node's data.
+      secret                         Write a new secret for --tls_secret_file.
+
+    INDEX is 0, or the index that the latest configuration must have. Commands for the leader or one node print JSON to
+    stdout if "--output json" follows them. The options below go before TARGET.
     """
     try:
         commands = sorted(["check", "secret", *MODULES, *map(command_name, SERVICE.methods)])
@@ -261,6 +308,8 @@ def main(leader: bool, health_check_service: str, timeout: float, tls: Tls | Non
         run_process(administer(target, health_check_service if leader else None, method, request, as_json))
     except (CallError, PlatformError, RaftError, ValueError) as error:
         log(f"rpc error: code = Unavailable desc = {error}" if isinstance(error, NoNodeError) else str(error))
+        if leader and isinstance(error, NoNodeError) and health_check_service == RAFT_LEADER:
+            click.echo(escape_control(f"hint: {hints.check_status(target)}"), err=True)
         sys.exit(1)
 
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, ClassVar
 from pyraft_lite.core.configuration import Configuration
 from pyraft_lite.core.effects import Cause, Level, Milestone, ReceiveSnapshot, RestoreSnapshot, State
 from pyraft_lite.core.entry import Entry, EntryType
-from pyraft_lite.core.errors import ConfigurationError, DiskFullError, RaftError, ShutdownError
+from pyraft_lite.core.errors import BOOTSTRAP_HINT, ConfigurationError, DiskFullError, RaftError, ShutdownError
 from pyraft_lite.core.events import RpcResponse, SnapshotReceived, SnapshotReceiveFailed, Token
 from pyraft_lite.core.messages import (
     AppendEntriesRequest,
@@ -105,7 +105,9 @@ class Follower(Role):
                 node.log_message(Level.WARNING, "not a voter in the latest configuration, aborting election")
             else:
                 command = f"raftadmin --leader TARGET add_voter {shlex.join([node.me.id, node.me.address])} 0"
-                node.log_message(Level.INFO, "waiting until a leader adds this node", command=command)
+                node.log_message(
+                    Level.INFO, "waiting until a leader adds this node", command=command, hint=BOOTSTRAP_HINT
+                )
         # We do not stand, but the answers tell whether we were removed while we were down (R12).
         node.ask_voters(RequestPreVoteRequest(node.term + 1, node.me, node.log.last_index, node.log.last_term))
         if node.configurations.latest:

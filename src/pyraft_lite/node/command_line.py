@@ -31,6 +31,7 @@ from pyraft_lite.program.flags import (
     check_new_id,
     check_stray_text,
     misspelled_variables,
+    option_group,
 )
 from pyraft_lite.program.logs import FORMATS, LEVELS, configure
 from pyraft_lite.program.output import write_in_background
@@ -61,8 +62,11 @@ def _seconds(value: float) -> str:
     return durationpy.to_str(timedelta(seconds=value)) or "0s"
 
 
-_list_option = partial(click.option, default=(), metavar="HOST:PORT,…")
-_duration_option = partial(click.option, type=Duration())
+_cluster_option = option_group("Forming a cluster without raftadmin")
+_server_option = option_group("Server and logging")
+_tuning_option = option_group("Timeouts and snapshots")
+_list_option = partial(_cluster_option, default=(), metavar="HOST:PORT,…")
+_duration_option = partial(_tuning_option, type=Duration())
 
 # The flags of all nodes. Each group is a table in docs/command-line.md.
 CLUSTER_FLAGS = (
@@ -73,46 +77,46 @@ CLUSTER_FLAGS = (
         help="The addresses of some members, or a DNS name for all nodes. A new node joins their cluster, and never "
         "bootstraps one.",
     ),
-    click.option(
+    _cluster_option(
         "--nonvoter",
         is_flag=True,
         help="With --join, a new node joins as a nonvoter, which does not count toward the quorum.",
     ),
-    click.option(
+    _cluster_option(
         "--restore", type=UserPath(), help="Bootstrap a new cluster from this backup, if none of the --peers has data."
     ),
 )
 SERVER_FLAGS = (
-    click.option(
+    _server_option(
         "--listen",
         type=Address(split_address),
         default=None,
         show_default="the node's address",
         help="The address to listen on, such as 0.0.0.0:50051 behind NAT.",
     ),
-    click.option(
+    _server_option(
         "--http_address", type=Address(split_address), help="The address of the status page, metrics and probes."
     ),
-    click.option(
+    _server_option(
         "--grpc_engine",
         type=click.Choice((*ENGINES, "h2corn")),
         default=ENGINES[0],
         help="The gRPC server implementation. The legacy name h2corn selects the default.",
     ),
-    click.option(
+    _server_option(
         "--exit_on_shutdown",
         is_flag=True,
         help="Exit when raftadmin shuts the node down, or when the node is removed from the cluster.",
     ),
 )
 LOG_FLAGS = (
-    click.option(
+    _server_option(
         "--log_level",
         type=click.Choice(LEVELS, case_sensitive=False),
         default="info",
         help="The level of the root logger.",
     ),
-    click.option("--log_format", type=click.Choice(FORMATS), default="text", help="The format of the log on stderr."),
+    _server_option("--log_format", type=click.Choice(FORMATS), default="text", help="The format of the log on stderr."),
 )
 TUNING_FLAGS = (
     _duration_option(
@@ -136,20 +140,20 @@ TUNING_FLAGS = (
         default=_seconds(_SETTINGS.commit_timeout),
         help="The longest delay before the leader tells its followers about a new commit index.",
     ),
-    click.option(
+    _tuning_option(
         "--max_append_entries",
         type=int,
         default=MAX_APPEND_ENTRIES,
         help=f"The maximum number of entries in one message to a follower, from 1 to {MAX_APPEND_ENTRIES}.",
     ),
     _duration_option("--snapshot_interval", default="2m", help="How often the node checks whether a snapshot is due."),
-    click.option(
+    _tuning_option(
         "--snapshot_threshold",
         type=int,
         default=8192,
         help="The number of new entries after which a snapshot is due. State checks and clock ticks do not count.",
     ),
-    click.option(
+    _tuning_option(
         "--trailing_logs",
         type=int,
         default=TRAILING_LOGS,
@@ -276,7 +280,9 @@ def node_program(
                 "Created with mode 0700 if missing.",
             ),
             click.option(
-                "--raft_bootstrap", is_flag=True, help="Bootstrap a cluster with this node as its only voter."
+                "--raft_bootstrap",
+                is_flag=True,
+                help="Bootstrap a cluster with this node as its only voter. Use it on the first node only.",
             ),
         )
 

@@ -20,7 +20,7 @@ from pyraft_lite.program.flags import nodes_in
 from pyraft_lite.runtime import Raft, read_peers_json, recover_cluster
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore
 from pyraft_lite.storage.backups import open_backup
-from pyraft_lite.storage.files import sync_directory
+from pyraft_lite.storage.files import is_locked, sync_directory
 from pyraft_lite.transport.grpc_transport import GrpcTransport
 
 logger = logging.getLogger("node")
@@ -117,15 +117,26 @@ def _older_nodes(options: NodeOptions) -> list[Path]:
 
 
 async def _warn_of_older_nodes(options: NodeOptions, raft: Raft, older: list[Path]) -> None:
-    """Warns if this node forms a cluster without the ``older`` nodes, as after a change of its host name."""
+    """Warns if this node forms a cluster without the ``older`` nodes, as after a second bootstrap or a new id."""
     with suppress(RaftError):  # The node has stopped.
         await raft.wait_applied(1)
     is_new = (raft.configuration_index == 1 or options.restore) and raft.configuration.names(raft.id, raft.me.disk_id)
-    for each in older:
-        if is_new and raft.configuration.get(each.name) is None:
-            found = f"{raft.id} forms a new cluster, but {each} holds older data of the node {each.name}"
-            step = f"to use that data, restart this node with the id {each.name} and that directory"
-            logger.warning("%s: %s; to keep the new cluster, move that directory away", found, step)
+    if not is_new:
+        return
+    outsiders = [each for each in older if raft.configuration.get(each.name) is None]
+    if running := next(filter(is_locked, outsiders), None):  # The stopped ones may be members of its cluster.
+        found = f"{raft.id} forms a separate cluster, although {running.name} is already running in {running}"
+        if options.bootstrap:
+            restart = "restart it without the bootstrap flag, and add it with raftadmin add_voter"
+        else:
+            restart = "and restart it with --join instead of --peers or --restore"
+        step = f"stop {raft.id}, move {options.directory} away, {restart}"
+        logger.warning("%s: to join that node's cluster instead, without this one's writes, %s", found, step)
+        return
+    for each in outsiders:
+        found = f"{raft.id} forms a new cluster, but {each} holds older data of the node {each.name}"
+        step = f"to use that data, restart this node with the id {each.name} and that directory"
+        logger.warning("%s: %s; to keep the new cluster, move that directory away", found, step)
 
 
 async def _stage(backup: Path, raft: Raft, *, is_alone: bool) -> StagedBackup:

@@ -1,0 +1,56 @@
+"""The next step after an error of ``raftadmin``. A hint is a separate line, so the error keeps the original's text."""
+
+import re
+import shlex
+from contextlib import suppress
+
+from grpc_lite.client.connection import GrpcConnection
+from grpc_lite.status import CallError
+from pyraft_lite.admin.entrance import Target
+from pyraft_lite.core.errors import NotLeaderError
+from pyraft_lite.pb.private.raft_admin_pb2 import LeaderRequest
+from pyraft_lite.pb.private.raft_admin_pb2_grpc import RaftAdminStub
+from pyraft_lite.pb.private.raft_status_pb2 import ClusterRequest
+from pyraft_lite.pb.private.raft_status_pb2_grpc import RaftStatusStub
+from pyraft_lite.program.security import flags_for
+
+ANY_INDEX = "pass 0 as <previous_index> to make the change unconditionally"
+
+TIMEOUT = 3.0
+"""The longest time in seconds for a request that only serves a hint."""
+
+
+def check_status(target: Target) -> str:
+    """Returns the hint for a cluster without a leader."""
+    return f"to see why there is no leader, run: {_command(target, 'status')}"
+
+
+async def after_failure(error: str, command: str, connection: GrpcConnection, target: Target) -> str:
+    """Returns the hint for an operation that failed, or an empty string. The outcome has only a text, and no code."""
+    is_about_this_node = command in ("verify_leader", "await")
+    if error == NotLeaderError.message and not is_about_this_node:
+        return await _locate_leader(command, connection, target)
+    if error.startswith("configuration changed since"):
+        return f"check the members with get_configuration, and retry with the latest index; or {ANY_INDEX}"
+    if found := re.fullmatch(r"\S+ belongs to (.+) of cluster \S+, not to \1 of cluster \S+", error):
+        return (
+            f"{found[1]} is in a different cluster; if it was bootstrapped by mistake, and has no data that you need, "
+            "stop it, move its own data directory away, restart it without the bootstrap flag, and retry"
+        )
+    return ""
+
+
+async def _locate_leader(command: str, connection: GrpcConnection, target: Target) -> str:
+    timeout = min(TIMEOUT, target.timeout)
+    with suppress(CallError):  # For example, a Go node has no status.
+        leader = await RaftAdminStub(connection).Leader(LeaderRequest(), timeout=timeout)
+        if leader.address:
+            example = _command(target, command, "--leader")
+            return f"the leader is {leader.address}; send the command there, or add --leader: {example} ..."
+        status = await RaftStatusStub(connection).Cluster(ClusterRequest(), timeout=timeout)
+        return f"{connection.address} reports: {status.verdict}"
+    return f"{connection.address} names no leader; add --leader, and list the addresses of all nodes"
+
+
+def _command(target: Target, command: str, *flags: str) -> str:
+    return shlex.join(["raftadmin", *flags, *flags_for(target.tls), target.nodes, command])
