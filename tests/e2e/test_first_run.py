@@ -1,5 +1,6 @@
 """After each common mistake of a first run, the messages name a step that works."""
 
+import json
 import re
 
 import pytest
@@ -43,15 +44,18 @@ def test_the_bootstrap_flag_is_named_until_a_cluster_exists(tmp_path):
         advice = "if no node has formed a cluster yet, restart only the first node with --raft_bootstrap"
         add = (first, "add_voter", "nodeB", second, "0")
         assert advice in logged(cluster, "nodeA", "waiting until a leader adds")
-        assert cluster.raftadmin(cluster.target, "status").stdout.count(advice) == 1
+        as_json = cluster.raftadmin(cluster.target, "status", "--output", "json")
+        assert json.loads(as_json.stdout)["verdict"].endswith("or start all nodes with the same --peers")
+        assert as_json.stderr == ""
+        assert cluster.raftadmin(cluster.target, "status").stderr.count(advice) == 1
         assert advice in hint(cluster.raftadmin(*add))
         assert f"raftadmin {first} status" in hint(cluster.raftadmin("--leader", "--timeout", "0.1", *add))
         cluster.stop("nodeA")
         cluster.start("nodeA", "--raft_bootstrap")
         cluster.leader()
-        status = cluster.raftadmin(cluster.target, "status").stdout
-        assert "add_voter nodeB" in status
-        assert "--raft_bootstrap" not in status
+        status = cluster.raftadmin(cluster.target, "status")
+        assert "add_voter nodeB" in status.stdout
+        assert "--raft_bootstrap" not in status.stdout + status.stderr
         cluster.check_raftadmin(*add)
 
 

@@ -7,12 +7,13 @@ from contextlib import suppress
 from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.status import CallError
 from pyraft_lite.admin.entrance import Target
-from pyraft_lite.core.errors import NotLeaderError
+from pyraft_lite.core.errors import BOOTSTRAP_HINT, NotLeaderError
 from pyraft_lite.pb.private.raft_admin_pb2 import LeaderRequest
 from pyraft_lite.pb.private.raft_admin_pb2_grpc import RaftAdminStub
-from pyraft_lite.pb.private.raft_status_pb2 import ClusterRequest
+from pyraft_lite.pb.private.raft_status_pb2 import ClusterRequest, ClusterResponse
 from pyraft_lite.pb.private.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.program.security import flags_for
+from pyraft_lite.status.phrases import ADD_IT
 
 ANY_INDEX = "pass 0 as <previous_index> to make the change unconditionally"
 
@@ -23,6 +24,11 @@ TIMEOUT = 3.0
 def check_status(target: Target) -> str:
     """Returns the hint for a cluster without a leader."""
     return f"to see why there is no leader, run: {_command(target, 'status')}"
+
+
+def after_status(status: ClusterResponse) -> str:
+    """Returns the hint for a node without data that waits for an operator, or an empty string."""
+    return BOOTSTRAP_HINT if not status.members and ADD_IT in status.verdict else ""
 
 
 async def after_failure(error: str, command: str, connection: GrpcConnection, target: Target) -> str:
@@ -48,7 +54,10 @@ async def _locate_leader(command: str, connection: GrpcConnection, target: Targe
             example = _command(target, command, "--leader")
             return f"the leader is {leader.address}; send the command there, or add --leader: {example} ..."
         status = await RaftStatusStub(connection).Cluster(ClusterRequest(), timeout=timeout)
-        return f"{connection.address} reports: {status.verdict}"
+        report = f"{connection.address} reports: {status.verdict}"
+        if hint := after_status(status):
+            report += f"; {hint}"
+        return report
     return f"{connection.address} names no leader; add --leader, and list the addresses of all nodes"
 
 

@@ -14,6 +14,7 @@ from rich.table import Column, Table
 
 from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.status import CallError
+from pyraft_lite.admin import hints
 from pyraft_lite.admin.entrance import Target
 from pyraft_lite.admin.status_json import output_option
 from pyraft_lite.clients.targets import endpoints_of, parse_target
@@ -93,6 +94,8 @@ def print_status(found: ClusterResponse, as_json: bool) -> None:
         console.print("", table, sep="\n")
     if notes := [*_notes(found.members)]:
         console.print("", *map(escape_control, notes), sep="\n", soft_wrap=True)
+    if hint := hints.after_status(found):
+        click.echo(f"hint: {hint}", err=True)
 
 
 def _class_cells(member: Member) -> dict[str, str]:

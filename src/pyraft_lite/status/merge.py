@@ -5,7 +5,6 @@ Released nodes send their verdict only as text, so this module parses and edits 
 
 from collections.abc import Sequence
 
-from pyraft_lite.core.errors import BOOTSTRAP_HINT
 from pyraft_lite.pb.private.raft_status_pb2 import ClusterResponse
 from pyraft_lite.status.phrases import ASK_ANOTHER, CANNOT_JOIN, CHECK_FIREWALL, IDLE_STEPS, NO_CLUSTER
 
@@ -38,7 +37,6 @@ def _mention_outsider(found: ClusterResponse, answer: ClusterResponse) -> None:
     """Extends the verdict if the source of ``answer`` is no member of the cluster that was ``found``."""
     ours, theirs = ({x.node.cluster_id for x in each.members} - {""} for each in (found, answer))
     step = answer.verdict.partition("; ")[2] if answer.verdict.startswith(NO_CLUSTER) else ""
-    step = step.removesuffix(f"; {BOOTSTRAP_HINT}")  # A cluster exists, or the verdict already has the next step.
     if ours and theirs and ours.isdisjoint(theirs):
         remark, needs_attention = f"belongs to a different cluster, {min(theirs)}", True
     elif answer.source and (step.startswith(CANNOT_JOIN) or all(each.id != answer.source for each in found.members)):

@@ -8,7 +8,6 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from grpc_lite import system
-from pyraft_lite.core.errors import BOOTSTRAP_HINT
 from pyraft_lite.core.messages import Peer
 from pyraft_lite.pb.private.raft_status_pb2 import ClusterResponse, Difference, Member
 from pyraft_lite.status.comparison import DIFFERENT, find_leader
@@ -45,8 +44,6 @@ def judge_outsider(me: Peer, waits_for: str, *, has_data: bool) -> str:
     """Returns the verdict of a node that is no member. Unless an operator must add it, it ``waits_for`` something."""
     command = f"raftadmin --leader TARGET add_voter {shlex.join([me.id, me.address])} 0"
     step = waits_for or f"{ADD_IT} with {command}, or start all nodes with the same --peers"
-    if not waits_for and not has_data:
-        step += f"; {BOOTSTRAP_HINT}"
     way_back = f"; to add it, run {command}" if waits_for.startswith(REMOVED) else ""
     return f"{NO_CLUSTER}this node {'is not a member' if has_data else 'has no data'}; {step}{way_back}"
 
