@@ -7,6 +7,7 @@ import shutil
 import socket
 import time
 from contextlib import ExitStack, closing
+from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
@@ -126,7 +127,7 @@ def test_only_the_default_of_trailing_logs_is_limited_by_bytes():
     assert [isinstance(each.trailing_logs, Default) for each in (default, given)] == [True, False]
 
 
-OLDER = "holds older data"
+OLDER = "holds data of the node"
 
 
 def add_on(*ids, addresses=None, **keywords):
@@ -147,7 +148,7 @@ def test_a_node_that_bootstraps_beside_older_data_names_its_id(caplog):
     assert add_on("old", addresses=addresses) == 1
     assert add_on("new", addresses=addresses) == 1
     (warning,) = warnings(caplog, OLDER)
-    assert "move that directory away" in warning
+    assert [Path(each).name for each in re.findall(r"move (.+?) away", warning)] == ["new"]
     assert add_on(re.search(r"restart this node with the id (\w+)", warning)[1], addresses=addresses) == 2
     assert warnings(caplog, OLDER) == [warning]
 

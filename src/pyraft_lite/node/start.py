@@ -20,7 +20,7 @@ from pyraft_lite.program.flags import nodes_in
 from pyraft_lite.runtime import Raft, read_peers_json, recover_cluster
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore
 from pyraft_lite.storage.backups import open_backup
-from pyraft_lite.storage.files import is_locked, sync_directory
+from pyraft_lite.storage.files import sync_directory
 from pyraft_lite.transport.grpc_transport import GrpcTransport
 
 logger = logging.getLogger("node")
@@ -123,20 +123,18 @@ async def _warn_of_older_nodes(options: NodeOptions, raft: Raft, older: list[Pat
     is_new = (raft.configuration_index == 1 or options.restore) and raft.configuration.names(raft.id, raft.me.disk_id)
     if not is_new:
         return
-    outsiders = [each for each in older if raft.configuration.get(each.name) is None]
-    if running := next(filter(is_locked, outsiders), None):  # The stopped ones may be members of its cluster.
-        found = f"{raft.id} forms a separate cluster, although {running.name} is already running in {running}"
-        if options.bootstrap:
-            restart = "restart it without the bootstrap flag, and add it with raftadmin add_voter"
-        else:
-            restart = "and restart it with --join instead of --peers or --restore"
-        step = f"stop {raft.id}, move {options.directory} away, {restart}"
-        logger.warning("%s: to join that node's cluster instead, without this one's writes, %s", found, step)
-        return
-    for each in outsiders:
-        found = f"{raft.id} forms a new cluster, but {each} holds older data of the node {each.name}"
-        step = f"to use that data, restart this node with the id {each.name} and that directory"
-        logger.warning("%s: %s; to keep the new cluster, move that directory away", found, step)
+    if options.bootstrap:
+        restart = "restart it without the bootstrap flag, and add it with raftadmin add_voter"
+    else:
+        restart = "and restart it with --join instead of --peers or --restore"
+    step = f"stop {raft.id}, move {options.directory} away, {restart}"
+    join = f"to join that node's cluster instead, without this one's writes, {step}"
+    for each in older:
+        if raft.configuration.get(each.name) is None:
+            # The advice fits a running and a stopped neighbor: a probe of its lock could make its start fail.
+            found = f"{raft.id} forms a new cluster, but {each} holds data of the node {each.name}"
+            reuse = f"if only the id has changed, restart this node with the id {each.name} and that directory"
+            logger.warning("%s: %s; %s", found, join, reuse)
 
 
 async def _stage(backup: Path, raft: Raft, *, is_alone: bool) -> StagedBackup:

@@ -125,16 +125,6 @@ def lock_directory(directory: Path) -> Iterator[BinaryIO]:
         yield lock
 
 
-def is_locked(directory: Path) -> bool:
-    """Returns whether a running node is known to hold the lock of :func:`lock_directory`."""
-    try:
-        with open(directory / "LOCK", "rb") as lock:
-            fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
-    except OSError as error:
-        return isinstance(error, BlockingIOError)
-    return False
-
-
 def begin_writeback(file: BinaryIO, size: int) -> None:
     """Lets the disk write the last ``size`` bytes of a file while more are produced, so that a sync waits less."""
     file.flush()
