@@ -40,8 +40,8 @@ async def after_failure(error: str, command: str, connection: GrpcConnection, ta
         return f"check the members with get_configuration, and retry with the latest index; or {ANY_INDEX}"
     if found := re.fullmatch(r"\S+ belongs to (.+) of cluster \S+, not to \1 of cluster \S+", error):
         return (
-            f"{found[1]} is in a different cluster; if it was bootstrapped by mistake, and has no data that you need, "
-            "stop it, move its own data directory away, restart it without the bootstrap flag, and retry"
+            f"{found[1]} is in a different cluster; if that one is a mistake, and has no data that you need, "
+            f"stop {found[1]}, move its own data directory away, restart it without the bootstrap flag, and retry"
         )
     return ""
 
