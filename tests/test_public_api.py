@@ -60,7 +60,8 @@ def call_without_event_loop() -> None:
         assert_type(token, int)
         locks.hold("name", second=3)  # type: ignore[call-arg]
 """)
-    result = run("env", "MYPYPATH=.", sys.executable, "-m", "mypy", str(calls))
+    # A compiled mypy cannot start under the simulation of macOS, which PYTHONPATH turns on.
+    result = run("env", "PYTHONPATH=", "MYPYPATH=.", sys.executable, "-m", "mypy", str(calls))
     assert result.returncode == 0, result.stdout
 
 

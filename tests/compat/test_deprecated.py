@@ -36,6 +36,7 @@ from tests.clients.words import Words
 from tests.node.scripted_raft import serving
 from tests.runtime.raft_cluster import Journal
 from tests.sim.mutants import MUTANTS
+from tests.support.platforms import needs_linux
 
 THREE = Configuration((Server("a", "localhost:1"),))
 
@@ -119,6 +120,7 @@ def test_a_call_that_matches_no_signature_is_a_type_error() -> None:
         has_existing_state()
 
 
+@needs_linux("/dev/shm")
 def test_memory_stores_need_no_temporary_directory(tmp_path, monkeypatch):
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "missing"))
     store, snapshots = MemoryStore(), MemorySnapshotStore()

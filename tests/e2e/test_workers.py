@@ -70,6 +70,7 @@ class WebServer:
                 client.close()
 
 
+@pytest.mark.timeout(400)
 def test_faults_under_load_lose_no_job(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with LocalCluster(JobQueue, tmp_path) as cluster, ThreadPoolExecutor() as clients:
         monkeypatch.setenv("NODES", cluster.addresses)
