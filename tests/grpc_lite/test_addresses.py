@@ -148,10 +148,12 @@ from grpc_lite.addresses import connect_to
 
 with socket.create_server(("127.0.0.1", 0)) as server:
     place = (socket.AF_INET, socket.SOCK_STREAM, 0, "", server.getsockname())
-    uvloop.run(connect_to(place)).close()
-    print(len(os.listdir("/proc/self/task")))
+    loop = uvloop.new_event_loop()
+    before = len(os.listdir("/proc/self/task"))  # An older libuv has a kernel thread for io_uring.
+    loop.run_until_complete(connect_to(place)).close()
+    print(len(os.listdir("/proc/self/task")) - before)
 """
-    assert run(script) == "1\n"
+    assert run(script) == "0\n"
 
 
 async def test_a_connection_to_oneself_is_refused_and_leaves_the_port_free(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -48,7 +48,9 @@ def test_fixed_code_recovers_all_orders_and_names_the_changed_call(site, source)
     assert (orders, report.commands, report.unknown) == (site.orders, 4, 0)
     assert (change.call.index, change.call.arguments) == (index_of(site.second_tea), {"item": "tea"})
     assert (change.before, change.after) == (f"returned {site.second_tea!r}", "raised SoldOutError('tea')")
-    assert ("may lack the latest calls" in report.ended) == (source != "export")
+    # A state check can add an entry while the node stops.
+    warns = "may lack the latest calls" in report.ended or "lacks at least the entries" in report.ended
+    assert warns == (source != "export")
     if source != "history":
         assert report.difference.startswith("the field orders differs")
         assert "expire" in report.difference
