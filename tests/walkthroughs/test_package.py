@@ -124,7 +124,7 @@ def test_repository_url_changes_no_code_but_the_install_command(with_url: Distri
     metadata = info.read_text("METADATA")
     assert CODE in metadata
     assert "$ pip install pyraft-lite\n" in metadata
-    assert "Python 3.11 or newer:\n" in metadata
+    assert "#dependencies):\n" in metadata
     assert "REPOSITORY_URL" not in metadata
 
 
