@@ -47,10 +47,6 @@ class ShownCluster(ExampleCluster):
         self.show("raftadmin", *arguments)
         return super().check_raftadmin(*arguments)
 
-    def start_hammer(self, *arguments: str) -> "subprocess.Popen[str]":
-        self.show("hammer", "--target", self.target, *arguments, background=True)
-        return super().start_hammer(*arguments)
-
     def kill(self, name: str) -> None:
         self.show("kill", "-9", str(self._running(name).pid))
         super().kill(name)
@@ -84,6 +80,7 @@ def demonstrate(directory: Path, flags: Sequence[str]) -> None:
         say("Adding 1999 words, one at a time, so that the load lasts through the next steps")
         hammer = cluster.start_hammer("--concurrency", "1")
         try:
+            cluster.show("hammer", "--target", cluster.target, "--concurrency", "1", background=True)
             cluster.wait_for(lambda: (cluster.applied_index(first) or 0) > start + TRANSFER_AT, "hammer is under way")
 
             say(f"Transferring leadership away from {cluster.leader()}")
