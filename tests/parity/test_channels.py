@@ -135,9 +135,16 @@ async def observe(call, kind):
 
 
 @every_kind
-@pytest.mark.parametrize("words", [b"", b"headers trailers", b"trailers fail", b"headers fail", b"rich"])
+@pytest.mark.parametrize("words", [b"", b"headers hold trailers", b"trailers fail", b"headers hold fail", b"rich"])
 async def test_outcomes_are_equal(kind, words):
-    seen = await compare(lambda channel, _: observe(start(channel, kind, words), kind))
+    async def scenario(channel, service):
+        call = start(channel, kind, words)
+        if b"hold" in words and kind in (DOWNLOAD, CHAT):
+            await call.initial_metadata()  # grpcio can lose a stream's headers if the status arrives with them.
+        service.released.set()
+        return await observe(call, kind)
+
+    seen = await compare(scenario)
     assert seen["rich"] == (RICH if words == b"rich" else None)
 
 
