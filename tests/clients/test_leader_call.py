@@ -5,6 +5,7 @@ import copy
 import inspect
 import pickle
 from functools import partial
+from types import CoroutineType
 
 import grpc
 import pytest
@@ -44,6 +45,7 @@ async def test_a_call_passes_for_a_native_coroutine(channel):
     call = partial(method, timeout=WAIT_TIMEOUT)(b"")
     assert inspect.iscoroutine(call)
     assert inspect.getcoroutinestate(call) == inspect.CORO_CREATED
+    assert {name for name in dir(CoroutineType) if not name.startswith("_")} <= {*dir(type(call))}
     task = asyncio.create_task(call)
     assert "LeaderCall" in repr(task)
     expected = await task

@@ -174,7 +174,9 @@ class LeaderCall(CallOutcome, Coroutine[Any, Any, Any]):
     cr_await = property(attrgetter("_work.cr_await"))
     cr_code = property(attrgetter("_work.cr_code"))
     cr_frame = property(attrgetter("_work.cr_frame"))
+    cr_origin = property(attrgetter("_work.cr_origin"))
     cr_running = property(attrgetter("_work.cr_running"))
+    cr_state = property(attrgetter("_work.cr_state"))
     cr_suspended = property(attrgetter("_work.cr_suspended"))
 
 

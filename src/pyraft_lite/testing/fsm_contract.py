@@ -6,7 +6,6 @@ must match that record. A rule relies only on those before it, so the first fail
 A *position* is a number of applied commands. Only one instance is in use at a time.
 """
 
-import os
 import tempfile
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
@@ -268,9 +267,16 @@ def _compare(subject: str, expected: object, actual: object) -> None:
     if expected == actual:
         return
     texts = [repr(expected), repr(actual)]
-    start = max(0, len(os.path.commonprefix(texts)) - EXCERPT // 2)  # noqa: RUF071 - These are not paths.
+    start = max(0, _common_length(*texts) - EXCERPT // 2)
     wanted, found = (_excerpt(text, start) for text in texts)
     raise _MismatchError(f"{subject} differs\n  expected: {wanted}\n  actual:   {found}")
+
+
+def _common_length(first: str, second: str) -> int:
+    for position, (one, other) in enumerate(zip(first, second, strict=False)):
+        if one != other:
+            return position
+    return min(len(first), len(second))
 
 
 def _excerpt(text: str, start: int) -> str:

@@ -25,6 +25,8 @@ def has_own_hooks(kind: type, root: type, *, is_reduced: bool) -> bool:
     for base in kind.__mro__:
         if is_own(base, root):
             for name, member in [*vars(base).items()]:
+                if name == "__doc__":  # From Python 3.15, that of a dataclass is a descriptor.
+                    continue
                 if (is_reduced or _runs_implicitly(name, member)) and _is_own_method(member, root):
                     return True
     return False
