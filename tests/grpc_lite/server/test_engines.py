@@ -141,7 +141,7 @@ async def test_a_port_is_never_shared(engine):
         ("localhost:65536", "want host:port"),
         ("::1:50051", "want host:port"),
         ("", "want host:port"),
-        ("nowhere.invalid:50051", "cannot listen on nowhere.invalid:50051: .*not known"),
+        ("nowhere.invalid:50051", "cannot listen on nowhere.invalid:50051: .*(not known|name resolution)"),
         ("192.0.2.1:50051", "Cannot assign requested address"),
     ],
 )
