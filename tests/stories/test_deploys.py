@@ -21,9 +21,9 @@ RENAMED = Change(
 )
 
 
-def deploy(change, steps=LEADER_LAST, *, changes_command=True, prices="large records", size=3):
+def deploy(change, steps=LEADER_LAST, *, changes_command=True, prices="large records", size=3, seed=0):
     with releases(**sources_of(change, changes_command=changes_command, prices=prices)) as modules:
-        return Rollout(Plan("", changes_command, size, True, steps, prices), modules, "repair").play(0)
+        return Rollout(Plan("", changes_command, size, True, steps, prices), modules, "repair").play(seed)
 
 
 @pytest.mark.parametrize(
@@ -62,7 +62,12 @@ def test_transfer_to_a_version_that_cannot_take_the_results_is_rejected():
 
 
 def test_replay_with_a_new_field_reports_changed_results():
-    assert deploy(UNUSED, [Step("lead", 0), Step("kill", 0, "new")], prices="records", size=1).outcome == "degraded"
+    def outcomes(rounds):
+        steps = [Step("lead", 0)] * rounds + [Step("kill", 0, "new")]
+        return {deploy(UNUSED, steps, prices="records", size=1, seed=seed).outcome for seed in range(4)}
+
+    assert outcomes(rounds=2) == {"degraded"}
+    assert "degraded" in outcomes(rounds=1)  # Unless a command lies between the only check and its digests.
 
 
 def test_state_that_does_not_move_in_time_is_reported(monkeypatch, caplog):
