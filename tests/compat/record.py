@@ -61,6 +61,19 @@ def object_cluster(kind: type[Replicated], directory: Path) -> LocalCluster:
     return cluster
 
 
+def sqlite_cluster(release: Path, directory: Path) -> LocalCluster:
+    """Returns a cluster of one node of a release's SQLite service, like :func:`object_cluster`."""
+    cluster = LocalCluster(release / "sqlite_kv/server.py", directory, size=1, flags=(*ALONE, "--token", "secret"))
+    cluster.nodes["a"].address = ADDRESS
+    return cluster
+
+
+def increment(release: Path) -> int:
+    """Increments a counter with the client of a release's SQLite service, and returns the new value."""
+    client = [sys.executable, release / "sqlite_kv/client.py", "--nodes", ADDRESS, "--token", "secret"]
+    return int(subprocess.check_output([*client, "increment", "counter"]))
+
+
 def record_words(cluster: ExampleCluster) -> None:
     def add(word: str) -> None:
         cluster.ask("a", "/Example/AddWord", AddWordRequest(word=word), AddWordResponse)
@@ -194,6 +207,18 @@ def record_leaders(release: Path) -> None:
         export_history(cluster, release / "leaders.backup")
 
 
+def record_sqlite(release: Path) -> None:
+    """Leaves the database of a DiskFSM with two increments. The snapshot has the first, and the log the second."""
+    unused = shutil.ignore_patterns(".*", "__pycache__", "*.md", "*.pyi", "test_database.py")
+    shutil.copytree(EXAMPLES / "sqlite_kv", release / "sqlite_kv", ignore=unused)
+    with TemporaryDirectory() as directory, sqlite_cluster(release, Path(directory)) as cluster:
+        increment(release)
+        cluster.operate("a", "Snapshot")
+        increment(release)
+        cluster.kill("a")
+        pack(cluster.directory, release / "sqlite.tar.xz")
+
+
 def pack(directory: Path, archive: Path) -> None:
     with tarfile.open(archive, "w:xz") as packed:
         packed.add(directory / "a", "a")
@@ -231,6 +256,7 @@ def main(version: str) -> None:
         pack(cluster.directory, release / "orders.tar.xz")
     record_history(release)
     record_leaders(release)
+    record_sqlite(release)
     write_secret(release / "throwaway.secret")
 
 
