@@ -83,6 +83,11 @@ def test_values_that_only_interrupted_nodes_hold_are_exempt():
     assert compare_modes(Plan("remove a field from a model", True, 3, True, steps), 1204283397).world.log
 
 
+def test_a_transfer_may_be_rejected_while_a_rollback_has_left_two_copies():
+    record = run_rollout(3159707981)
+    assert len(record.rejections) == record.excused == 1
+
+
 def test_leadership_leaves_a_lagging_node_even_if_the_planned_successor_is_no_voter():
     """Checks can make another node the leader. If it kept that role during its lag, the oracle would blame them."""
     plan = Plan("add a field", False, 5, False, [Step("demote", 3), Step("lead", 0), Step("lag", 0, 3)])

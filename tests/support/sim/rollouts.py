@@ -115,6 +115,8 @@ class Record:
         hold: The longest time for which leaders without a backlog admitted no command.
         planned, elections: The changes of leader that the steps have asked for, and all of them.
         rejections: Why transfers and removals failed.
+        excused: How many of those came before the end of a rollback that left two copies of a field: see the limits
+            in docs/divergence.md.
         is_rewritten: A node has reported that its replay changed acknowledged data.
         is_degraded: The status has shown that report.
         has_chosen_copy: The status has asked the operator to choose between two copies of a field.
@@ -131,6 +133,7 @@ class Record:
     planned: int = 0
     elections: int = 0
     rejections: list[str] = field(default_factory=list)
+    excused: int = 0
     is_rewritten: bool = False
     is_degraded: bool = False
     has_chosen_copy: bool = False
@@ -257,7 +260,7 @@ def find_harms(plan: Plan, off: Record, repair: Record) -> list[str]:
         found.append(f"commands were held for {repair.hold:.2f} s")
     if repair.pause > off.pause + MAX_HOLD + ELECTION:
         found.append(f"a call took {repair.pause:.1f} s instead of {off.pause:.1f} s")
-    if len(repair.rejections) > len(off.rejections):
+    if len(repair.rejections) - repair.excused > len(off.rejections):
         found.append(f"rejected: {repair.rejections}")
     # A new leader may pass its role on once, if it has a default or a part of a command where a voter has the data.
     may_yield = CHANGES[plan.change].has_default or any(each.action == "migrate" for each in plan.steps)
@@ -351,6 +354,8 @@ class Rollout:
     async def _choose_copy(self) -> None:
         """Makes the node with the most facts the leader, or else replaces one node that differs from it."""
         world = self._world
+        if self._plan.change.startswith("remove a field") and not self._record.has_chosen_copy:
+            self._record.excused = len(self._record.rejections)
         self._record.has_chosen_copy = True
         best = max((world.leader, *world.machines), key=lambda each: len([*each.fsm.state.facts()]))
         if best is not world.leader:
