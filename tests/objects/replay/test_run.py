@@ -48,10 +48,11 @@ def test_fixed_code_recovers_all_orders_and_names_the_changed_call(site, source)
     assert (orders, report.commands, report.unknown) == (site.orders, 4, 0)
     assert (change.call.index, change.call.arguments) == (index_of(site.second_tea), {"item": "tea"})
     assert (change.before, change.after) == (f"returned {site.second_tea!r}", "raised SoldOutError('tea')")
-    # A state check can add an entry while the node stops.
-    warns = "may lack the latest calls" in report.ended or "lacks at least the entries" in report.ended
+    # A state check can add an entry while the node stops. The replay then has no snapshot to compare with.
+    ends_before_snapshot = "lacks at least the entries" in report.ended
+    warns = "may lack the latest calls" in report.ended or ends_before_snapshot
     assert warns == (source != "export")
-    if source != "history":
+    if source != "history" and not ends_before_snapshot:
         assert report.difference.startswith("the field orders differs")
         assert "expire" in report.difference
 
