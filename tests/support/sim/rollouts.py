@@ -115,8 +115,8 @@ class Record:
         hold: The longest time for which leaders without a backlog admitted no command.
         planned, elections: The changes of leader that the steps have asked for, and all of them.
         rejections: Why transfers and removals failed.
-        excused: How many of those came before the end of a rollback that left two copies of a field: see the limits
-            in docs/divergence.md.
+        excused: How many of those named a node that keeps a field which the leader's release lacks. If a rollback has
+            left two copies of that field, they fall under the limits in docs/divergence.md.
         is_rewritten: A node has reported that its replay changed acknowledged data.
         is_degraded: The status has shown that report.
         has_chosen_copy: The status has asked the operator to choose between two copies of a field.
@@ -260,7 +260,8 @@ def find_harms(plan: Plan, off: Record, repair: Record) -> list[str]:
         found.append(f"commands were held for {repair.hold:.2f} s")
     if repair.pause > off.pause + MAX_HOLD + ELECTION:
         found.append(f"a call took {repair.pause:.1f} s instead of {off.pause:.1f} s")
-    if len(repair.rejections) - repair.excused > len(off.rejections):
+    excused = repair.excused if plan.change.startswith("remove a field") and repair.has_chosen_copy else 0
+    if len(repair.rejections) - excused > len(off.rejections):
         found.append(f"rejected: {repair.rejections}")
     # A new leader may pass its role on once, if it has a default or a part of a command where a voter has the data.
     may_yield = CHANGES[plan.change].has_default or any(each.action == "migrate" for each in plan.steps)
@@ -354,8 +355,6 @@ class Rollout:
     async def _choose_copy(self) -> None:
         """Makes the node with the most facts the leader, or else replaces one node that differs from it."""
         world = self._world
-        if self._plan.change.startswith("remove a field") and not self._record.has_chosen_copy:
-            self._record.excused = len(self._record.rejections)
         self._record.has_chosen_copy = True
         best = max((world.leader, *world.machines), key=lambda each: len([*each.fsm.state.facts()]))
         if best is not world.leader:
@@ -381,6 +380,12 @@ class Rollout:
 
     def _note_crash(self) -> None:
         self._record.unchecked |= {fact for fact, time in self._times.items() if time > self._world.loop.now - ROUND}
+
+    def _note_rejection(self, reason: str) -> None:
+        self._record.rejections.append(reason)
+        named = [each.guard.comparison.difference for each in self._rafts if f"{each.id} differs" in reason]
+        if any(each and "release lacks" in each.obstacle for each in named):
+            self._record.excused += 1
 
     async def _note_rewrite(self) -> None:
         if any((each.directory / "rewritten").exists() for each in self._world.machines):
@@ -427,7 +432,7 @@ class Rollout:
         except TransferError as error:
             # An interrupted node must not lead in either mode. Without checks, it yields right after the transfer.
             if not any(each.fsm.interruptions.found for each in self._world.machines if each.raft):
-                self._record.rejections.append(str(error))
+                self._note_rejection(str(error))
         except RaftError:  # The leader has just changed.
             await asyncio.sleep(0.5)
             await self._operate(operation)
