@@ -35,7 +35,7 @@ print(number)
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("release", size(["053da39", "3dd708b"], RELEASES[RELEASES.index("053da39") :]))
+@pytest.mark.parametrize("release", size(["053da39", "48d8362"], RELEASES[RELEASES.index("053da39") :]))
 def test_each_write_counts_once_through_an_upgrade_and_a_rollback(tmp_path, release):
     old_sources = sources_of(release, tmp_path)
     cluster = MixedCluster(tmp_path / "nodes", old_sources, size=3)
