@@ -85,7 +85,7 @@ def test_values_that_only_interrupted_nodes_hold_are_exempt():
 
 def test_a_transfer_may_be_rejected_while_a_rollback_has_left_two_copies():
     record = run_rollout(3159707981)
-    assert len(record.rejections) == record.excused == 1
+    assert len(record.rejections) == record.excusable == 1
 
 
 def test_leadership_leaves_a_lagging_node_even_if_the_planned_successor_is_no_voter():

@@ -115,8 +115,8 @@ class Record:
         hold: The longest time for which leaders without a backlog admitted no command.
         planned, elections: The changes of leader that the steps have asked for, and all of them.
         rejections: Why transfers and removals failed.
-        excused: How many of those named a node that keeps a field which the leader's release lacks. If a rollback has
-            left two copies of that field, they fall under the limits in docs/divergence.md.
+        excusable: The number of rejections that named only nodes with a field that the leader's release lacks. The
+            limits in docs/divergence.md allow such rejections while a rollback has left two copies of the field.
         is_rewritten: A node has reported that its replay changed acknowledged data.
         is_degraded: The status has shown that report.
         has_chosen_copy: The status has asked the operator to choose between two copies of a field.
@@ -133,7 +133,7 @@ class Record:
     planned: int = 0
     elections: int = 0
     rejections: list[str] = field(default_factory=list)
-    excused: int = 0
+    excusable: int = 0
     is_rewritten: bool = False
     is_degraded: bool = False
     has_chosen_copy: bool = False
@@ -260,7 +260,7 @@ def find_harms(plan: Plan, off: Record, repair: Record) -> list[str]:
         found.append(f"commands were held for {repair.hold:.2f} s")
     if repair.pause > off.pause + MAX_HOLD + ELECTION:
         found.append(f"a call took {repair.pause:.1f} s instead of {off.pause:.1f} s")
-    excused = repair.excused if plan.change.startswith("remove a field") and repair.has_chosen_copy else 0
+    excused = repair.excusable if plan.change.startswith("remove a field") and repair.has_chosen_copy else 0
     if len(repair.rejections) - excused > len(off.rejections):
         found.append(f"rejected: {repair.rejections}")
     # A new leader may pass its role on once, if it has a default or a part of a command where a voter has the data.
@@ -384,8 +384,9 @@ class Rollout:
     def _note_rejection(self, reason: str) -> None:
         self._record.rejections.append(reason)
         named = [each.guard.comparison.difference for each in self._rafts if f"{each.id} differs" in reason]
-        if any(each and "release lacks" in each.obstacle for each in named):
-            self._record.excused += 1
+        keep_a_field = all(each and "release lacks" in each.obstacle for each in named)
+        if named and keep_a_field and not self._record.has_chosen_copy:
+            self._record.excusable += 1
 
     async def _note_rewrite(self) -> None:
         if any((each.directory / "rewritten").exists() for each in self._world.machines):
