@@ -67,4 +67,5 @@ def test_a_signal_handler_may_exit_and_tasks_then_clean_up(node):
     sleeper.start_task()
     cluster.nodes["a"].process.send_signal(signal.SIGUSR1)
     assert cluster.nodes["a"].process.wait(WAIT_TIMEOUT) == 7
-    assert "cleaned up\nexit handlers ran" in log.read_text()
+    text = log.read_text()  # The node may log between the two lines.
+    assert text.index("cleaned up") < text.index("exit handlers ran")
