@@ -84,7 +84,11 @@ def test_values_that_only_interrupted_nodes_hold_are_exempt():
 
 
 def test_a_transfer_may_be_rejected_while_a_rollback_has_left_two_copies():
-    record = run_rollout(3159707981)
+    upgrade = [Step("stop", 0, "new"), Step("stop", 1, "new"), Step("lead", 0)]
+    serve_the_default = [Step("stop", 1, "old"), Step("lag", 2, 1)]
+    transfer = [Step("lead", 0), Step("lead", 2)]
+    steps = [*upgrade, *serve_the_default, *transfer, Step("stop", 0, "old")]
+    record = compare_modes(Plan("remove a field", False, 3, False, steps))
     assert len(record.rejections) == record.excusable == 1
 
 
