@@ -49,7 +49,9 @@ def test_fixed_code_recovers_all_orders_and_names_the_changed_call(site, source)
     assert (change.call.index, change.call.arguments) == (index_of(site.second_tea), {"item": "tea"})
     assert (change.before, change.after) == (f"returned {site.second_tea!r}", "raised SoldOutError('tea')")
     # A state check can add an entry while the node stops. The replay then has no snapshot to compare with.
-    ends_before_snapshot = "lacks at least the entries" in report.ended
+    snapshot_index = max(int(each.name.split("-")[1]) for each in site.data.glob("snapshots/*-*-*"))
+    ends_before_snapshot = source == "data" and report.last < snapshot_index
+    assert ("lacks at least the entries" in report.ended) == ends_before_snapshot
     warns = "may lack the latest calls" in report.ended or ends_before_snapshot
     assert warns == (source != "export")
     if source != "history" and not ends_before_snapshot:
