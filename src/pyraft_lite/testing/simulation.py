@@ -66,7 +66,8 @@ def simulate(kind: type[T], client: Client[T], seed: int, earlier: type[Replicat
         client: A coroutine function ``client(app, random)`` that calls the proxy ``app``. Five clients run it in a
             loop, each with its own ``random.Random``. Their calls have no timeout, because the cluster always recovers
             eventually.
-        seed: Determines the faults and the clients' random numbers, so the same seed reproduces the same run.
+        seed: Determines the faults and the clients' random numbers. With the same code and Python version, a seed
+            reproduces its run.
         earlier: A previous version of the class, or one of its bases. The nodes start with that version, and a rolling
             upgrade to ``kind`` takes place during the run.
 
