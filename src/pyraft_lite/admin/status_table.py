@@ -84,7 +84,7 @@ def print_status(found: ClusterResponse, as_json: bool) -> None:
         print(to_json(found), flush=True)  # At once, in a pipe, too.
         return
     console = Console(width=None if sys.stdout.isatty() else UNLIMITED, markup=False, highlight=False, emoji=False)
-    rows = [dict(zip(COLUMNS, row(member), strict=False)) | _class_cells(member) for member in found.members]
+    rows = [dict(zip(COLUMNS, row(member), strict=False)) | _application_cells(member) for member in found.members]
     columns = [*COLUMNS, *(name for name in ("application", "history", "state") if any(cells[name] for cells in rows))]
     table = Table(*(Column(name, overflow="fold") for name in columns), box=None, pad_edge=False)
     for member, cells in zip(found.members, rows, strict=True):
@@ -98,8 +98,9 @@ def print_status(found: ClusterResponse, as_json: bool) -> None:
         click.echo(f"hint: {hint}", err=True)
 
 
-def _class_cells(member: Member) -> dict[str, str]:
-    application = f"{member.node.application} {member.node.application_version}".strip()
+def _application_cells(member: Member) -> dict[str, str]:
+    level = f"(level {member.node.level})" if member.node.level else ""
+    application = " ".join(filter(None, [member.node.application, member.node.application_version, level]))
     history = f"since {_clock(member.node.history.since)}" if member.node.HasField("history") else ""
     return {"application": application, "history": history, "state": member.comparison.outcome}
 

@@ -2,11 +2,11 @@
 
 import asyncio
 import sys
-from time import monotonic
 
 import click
 import grpc
 
+from grpc_lite import system
 from grpc_lite.status import CallError
 from pyraft_lite.admin.entrance import Target, reach
 from pyraft_lite.admin.status_json import output_option
@@ -21,7 +21,7 @@ from pyraft_lite.status.comparison import DIFFERENT, EQUAL, compare, find_leader
 INTERVAL = 0.2
 """Seconds between two status requests."""
 
-_NO_CHECKS = "does not compare states: only nodes of a replicated class do, in releases after 0.11"
+_NO_CHECKS = "does not compare states: a service must call Node.compare_replicas, and a class needs pyraft-lite 0.12"
 
 
 @click.command("raftadmin TARGET verify")
@@ -49,7 +49,7 @@ class Verification:
 
     async def run(self) -> ClusterResponse:
         """Returns the last status, with the result as its health and verdict. Raises a RaftError if no round starts."""
-        deadline, shown = monotonic() + self._target.timeout, ""
+        deadline, shown = system.monotonic() + self._target.timeout, ""
         seen: set[tuple[object, ...]] = set()
         while True:
             status = await ask_all(self._target)
@@ -62,18 +62,18 @@ class Verification:
                 self._note_difference(member)
             if leader is not None and is_running:
                 pending = [x for x in status.members if x.node.findings.index < self._since]
-                pending = [x for x in pending if x.id not in self._differed]
+                pending = [x for x in pending if x.id not in self._differed and not _never_compares(x, leader)]
                 if not pending:
                     return self._conclude(status)
                 # Later rounds and entries are no progress: a busy cluster would postpone the deadline forever.
-                steps = {(x.id, min(x.node.applied_index, self._since), _percent(x), self._term) for x in pending}
+                steps = {(x.id, min(x.node.applied_index, self._since), _work_done(x), self._term) for x in pending}
                 if steps - seen:
-                    seen, deadline = seen | steps, monotonic() + self._target.timeout
+                    seen, deadline = seen | steps, system.monotonic() + self._target.timeout
                 waiting = f"waiting for {', '.join(x.id for x in pending)}"
-                line = f"comparing: {_percent(leader) // 10 * 10} %" if leader in pending else waiting
+                line = _describe_progress(leader) if leader in pending else waiting
                 if line != shown:
                     click.echo(escape_control(shown := line), err=True)
-            if monotonic() > deadline:
+            if system.monotonic() > deadline:
                 if is_running and status.health != ClusterResponse.UNAVAILABLE:
                     return self._conclude(status)
                 status.health, status.verdict = ClusterResponse.UNAVAILABLE, f"not verified: {status.verdict}"
@@ -98,6 +98,8 @@ class Verification:
     def _note_difference(self, member: Member) -> None:
         """Remembers a difference, also one that was repaired between two requests."""
         findings = member.node.findings
+        if findings.HasField("rounds") and not 0 < self._since <= findings.index:
+            return  # A service may still report a difference that the operator has repaired.
         if findings.outcome == DIFFERENT:
             self._differed[member.id] = member.comparison.reason
         elif findings.differences:
@@ -108,6 +110,9 @@ class Verification:
             self._counts[member.id] = findings.count
 
     def _conclude(self, status: ClusterResponse) -> ClusterResponse:
+        for member in status.members:
+            if member.comparison.outcome == DIFFERENT:
+                self._differed.setdefault(member.id, member.comparison.reason)
         others = [x for x in status.members if x.comparison.outcome != EQUAL and x.id not in self._differed]
         problems = [f"{name} differed: {text}" for name, text in self._differed.items()]
         problems += [f"{x.id} was not compared: {x.comparison.reason}" for x in others]
@@ -116,5 +121,24 @@ class Verification:
         return status
 
 
-def _percent(member: Member) -> int:
-    return int(member.node.findings.progress * 100)
+def _never_compares(member: Member, leader: Member) -> bool:
+    """Returns whether a member of a service has answered without findings, as Go nodes and previous releases do."""
+    return (
+        leader.node.findings.HasField("rounds") and bool(member.node.version) and not member.node.HasField("findings")
+    )
+
+
+def _work_done(member: Member) -> int:
+    """Returns the items that a service has digested, or the percentage of a replicated class."""
+    findings = member.node.findings
+    return int(findings.rounds.items if findings.HasField("rounds") else findings.progress * 100)
+
+
+def _describe_progress(member: Member) -> str:
+    """Returns a line that changes only a few times in a round."""
+    done = _work_done(member)
+    if not member.node.findings.HasField("rounds"):
+        return f"comparing: {done // 10 * 10} %"
+    if done < 1000:
+        return "comparing"
+    return f"comparing: {done - done % 10 ** (len(str(done)) - 1):,} items"

@@ -3,7 +3,7 @@
 import logging
 import sys
 from collections.abc import Callable, Coroutine
-from dataclasses import fields
+from dataclasses import fields, replace
 from datetime import timedelta
 from functools import partial, wraps
 from pathlib import Path
@@ -19,7 +19,7 @@ from pyraft_lite.clients.targets import parse_target
 from pyraft_lite.core import Settings
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.core.settings import MAX_APPEND_ENTRIES, TRAILING_LOGS
-from pyraft_lite.node.options import NodeOptions
+from pyraft_lite.node.options import NodeOptions, check_level
 from pyraft_lite.program.addresses import check_address
 from pyraft_lite.program.flags import (
     Address,
@@ -208,7 +208,8 @@ def options_flags(use: Callable[..., Any], *, apply_on_loop: bool) -> Callable[.
 
 def _pop_fields(flags: dict[str, Any], kind: type[Settings | NodeOptions]) -> dict[str, Any]:
     """Removes the flags that are named like fields of a dataclass, and returns them."""
-    return {each.name: flags.pop(each.name) for each in fields(kind) if each.name in flags}
+    names = [each.name for each in fields(kind) if each.name != "level"]  # A program may have its own --level.
+    return {name: flags.pop(name) for name in names if name in flags}
 
 
 def node_flags(
@@ -243,7 +244,7 @@ def _if_given(flag: str, value: str) -> str | None:
 
 
 def node_program(
-    *, apply_on_loop: bool = False
+    *, apply_on_loop: bool = False, version: str = "", level: int = 0
 ) -> Callable[[Callable[..., Coroutine[Any, Any, None]]], Callable[..., None]]:
     """Returns a decorator that turns a coroutine function into the main function of a node.
 
@@ -253,10 +254,17 @@ def node_program(
 
     Args:
         apply_on_loop: Whether to apply commands on the event loop; see :class:`~pyraft_lite.runtime.Config`.
+        version: The release of the program, for ``NodeOptions.version``.
+        level: The level of the program, for ``NodeOptions.level``.
     """
+    check_level(level)
 
     def decorate(run: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
-        program = node_flags(run, apply_on_loop=apply_on_loop)
+        @wraps(run)
+        def run_version(options: NodeOptions, /, **others: Any) -> Coroutine[Any, Any, None]:
+            return run(replace(options, version=options.version or version, level=level), **others)
+
+        program = node_flags(run_version, apply_on_loop=apply_on_loop)
 
         @wraps(program)
         def main(*, raft_id: str, raft_data_dir: Path, raft_bootstrap: bool, **others: Any) -> None:

@@ -4,6 +4,7 @@ import asyncio
 import logging
 import re
 from base64 import b64encode
+from collections.abc import Sequence
 from contextlib import suppress
 from hashlib import sha256
 from importlib.resources import files
@@ -11,12 +12,14 @@ from importlib.resources import files
 from aiohttp import web
 from aiohttp.http import HttpProcessingError
 from prometheus_client import CONTENT_TYPE_LATEST, generate_latest
+from prometheus_client.registry import Collector
 
 from grpc_lite import system
 from grpc_lite.addresses import listen_all
 from grpc_lite.server.interface import GrpcServer
 from grpc_lite.server.listener import Listener
 from pyraft_lite.core.configuration import Suffrage
+from pyraft_lite.node.application_metrics import ApplicationMetrics
 from pyraft_lite.node.metrics import NodeMetrics
 from pyraft_lite.node.services.cluster_status import StatusService
 from pyraft_lite.program.logs import escape_control
@@ -79,12 +82,15 @@ STREAM_HEADERS = {
 class HttpServer:
     """Serves the page, its updates, metrics, probes, and the status of the cluster."""
 
-    def __init__(self, raft: Raft, server: GrpcServer, status: StatusService) -> None:
+    def __init__(
+        self, raft: Raft, server: GrpcServer, status: StatusService, collectors: Sequence[Collector] = ()
+    ) -> None:
         self._raft = raft
         self._status = status
         self._started_at = system.monotonic()
         self._metrics = NodeMetrics(raft, server)
         self._registry = self._metrics.registry()
+        self._application_metrics = ApplicationMetrics(collectors, self._registry)
         self._rendered_metrics = b""
         self._update: asyncio.Task[bytes] | None = None
         self._next_update = 0.0
@@ -119,6 +125,7 @@ class HttpServer:
         self._stop_observing()
         self._metrics.close()
         await self._runner.cleanup()
+        self._application_metrics.close()
         if self._update is not None:
             self._update.cancel()
 
@@ -155,11 +162,12 @@ class HttpServer:
         return f"data: {to_json(await self._status.cluster(), indent=None)}\n\n".encode()
 
     async def _show_metrics(self, _: web.Request) -> web.Response:
+        added = await self._application_metrics.render()
         # Once in a turn of the event loop, since a flood of requests would delay heartbeats.
         if not self._rendered_metrics:
             self._rendered_metrics = generate_latest(self._registry)
             asyncio.get_running_loop().call_soon(self._forget_metrics)
-        return web.Response(body=self._rendered_metrics, headers={"Content-Type": CONTENT_TYPE_LATEST})
+        return web.Response(body=self._rendered_metrics + added, headers={"Content-Type": CONTENT_TYPE_LATEST})
 
     def _forget_metrics(self) -> None:
         self._rendered_metrics = b""

@@ -158,9 +158,14 @@ def _link_faults(node: NodeMetrics) -> _Rows:
     return [(peer, kind.value, raft.link_faults[peer, kind]) for peer in peers for kind in LinkFault]
 
 
-def _busy_seconds(application: Application) -> float:
-    busy = application.busy()
+def _busy_seconds(node: NodeMetrics) -> float:
+    busy = node.raft.busy()
     return busy.seconds if busy else 0
+
+
+def _busy_index(node: NodeMetrics) -> int | None:
+    busy = node.raft.busy()
+    return busy.index if busy and busy.index else None
 
 
 def _history_seconds(application: Application) -> float:
@@ -185,6 +190,16 @@ NODE_METRICS: Sequence[Definition[NodeMetrics]] = (
         "raft_applied_index",
         "The index of the last entry that the state machine has applied.",
         lambda node: node.raft.applied_index,
+    ),
+    Definition(
+        "raft_busy_seconds",
+        "How long the current command, batch of commands or query of a class has run, or 0 below a second.",
+        _busy_seconds,
+    ),
+    Definition(
+        "raft_busy_index",
+        "The entry of a service's command, or the first of its batch, that has run for a second. Otherwise absent.",
+        _busy_index,
     ),
     Definition(
         "raft_tolerated_failures",
@@ -348,9 +363,6 @@ APPLICATION_METRICS: Sequence[Definition[Application]] = (
         "Total execution time. Divide it by the number of calls to get the mean.",
         lambda app: [(method, calls.kind, calls.seconds) for method, calls in app.calls.items()],
         labels=["method", "kind"],
-    ),
-    Definition(
-        "raft_busy_seconds", "How long the current command or query has run, or 0 below a second.", _busy_seconds
     ),
     Definition(
         "raft_idempotency_keys", "The number of idempotency keys that the node holds.", lambda app: app.key_usage().keys

@@ -14,7 +14,7 @@ import inspect
 import logging
 import math
 import signal
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import replace
 from numbers import Real
 from typing import TYPE_CHECKING, Any, Self, TypeVar
@@ -33,7 +33,9 @@ from pyraft_lite.core.arguments import check_type
 from pyraft_lite.core.errors import DamagedError, RaftError, StorageError
 from pyraft_lite.core.messages import IntroduceRequest, Peer
 from pyraft_lite.history.recorder import Recorder
+from pyraft_lite.node.members import Levels
 from pyraft_lite.node.options import NodeOptions, warn_of_options
+from pyraft_lite.node.replicas.guard import ReplicaGuard
 from pyraft_lite.node.services.admin import AdminService
 from pyraft_lite.node.services.backup import BackupService
 from pyraft_lite.node.services.cluster_status import StatusService
@@ -55,7 +57,7 @@ from pyraft_lite.program.signals import on_stop_signals
 from pyraft_lite.program.systemd import notify
 from pyraft_lite.runtime import FSM, Raft, State
 from pyraft_lite.runtime.disk_fsm import DiskFSM
-from pyraft_lite.runtime.home_loop import HomeLoop
+from pyraft_lite.runtime.home_loop import HomeLoop, on_home_loop
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore, set_aside
 from pyraft_lite.transport.grpc_transport import GrpcTransport
 
@@ -144,6 +146,7 @@ class Node:
         )
         self._services: list[str] = []
         self._admin_services: list[str] = []
+        self._collectors: list[Any] = []
         self._home = HomeLoop()
         self._is_entered = False
         self._stop = asyncio.Event()
@@ -248,8 +251,7 @@ class Node:
             TypeError: An interceptor or a limit has the wrong type.
             ValueError: TLS is required, and ``peers_only`` lists a method that the service lacks.
         """
-        if not hasattr(self, "raft"):
-            raise RuntimeError("add_service needs a started node: call it inside 'async with Node(...) as node'")
+        self._require_start("add_service")
         if self.is_serving.is_set():
             logger.warning("the service %s has no health status or reflection: add it before Node.run", name)
         if not (isinstance(calls, Real) and isinstance(streams, Real)):
@@ -294,6 +296,60 @@ class Node:
         self._server.limit_service(name, ServiceLimits(0, streams, self._security.callers("RaftAdmin"), stays=True))
         add_to_server(servicer, self._router(stub))
 
+    def compare_replicas(
+        self, content: Callable[[Any], Iterable[tuple[str, bytes]]], *, interval: float | None = 10.0
+    ) -> None:
+        """Compares this node's state with that of the other members, and reports a difference in the status (G24).
+
+        Args:
+            content: Takes a view from the state machine's ``snapshot()``, and yields pairs of a part's name and bytes,
+                such as a table and one of its rows. Equal states must give the same items in the same order. It runs on
+                a different thread than the commands, concurrently with them, and ``persist`` is not called on its view.
+            interval: The least time between two rounds, in seconds. Slow rounds get longer pauses. With None, only
+                ``raftadmin verify`` starts a round.
+
+        Raises:
+            RuntimeError: The node has not been entered, or already compares its replicas.
+            TypeError: ``content`` is not a plain function or generator function.
+            ValueError: ``interval`` is not positive.
+        """
+        self._require_start("compare_replicas")
+        if not callable(content) or inspect.iscoroutinefunction(content) or inspect.isasyncgenfunction(content):
+            raise TypeError(f"content is {content!r:.80}: pass a function without async that takes a snapshot's view")
+        if interval is not None and not (isinstance(interval, Real) and float(interval) > 0):
+            raise ValueError(f"interval is {interval!r}, must be a positive number of seconds, or None")
+        if self.raft.guard.findings() is not None:
+            raise RuntimeError("this node already compares its replicas: call compare_replicas once")
+        self.raft.guard = ReplicaGuard(self.raft, self.channel, self._options, content, interval)
+
+    @on_home_loop
+    async def lowest_level(self) -> int:
+        """Asks all members, including nonvoters, for their ``NodeOptions.level``, and returns the lowest.
+
+        A member counts as 0 if it does not answer within a second, or runs Go or a release before 0.16. The result
+        cannot rule out a later rollback, or a new member with a lower level.
+
+        Raises:
+            NotLeaderError: This node is not the leader.
+            RuntimeError: The node has not been entered.
+        """
+        self._require_start("lowest_level")
+        return min((await self._levels.by_member()).values())
+
+    def add_metrics(self, collector: Any) -> None:
+        """Adds the application's own metrics to ``/metrics``. Metrics with the names of the node's own are omitted.
+
+        Args:
+            collector: A registry, a metric or a custom collector of ``prometheus_client``. Its ``collect`` method runs
+                on a separate thread.
+
+        Raises:
+            TypeError: ``collector`` has no ``collect`` method.
+        """
+        if isinstance(collector, type) or not callable(getattr(collector, "collect", None)):
+            raise TypeError(f"cannot collect metrics from {collector!r:.80}: pass a registry of prometheus_client")
+        self._collectors.append(collector)
+
     def channel(self, address: str) -> Channel:
         """Returns the channel that Raft's small requests to a member share."""
         return self._transport.channel(address)
@@ -322,10 +378,21 @@ class Node:
             most = 2 * server.max_clients if streams is None else streams
             server.limit_service(name, ServiceLimits(calls, most, self._security.callers(name), stays=stays))
         server.limit_service("RaftStatus/Verify", ServiceLimits(16, 0, self._security.callers("RaftAdmin"), stays=True))
+        digests = ServiceLimits(64, 0, self._security.callers("RaftAdmin"), stays=True)
+        server.limit_service("RaftStatus/Digests", digests)
         add_RaftAdminServicer_to_server(admin, self._router(RaftAdminStub))
         backups = BackupService(self.raft, self._snapshots, self.history)
         add_RaftBackupServicer_to_server(backups, self._router(RaftBackupStub))
-        status = StatusService(self.raft, self._security.outgoing, self._options.http_address, self._transport, server)
+        options = self._options
+        status = StatusService(
+            self.raft,
+            self._security.outgoing,
+            options.http_address,
+            self._transport,
+            server,
+            application_version=str(options.version or ""),  # Released programs may pass a number.
+            level=options.level,
+        )
         add_RaftStatusServicer_to_server(status, self._router(RaftStatusStub))
         add_RaftTransportServicer_to_server(self._transport.service, server)
         add_HealthServicer_to_server(health, server)
@@ -364,6 +431,10 @@ class Node:
 
     # -- start ------------------------------------------------------------------------------------------------------
 
+    def _require_start(self, method: str) -> None:
+        if not hasattr(self, "raft"):
+            raise RuntimeError(f"{method} needs a started node: call it inside 'async with Node(...) as node'")
+
     async def _start_raft(self) -> None:
         config = self._options.raft
         async with contextlib.AsyncExitStack() as started:
@@ -377,6 +448,7 @@ class Node:
             recover(self._options, store, snapshots)
             self._transport = GrpcTransport(tls=self._security.outgoing)
             self.raft = Raft(config, self._fsm, store, snapshots, self._transport)
+            self._levels = Levels(self.raft, self.channel, self._options.level)
             await self.raft.start()
             started.push_async_callback(self.raft.shutdown)
             self._start = await choose_start(self._options, store, snapshots, self.raft)
@@ -414,7 +486,7 @@ class Node:
             from pyraft_lite.node.http import HttpServer  # Its libraries are optional.
         except ImportError as error:
             raise ListenError(f"--http_address needs the package {error.name}: install pyraft-lite[http]") from error
-        http = HttpServer(self.raft, self._server, status)
+        http = HttpServer(self.raft, self._server, status, self._collectors)
         with naming_flag("--http_address", self._options.http_address):
             await http.start(self._options.http_address)
         return http

@@ -14,6 +14,8 @@ logger = logging.getLogger("node")
 
 STATE_CHECKS = "repair", "report", "off"
 
+MAX_LEVEL = 2**32 - 1
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeOptions:
@@ -42,8 +44,9 @@ class NodeOptions:
         state_checks: How the nodes of a replicated class handle divergence, one of ``"repair"``, ``"report"`` and
             ``"off"``.
         max_command_time: The CPU time after which a method of a replicated class is interrupted, in seconds.
-        version: The release of a replicated class, which the cluster status shows.
+        version: The release of the application, which the cluster status shows.
         history: How far back the history of a replicated class reaches, in seconds. 0 keeps none.
+        level: A number that a service raises with each release that adds commands. See :meth:`Node.lowest_level`.
     """
 
     raft: Config
@@ -63,12 +66,14 @@ class NodeOptions:
     max_command_time: float = 60.0
     version: str = ""
     history: float = 0.0
+    level: int = 0
 
     def __post_init__(self) -> None:
         check_type("raft", self.raft, Config)
         check_type("security", self.security, Security)
         check_type("listen (host:port)", self.listen, str)
         check_type("http_address (host:port)", self.http_address or "", str)
+        check_level(self.level)
         if not self.directory:
             raise ValueError(f"directory is {self.directory!r}, must be the path of the node's data directory")
         for name in ("directory", "restore"):
@@ -80,6 +85,13 @@ class NodeOptions:
         for name in ("bootstrap", "nonvoter"):  # Otherwise each new node would form its own cluster, or never vote.
             if spells_false(getattr(self, name)):
                 object.__setattr__(self, name, False)
+
+
+def check_level(level: int) -> None:
+    """Raises TypeError or ValueError unless the status can carry this level."""
+    check_type("level", level, int)
+    if not 0 <= level <= MAX_LEVEL:
+        raise ValueError(f"level is {level}, must be an integer from 0 to {MAX_LEVEL}")
 
 
 def _addresses(name: str, given: Collection[str] | None) -> Collection[str]:

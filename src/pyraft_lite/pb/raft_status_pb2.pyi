@@ -581,6 +581,7 @@ class NodeResponse(_message.Message):
     FOLLOWS_FIELD_NUMBER: _builtins.int
     TROUBLE_FIELD_NUMBER: _builtins.int
     HISTORY_FIELD_NUMBER: _builtins.int
+    LEVEL_FIELD_NUMBER: _builtins.int
     role: _builtins.str
     """Follower, Candidate, Leader or Shutdown; Foreign if another member, or a node of another cluster, runs at the
     address; Separated if both clusters were one before a recovery with peers.json; New for a member that has lost its
@@ -620,11 +621,13 @@ class NodeResponse(_message.Message):
     application: _builtins.str
     """The name of the replicated class; empty for other services."""
     application_version: _builtins.str
-    """The version that the program passes to serve or node; empty if it passes none."""
+    """The version that the program declares; empty if it declares none."""
     leader_error: _builtins.str
     """On a follower: why it cannot connect to the leader although heartbeats arrive; otherwise empty."""
     follows: _builtins.str
     """On a follower: the id of the leader, while its heartbeats arrive; otherwise empty."""
+    level: _builtins.int
+    """The level that the program of a service declares; 0 if it declares none."""
     @_builtins.property
     def silences(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
         """On the leader: seconds since each other member answered, by id."""
@@ -641,7 +644,7 @@ class NodeResponse(_message.Message):
 
     @_builtins.property
     def busy(self) -> Global___Busy:
-        """Absent unless a call of the replicated class has run for a second, and has not finished."""
+        """Absent unless a command, or a query of a replicated class, has run for a second, and has not finished."""
 
     @_builtins.property
     def stalls(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
@@ -693,10 +696,11 @@ class NodeResponse(_message.Message):
         follows: _builtins.str = ...,
         trouble: Global___NodeResponse.Trouble | None = ...,
         history: Global___NodeResponse.History | None = ...,
+        level: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["busy", b"busy", "findings", b"findings", "history", b"history", "trouble", b"trouble"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["application", b"application", "application_version", b"application_version", "applied_index", b"applied_index", "busy", b"busy", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "commit_latency", b"commit_latency", "disk_full", b"disk_full", "disk_hangs", b"disk_hangs", "disk_id", b"disk_id", "disk_latency", b"disk_latency", "findings", b"findings", "follows", b"follows", "history", b"history", "http_address", b"http_address", "id", b"id", "last_index", b"last_index", "leader_error", b"leader_error", "milestones", b"milestones", "notice", b"notice", "probes", b"probes", "refused_clients", b"refused_clients", "role", b"role", "silences", b"silences", "snapshot_error", b"snapshot_error", "snapshot_time", b"snapshot_time", "snapshot_transfer_errors", b"snapshot_transfer_errors", "stalls", b"stalls", "term", b"term", "trouble", b"trouble", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["application", b"application", "application_version", b"application_version", "applied_index", b"applied_index", "busy", b"busy", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "commit_latency", b"commit_latency", "disk_full", b"disk_full", "disk_hangs", b"disk_hangs", "disk_id", b"disk_id", "disk_latency", b"disk_latency", "findings", b"findings", "follows", b"follows", "history", b"history", "http_address", b"http_address", "id", b"id", "last_index", b"last_index", "leader_error", b"leader_error", "level", b"level", "milestones", b"milestones", "notice", b"notice", "probes", b"probes", "refused_clients", b"refused_clients", "role", b"role", "silences", b"silences", "snapshot_error", b"snapshot_error", "snapshot_time", b"snapshot_time", "snapshot_transfer_errors", b"snapshot_transfer_errors", "stalls", b"stalls", "term", b"term", "trouble", b"trouble", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -712,10 +716,10 @@ class Busy(_message.Message):
     SECONDS_FIELD_NUMBER: _builtins.int
     IS_STUCK_FIELD_NUMBER: _builtins.int
     method: _builtins.str
-    """The name of the command or query, or a description of other work."""
+    """The name of the command or query, or a description of other work. For a service, it names the entries."""
     seconds: _builtins.float
     is_stuck: _builtins.bool
-    """The call has run for 10 s, so the node is not ready."""
+    """The call has run for 10 s, so the node is stuck. The node of a replicated class is then not ready."""
     def __init__(
         self,
         *,
@@ -737,6 +741,131 @@ class Findings(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class Rounds(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        ITEMS_FIELD_NUMBER: _builtins.int
+        AWAITS_VERIFY_FIELD_NUMBER: _builtins.int
+        items: _builtins.int
+        """The number of items that the node has digested in its latest round."""
+        awaits_verify: _builtins.bool
+        """Only Verify starts a round, and the node has taken part in none."""
+        def __init__(
+            self,
+            *,
+            items: _builtins.int = ...,
+            awaits_verify: _builtins.bool = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["awaits_verify", b"awaits_verify", "items", b"items"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class DigestsRequest(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        INDEX_FIELD_NUMBER: _builtins.int
+        index: _builtins.int
+        """The index of the entry that started the round."""
+        def __init__(
+            self,
+            *,
+            index: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["index", b"index"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class Digests(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        class _State:
+            ValueType = _typing.NewType("ValueType", _builtins.int)
+            V: _TypeAlias = ValueType  # noqa: Y015
+
+        class _StateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[Findings.Digests._State.ValueType], _builtins.type):
+            DESCRIPTOR: _descriptor.EnumDescriptor
+            MISSED: Findings.Digests._State.ValueType  # 0
+            """The node has skipped the round, has failed in it, or has started a later one."""
+            PENDING: Findings.Digests._State.ValueType  # 1
+            """Ask again."""
+            FINISHED: Findings.Digests._State.ValueType  # 2
+
+        class State(_State, metaclass=_StateEnumTypeWrapper): ...
+        MISSED: Findings.Digests.State.ValueType  # 0
+        """The node has skipped the round, has failed in it, or has started a later one."""
+        PENDING: Findings.Digests.State.ValueType  # 1
+        """Ask again."""
+        FINISHED: Findings.Digests.State.ValueType  # 2
+
+        @_typing.final
+        class PartsEntry(_message.Message):
+            DESCRIPTOR: _descriptor.Descriptor
+
+            KEY_FIELD_NUMBER: _builtins.int
+            VALUE_FIELD_NUMBER: _builtins.int
+            key: _builtins.str
+            value: _builtins.bytes
+            def __init__(
+                self,
+                *,
+                key: _builtins.str = ...,
+                value: _builtins.bytes = ...,
+            ) -> None: ...
+            _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+            def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+            _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+            def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+            def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+        ID_FIELD_NUMBER: _builtins.int
+        CLUSTER_ID_FIELD_NUMBER: _builtins.int
+        STATE_FIELD_NUMBER: _builtins.int
+        PROGRESS_FIELD_NUMBER: _builtins.int
+        TERM_FIELD_NUMBER: _builtins.int
+        VERSION_FIELD_NUMBER: _builtins.int
+        PARTS_FIELD_NUMBER: _builtins.int
+        SECONDS_FIELD_NUMBER: _builtins.int
+        id: _builtins.str
+        """As in NodeResponse."""
+        cluster_id: _builtins.str
+        state: Global___Findings.Digests.State.ValueType
+        progress: _builtins.int
+        """While the state is PENDING, this number grows as the node works."""
+        term: _builtins.int
+        """The remaining fields are set if the state is FINISHED. This is the term of the entry."""
+        version: _builtins.str
+        """Equal on nodes whose programs declare the same version and level."""
+        seconds: _builtins.float
+        """How long the digests took."""
+        @_builtins.property
+        def parts(self) -> _containers.ScalarMap[_builtins.str, _builtins.bytes]:
+            """The SHA-256 of each part, by name."""
+
+        def __init__(
+            self,
+            *,
+            id: _builtins.str = ...,
+            cluster_id: _builtins.str = ...,
+            state: Global___Findings.Digests.State.ValueType = ...,
+            progress: _builtins.int = ...,
+            term: _builtins.int = ...,
+            version: _builtins.str = ...,
+            parts: _abc.Mapping[_builtins.str, _builtins.bytes] | None = ...,
+            seconds: _builtins.float = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "id", b"id", "parts", b"parts", "progress", b"progress", "seconds", b"seconds", "state", b"state", "term", b"term", "version", b"version"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     OUTCOME_FIELD_NUMBER: _builtins.int
     REASON_FIELD_NUMBER: _builtins.int
     INDEX_FIELD_NUMBER: _builtins.int
@@ -744,6 +873,7 @@ class Findings(_message.Message):
     DIFFERENCES_FIELD_NUMBER: _builtins.int
     COUNT_FIELD_NUMBER: _builtins.int
     REFUSAL_FIELD_NUMBER: _builtins.int
+    ROUNDS_FIELD_NUMBER: _builtins.int
     outcome: _builtins.str
     """As in Comparison."""
     reason: _builtins.str
@@ -759,6 +889,10 @@ class Findings(_message.Message):
     def differences(self) -> _containers.RepeatedCompositeFieldContainer[Global___Difference]:
         """Those of the last day, the oldest first. If the node differs, the last one says how."""
 
+    @_builtins.property
+    def rounds(self) -> Global___Findings.Rounds:
+        """Only for a service. Its outcome changes only when it finishes a round."""
+
     def __init__(
         self,
         *,
@@ -769,10 +903,11 @@ class Findings(_message.Message):
         differences: _abc.Iterable[Global___Difference] | None = ...,
         count: _builtins.int = ...,
         refusal: _builtins.str = ...,
+        rounds: Global___Findings.Rounds | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["rounds", b"rounds"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["count", b"count", "differences", b"differences", "index", b"index", "outcome", b"outcome", "progress", b"progress", "reason", b"reason", "refusal", b"refusal"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["count", b"count", "differences", b"differences", "index", b"index", "outcome", b"outcome", "progress", b"progress", "reason", b"reason", "refusal", b"refusal", "rounds", b"rounds"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -806,7 +941,7 @@ class Difference(_message.Message):
     """Why it is not resolved yet, and the operator's next step; empty if a repair is under way."""
     @_builtins.property
     def fields(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The first ten fields that differ; none if a command was interrupted."""
+        """The first ten fields that differ, or parts of a service; none if a command was interrupted."""
 
     @_builtins.property
     def commands(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:

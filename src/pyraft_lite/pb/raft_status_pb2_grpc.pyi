@@ -24,6 +24,10 @@ class RaftStatusStub:
     """The members that the called node knows, and their leader: at once, and after each change."""
     Verify: _aio.UnaryUnaryMultiCallable[_raft_status_pb2.VerifyRequest, _raft_status_pb2.VerifyResponse]
     """Has the called leader start a round of state checks at full speed. With TLS, only for administrators."""
+    Digests: _aio.UnaryUnaryMultiCallable[_raft_status_pb2.Findings.DigestsRequest, _raft_status_pb2.Findings.Digests]
+    """The digests of a service's state in one round of checks. With TLS, only for nodes and administrators.
+    UNIMPLEMENTED if the node's program does not call compare_replicas.
+    """
 
 class RaftStatusServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -57,5 +61,15 @@ class RaftStatusServicer(metaclass=_abc_1.ABCMeta):
         context: _aio.ServicerContext[_raft_status_pb2.VerifyRequest, _abc.Awaitable[_raft_status_pb2.VerifyResponse]],
     ) -> _abc.Awaitable[_raft_status_pb2.VerifyResponse]:
         """Has the called leader start a round of state checks at full speed. With TLS, only for administrators."""
+
+    @_abc_1.abstractmethod
+    def Digests(
+        self,
+        request: _raft_status_pb2.Findings.DigestsRequest,
+        context: _aio.ServicerContext[_raft_status_pb2.Findings.DigestsRequest, _abc.Awaitable[_raft_status_pb2.Findings.Digests]],
+    ) -> _abc.Awaitable[_raft_status_pb2.Findings.Digests]:
+        """The digests of a service's state in one round of checks. With TLS, only for nodes and administrators.
+        UNIMPLEMENTED if the node's program does not call compare_replicas.
+        """
 
 def add_RaftStatusServicer_to_server(servicer: RaftStatusServicer, server: _interface.HandlerRegistry) -> None: ...

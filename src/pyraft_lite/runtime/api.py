@@ -70,12 +70,14 @@ class Busy:
     Attributes:
         method: The name of the command or query, or a description of other work.
         seconds: How long it has run.
-        is_stuck: It has run for so long that the node is not ready.
+        is_stuck: It has run for so long that the status reports it, and a replicated class is not ready.
+        index: For a service, the log index of the command, or of the first one in the batch. Otherwise 0.
     """
 
     method: str
     seconds: float
     is_stuck: bool
+    index: int = 0
 
     def __str__(self) -> str:
         return f"has been running {self.method} for {self.seconds:.0f} s"

@@ -116,11 +116,6 @@ class DiskRunner(FsmRunner):
     async def preload(self, state: BinaryIO, name: str) -> None:
         """Does nothing: a staged backup has no index yet, and must leave no trace on the disk."""
 
-    async def freeze(self) -> tuple[int, FSMSnapshot]:
-        if self._failed:  # Otherwise the caller would keep the lock that close waits for.
-            raise ShutdownError
-        return await super().freeze()
-
     async def release(self, frozen: FSMSnapshot) -> None:
         with suppress(RaftError):  # It is logged, and the state is intact.
             await asyncio.to_thread(call_fsm, "release a snapshot", disk_checks.call, frozen, "release")
@@ -204,7 +199,11 @@ class DiskRunner(FsmRunner):
         mark = format_mark(self._disk_id, last)
         commands = [each for each in entries if each.type is EntryType.COMMAND]
         action = f"apply entries {entries[0].index} to {last.index}"
-        results = iter(call_fsm(action, disk_checks.apply_batch, self._database, commands, mark))
+        self.watch.begin(list(commands or entries), began)  # A copy, since apply_batch may consume its list.
+        try:
+            results = iter(call_fsm(action, disk_checks.apply_batch, self._database, commands, mark))
+        finally:
+            self.watch.finish()
         self._stored = last
         self.timing.add(system.monotonic() - began)
         return [next(results) if each.type is EntryType.COMMAND else None for each in entries]

@@ -14,7 +14,7 @@ class DivergedError(RaftError):
 
 
 class Outcome(StrEnum):
-    """The result of comparing a node's state with the leader's."""
+    """The result of comparing a node's state with the leader's or, for a service, with the majority's."""
 
     EQUAL = "equal"
     DIFFERENT = "different"
@@ -49,6 +49,19 @@ class Difference:
 
 
 @dataclass(frozen=True, slots=True)
+class Rounds:
+    """The rounds of checks on the node of a service.
+
+    Attributes:
+        items: The number of items that it has digested in its latest round. Their total is unknown.
+        awaits_verify: Only ``verify`` starts a round, and this node has taken part in none.
+    """
+
+    items: int
+    awaits_verify: bool
+
+
+@dataclass(frozen=True, slots=True)
 class Findings:
     """What a node knows about its state.
 
@@ -60,6 +73,7 @@ class Findings:
         count: The number of differences since the start.
         is_ready: False from the first difference until the first repair.
         refusal: Why the node accepts no calls, and the operator's next step; "" if it does.
+        rounds: None for a replicated class.
     """
 
     outcome: Outcome
@@ -70,6 +84,7 @@ class Findings:
     count: int = 0
     is_ready: bool = True
     refusal: str = ""
+    rounds: Rounds | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,6 +114,9 @@ class Guard:
         Raises:
             RaftError: It does not lead, or cannot check now.
         """
+
+    async def before_snapshot(self) -> None:
+        """Returns when the node may take a view of the state for a snapshot."""
 
     def allow_snapshot(self) -> None:
         """Raises DivergedError if the state must not be stored."""

@@ -15,12 +15,13 @@ def find_leader(members: Sequence[Member]) -> Member | None:
 
 
 def compare(members: Sequence[Member], since: int = 0) -> None:
-    """Sets the comparison of each member, if any member reports findings.
+    """Sets the comparison of each member, if any member reports findings and is not waiting for a first ``verify``.
 
     Args:
         since: Only rounds that started at this entry or later count. 0: the last round that the leader finished.
     """
-    if not any(member.node.HasField("findings") for member in members):
+    reports = [member.node.findings for member in members if member.node.HasField("findings")]
+    if not reports or (not since and all(each.rounds.awaits_verify for each in reports)):
         return
     leader = find_leader(members)
     since = since or max(member.node.findings.index for member in ([leader] if leader else members))

@@ -11,7 +11,7 @@ from google.protobuf.message import Message
 
 from pyraft_lite.pb.private.raft_status_pb2 import ClusterResponse, Difference, Findings, Member, NodeResponse
 
-_STATUS_PARTS = Member, NodeResponse, NodeResponse.History, Findings, Difference
+_STATUS_PARTS = Member, NodeResponse, NodeResponse.History, Findings, Findings.Rounds, Difference
 
 _ALL_FIELDS: dict[str, Any] = {"always_print_fields_with_no_presence": True}
 if "including_default_value_fields" in signature(MessageToJson).parameters:  # protobuf 4

@@ -19,7 +19,10 @@ from pyraft_lite.storage.files import lock_directory, make_directory, rename, sy
 from pyraft_lite.storage.marks import DISK_FSM
 from pyraft_lite.storage.snapshots import snapshot_names
 
-NAMES = (DISK_FSM, "snapshots", "data.mdb", "lock.mdb", "journal")
+DIFFERENCE_FILE = "difference.json"
+"""Exists while the replica of a service differs from the others."""
+
+NAMES = (DISK_FSM, "snapshots", "data.mdb", "lock.mdb", "journal", DIFFERENCE_FILE)
 """In this order, so that an earlier version, which does not complete the move, refuses the rest."""
 
 VOLUMES = (DISK_FSM, "snapshots")

@@ -18,6 +18,7 @@ from pyraft_lite.core.configuration import Configuration, Server
 from pyraft_lite.core.entry import NANOSECONDS
 from pyraft_lite.core.messages import Peer
 from pyraft_lite.core.recovery import first_id
+from pyraft_lite.node.replicas.guard import ReplicaGuard
 from pyraft_lite.node.services.replay import ReplayProgress
 from pyraft_lite.node.services.trouble import add_trouble, trouble_of
 from pyraft_lite.node.services.watches import Watches
@@ -84,6 +85,7 @@ class StatusService(RaftStatusServicer):
         http_address: Where the node serves HTTP; None: nowhere.
         transport: Has a connection to the leader.
         server: Counts the clients that it refuses.
+        application_version, level: As the program of a service declares them.
     """
 
     def __init__(
@@ -93,7 +95,12 @@ class StatusService(RaftStatusServicer):
         http_address: str | None,
         transport: GrpcTransport | None = None,
         server: GrpcServer | None = None,
+        *,
+        application_version: str = "",
+        level: int = 0,
     ) -> None:
+        self._application_version = _shorten(application_version)
+        self._level = level
         self._raft = raft
         self._server = server
         self._transport = transport
@@ -116,7 +123,7 @@ class StatusService(RaftStatusServicer):
 
     def node(self) -> NodeResponse:
         raft = self._raft
-        busy = raft.application.busy() if raft.application else None
+        busy = raft.busy()
         return NodeResponse(
             role=raft.state.name.capitalize(),
             term=raft.term,
@@ -140,7 +147,8 @@ class StatusService(RaftStatusServicer):
             notice=_shorten(raft.notice()),
             findings=findings_of(raft),
             application=raft.application.name if raft.application else "",
-            application_version=raft.application.version if raft.application else "",
+            application_version=raft.application.version if raft.application else self._application_version,
+            level=self._level,
             busy=Busy(method=busy.method, seconds=busy.seconds, is_stuck=busy.is_stuck) if busy else None,
             trouble=trouble_of(raft),
             history=_history_of(raft),
@@ -157,6 +165,12 @@ class StatusService(RaftStatusServicer):
         response = VerifyResponse(last_index=self._raft.last_index)
         self._raft.guard.verify()
         return response
+
+    async def Digests(self, request: Findings.DigestsRequest, context: CallContext) -> Findings.Digests:
+        guard = self._raft.guard
+        if not isinstance(guard, ReplicaGuard):
+            await context.abort(grpc.StatusCode.UNIMPLEMENTED, "this program does not call compare_replicas")
+        return guard.digests(request.index)
 
     async def WatchMembers(self, request: WatchMembersRequest, context: CallContext) -> AsyncIterator[Members]:
         async for members in self._watches.follow(self._members):
@@ -290,6 +304,9 @@ def findings_of(raft: Raft) -> Findings | None:
         )
         for each in found.differences
     ]
+    rounds = None
+    if found.rounds is not None:
+        rounds = Findings.Rounds(items=found.rounds.items, awaits_verify=found.rounds.awaits_verify)
     return Findings(
         outcome=found.outcome.value,
         reason=_shorten(found.reason),
@@ -298,6 +315,7 @@ def findings_of(raft: Raft) -> Findings | None:
         differences=differences,
         count=found.count,
         refusal=_shorten(found.refusal),
+        rounds=rounds,
     )
 
 

@@ -37,6 +37,11 @@ class RaftStatusStub:
                 request_serializer=pyraft__lite_dot_pb_dot_raft__status__pb2.VerifyRequest.SerializeToString,
                 response_deserializer=pyraft__lite_dot_pb_dot_raft__status__pb2.VerifyResponse.FromString,
                 _registered_method=True)
+        self.Digests = channel.unary_unary(
+                '/RaftStatus/Digests',
+                request_serializer=pyraft__lite_dot_pb_dot_raft__status__pb2.Findings.DigestsRequest.SerializeToString,
+                response_deserializer=pyraft__lite_dot_pb_dot_raft__status__pb2.Findings.Digests.FromString,
+                _registered_method=True)
 
 
 class RaftStatusServicer:
@@ -70,6 +75,14 @@ class RaftStatusServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Digests(self, request, context):
+        """The digests of a service's state in one round of checks. With TLS, only for nodes and administrators.
+        UNIMPLEMENTED if the node's program does not call compare_replicas.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_RaftStatusServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -92,6 +105,11 @@ def add_RaftStatusServicer_to_server(servicer, server):
                     servicer.Verify,
                     request_deserializer=pyraft__lite_dot_pb_dot_raft__status__pb2.VerifyRequest.FromString,
                     response_serializer=pyraft__lite_dot_pb_dot_raft__status__pb2.VerifyResponse.SerializeToString,
+            ),
+            'Digests': grpc.unary_unary_rpc_method_handler(
+                    servicer.Digests,
+                    request_deserializer=pyraft__lite_dot_pb_dot_raft__status__pb2.Findings.DigestsRequest.FromString,
+                    response_serializer=pyraft__lite_dot_pb_dot_raft__status__pb2.Findings.Digests.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -202,6 +220,33 @@ class RaftStatus:
             '/RaftStatus/Verify',
             pyraft__lite_dot_pb_dot_raft__status__pb2.VerifyRequest.SerializeToString,
             pyraft__lite_dot_pb_dot_raft__status__pb2.VerifyResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Digests(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/RaftStatus/Digests',
+            pyraft__lite_dot_pb_dot_raft__status__pb2.Findings.DigestsRequest.SerializeToString,
+            pyraft__lite_dot_pb_dot_raft__status__pb2.Findings.Digests.FromString,
             options,
             channel_credentials,
             insecure,

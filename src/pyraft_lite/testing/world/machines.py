@@ -21,6 +21,7 @@ from pyraft_lite.objects.replica.checks.guard import StateGuard
 from pyraft_lite.runtime import FSM, Config, Raft
 from pyraft_lite.runtime.disk_fsm import DiskFSM
 from pyraft_lite.runtime.guard import Difference
+from pyraft_lite.runtime.stuck import ApplyWatch
 from pyraft_lite.sim.machine import frozen
 from pyraft_lite.storage import JournaledStore
 from pyraft_lite.testing.world.disks import InterruptedJournal, Writing
@@ -96,6 +97,7 @@ def simulated(seed: int) -> Iterator[NetworkedLoop]:
         "pyraft_lite.node.node": {"JournaledStore": _Store, "Raft": _Raft},
         "pyraft_lite.objects.hosting.serving": {"StateThread": SimulatedStateThread},
         Node: {"__init__": _new_node},
+        ApplyWatch: {"start": lambda _: None},
         Watchdog: {"watching": lambda *_: nullcontext()},
         "pyraft_lite.storage.journaled_store": {
             "Journal": InterruptedJournal,

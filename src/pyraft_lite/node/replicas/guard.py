@@ -1,0 +1,221 @@
+"""Runs the rounds on one node, and answers the node and its peers."""
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
+
+from grpc_lite.client.channel import Channel
+from pyraft_lite.core.entry import Entry, Position
+from pyraft_lite.core.errors import NotLeaderError, RaftError
+from pyraft_lite.node.members import ask_members
+from pyraft_lite.node.options import NodeOptions
+from pyraft_lite.node.replicas.digest import Content, Digest, Digester
+from pyraft_lite.node.replicas.exchange import STALL_TIMEOUT, Exchange
+from pyraft_lite.node.replicas.record import Record
+from pyraft_lite.node.replicas.schedule import Schedule
+from pyraft_lite.node.replicas.tally import Answer, Judgment, judge
+from pyraft_lite.pb.private import raft_status_pb2 as pb
+from pyraft_lite.runtime import Raft, State
+from pyraft_lite.runtime.guard import Findings, Guard, Outcome, Rounds
+from pyraft_lite.status.verdict import LARGEST_LAG
+
+CHECK_INTERVAL = 0.5
+"""Seconds between two checks whether a round is due."""
+
+FIRST_POLL, LONGEST_POLL = 0.05, 1.0
+"""Seconds between two requests for the digests of a member. The time doubles from the first to the longest."""
+
+SUCCESSOR_TIMEOUT = 0.25
+"""Seconds for which a leader that steps down waits for the findings of the voters."""
+
+SUCCESSOR_LAG = 1000
+"""A voter that lacks more entries might not catch up during a transfer, so it is not preferred."""
+
+logger = logging.getLogger("node")
+
+
+class ReplicaGuard(Guard):
+    """Compares the replica of a service with the others until the node stops.
+
+    Args:
+        channel: Returns the channel to a member's address.
+        interval: The least time between two rounds, in seconds; None: only ``verify`` starts one.
+    """
+
+    def __init__(
+        self,
+        raft: Raft,
+        channel: Callable[[str], Channel],
+        options: NodeOptions,
+        content: Content,
+        interval: float | None,
+    ) -> None:
+        self._raft = raft
+        self._channel = channel
+        self._version = f"{options.level} {options.version or ''}".encode(errors="replace").decode()
+        self._schedule = None if interval is None else Schedule(raft, interval)
+        self._digester = Digester(raft.runner, content)
+        self._record = Record(options.directory)
+        self._start = Position(raft.last_index, raft.term)
+        self._markers = 0
+        self._digest: Digest | None = None
+        self._round: asyncio.Task[None] | None = None
+        self._is_wanted = asyncio.Event()
+        self._judged_index = 0
+        self._judgment = Judgment(Outcome.NOT_COMPARED, "it has not finished a round of checks yet")
+        raft.supervise("starting rounds of checks", self._run())
+
+    # -- the hooks of the node ----------------------------------------------------------------------------------------
+
+    def findings(self) -> Findings:
+        outcome, reason, _ = self._judgment
+        if self._record.current is not None:
+            outcome, reason = Outcome.DIFFERENT, self._record.current.text
+        items = self._digest.items if self._digest is not None else 0
+        return Findings(
+            outcome,
+            reason,
+            self._judged_index,
+            differences=self._record.recent(),
+            count=self._record.count,
+            rounds=Rounds(items, self._awaits_verify),
+        )
+
+    def verify(self) -> None:
+        if self._raft.state is not State.LEADER:
+            raise NotLeaderError
+        self._is_wanted.set()
+
+    async def before_snapshot(self) -> None:
+        await self._digester.wait_idle(STALL_TIMEOUT)
+
+    @property
+    def passive_entries(self) -> int:
+        return self._markers
+
+    @asynccontextmanager
+    async def stepping_down(self, successor: str) -> AsyncIterator[str]:
+        if not successor and self._raft.state is State.LEADER and not self._awaits_verify:
+            successor = await self._find_successor()
+        yield successor
+
+    @property
+    def _awaits_verify(self) -> bool:
+        return self._schedule is None and self._digest is None and self._record.current is None
+
+    async def _find_successor(self) -> str:
+        """Returns a voter that does not differ, if another voter does. Otherwise returns "", for Raft's own choice."""
+        raft = self._raft
+        voters = [each for each in raft.configuration.voters if each.id != raft.id]
+        statuses = await ask_members(raft, self._channel, voters, SUCCESSOR_TIMEOUT)
+        if not any(status.findings.outcome == Outcome.DIFFERENT for status in statuses.values()):
+            return ""
+        lags = raft.lags
+        candidates = []
+        for name, status in statuses.items():
+            is_fit = name in lags and lags[name] <= SUCCESSOR_LAG and name not in raft.unusable_disks
+            if is_fit and status.findings.outcome != Outcome.DIFFERENT and not status.busy.is_stuck:
+                candidates.append((status.findings.outcome != Outcome.EQUAL, lags[name], name))
+        return min(candidates)[-1] if candidates else ""
+
+    # -- the method that peers call -----------------------------------------------------------------------------------
+
+    def digests(self, index: int) -> pb.Findings.Digests:
+        """Returns this node's digests at the marker ``index``, or how far it is from having them."""
+        raft, digest = self._raft, self._digest
+        response = pb.Findings.Digests(id=raft.id, cluster_id=raft.me.cluster_id)
+        if raft.applied_index < index:
+            response.state, response.progress = pb.Findings.Digests.PENDING, raft.applied_index
+        elif digest is None or digest.marker.index != index or digest.failure:
+            response.state = pb.Findings.Digests.MISSED
+        elif digest.parts is None:
+            response.state, response.progress = pb.Findings.Digests.PENDING, index + digest.items
+        else:
+            response.state, response.term = pb.Findings.Digests.FINISHED, digest.marker.term
+            response.version, response.seconds = self._version, digest.seconds
+            response.parts.update(digest.parts)
+        return response
+
+    # -- rounds -------------------------------------------------------------------------------------------------------
+
+    async def _run(self) -> None:
+        self._raft.runner.on_marker = self._on_marker
+        try:
+            while True:
+                await self._wait_until_due()
+                self._is_wanted.clear()
+                try:
+                    await self._raft.append_marker()
+                except RaftError as error:  # The next leader continues, or this one in a moment.
+                    logger.debug("could not start a round of checks: %s", error)
+                    await self._retry_if_leading()
+        finally:
+            self._raft.runner.on_marker = None
+            await self._digester.close()
+
+    async def _retry_if_leading(self) -> None:
+        """Keeps the round that an overload or a failed transfer has rejected: ``verify`` asks once in each term."""
+        await asyncio.sleep(CHECK_INTERVAL)
+        if self._raft.state is State.LEADER:
+            self._is_wanted.set()
+
+    async def _wait_until_due(self) -> None:
+        if self._schedule is None:
+            await self._is_wanted.wait()
+            return
+        while not self._is_wanted.is_set():
+            is_in_round = self._round is not None and not self._round.done()
+            if not is_in_round and self._schedule.is_due():
+                return
+            with suppress(TimeoutError):
+                async with asyncio.timeout(CHECK_INTERVAL):
+                    await self._is_wanted.wait()
+
+    def _on_marker(self, marker: Entry) -> None:
+        self._markers += 1
+        is_replayed = marker.index <= self._start.index and marker.term <= self._start.term
+        if is_replayed or self._raft.leader_commit - marker.index > LARGEST_LAG:
+            return  # The round is probably over, and a view would only slow down a replay.
+        if self._schedule is not None:
+            self._schedule.note_marker(marker.index)
+        self._digest = Digest(marker)
+        comparing = self._compare(self._digest, self._digester.start(self._digest))
+        self._round = self._raft.supervise("comparing replicas", comparing)
+
+    async def _compare(self, digest: Digest, digesting: asyncio.Task[None]) -> None:
+        await asyncio.shield(digesting)
+        if digest is not self._digest:
+            return
+        seconds = digest.seconds
+        if digest.parts is None:
+            await self._report(Judgment(Outcome.NOT_COMPARED, digest.failure), digest.marker.index)
+        else:
+            exchange = Exchange(self._raft, self._channel, digest.marker)
+            await self._exchange(exchange, digest, Answer(self._version, digest.parts))
+            seconds = max(seconds, exchange.seconds)
+        if self._schedule is not None:
+            self._schedule.note_finish(seconds)
+
+    async def _exchange(self, exchange: Exchange, digest: Digest, own: Answer) -> None:
+        """Polls the other members until all have answered, or until the next round starts."""
+        index, pause = digest.marker.index, FIRST_POLL
+        has_others = not exchange.is_finished
+        while True:
+            await exchange.poll()
+            if digest is not self._digest:
+                return
+            judgment = judge(own, exchange.answers, exchange.members, index)
+            if has_others and not exchange.answers:
+                judgment = Judgment(Outcome.NOT_COMPARED, "no other member was compared")
+            # A majority is final. The polling continues, so that the next round waits for slower members.
+            if exchange.is_finished or judgment.outcome is Outcome.EQUAL:
+                await self._report(judgment, index)
+            if exchange.is_finished:
+                return
+            await asyncio.sleep(pause)
+            pause = min(2 * pause, LONGEST_POLL)
+
+    async def _report(self, judgment: Judgment, index: int) -> None:
+        await self._record.add(judgment, index)
+        self._judgment, self._judged_index = judgment, index

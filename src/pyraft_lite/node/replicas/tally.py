@@ -1,0 +1,72 @@
+"""Judges a node's digests by those of the other members (G24)."""
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from pyraft_lite.runtime.guard import Outcome
+
+MAX_LISTED = 5
+"""The number of parts or nodes that a text names."""
+
+
+class Answer(NamedTuple):
+    """The digests of a node by part, and the version of the application that has computed them."""
+
+    version: str
+    parts: Mapping[str, bytes]
+
+
+class Judgment(NamedTuple):
+    """The outcome of a round for one node, with the reason unless it is equal, and the parts that differ."""
+
+    outcome: Outcome
+    reason: str = ""
+    parts: Sequence[str] = ()
+
+
+def judge(own: Answer, others: Mapping[str, Answer], members: int, index: int) -> Judgment:
+    """Returns the outcome for the node that has ``own``.
+
+    It differs if, for some part, no majority of the answers of its version agrees with it. Other versions cannot
+    outvote it, since they may encode or store equal data differently. Within a version, a missing part is an empty one.
+
+    It is equal if, for each part, a majority of the members agrees with it. Any two equal nodes therefore agree.
+
+    Args:
+        others: The answers of the other members, by id.
+        members: The number of members that may be able to compare, whether they have answered or not.
+        index: The index of the marker.
+    """
+    peers = {name: answer for name, answer in others.items() if answer.version == own.version}
+    parts = sorted(set(own.parts).union(*(answer.parts for answer in peers.values())))
+    wrong = [part for part in parts if not _has_majority(part, own, peers, len(peers) + 1)]
+    if wrong:
+        nodes = _list(_disagreeing(wrong, own, peers))
+        subject = f"the part {wrong[0]} differs" if len(wrong) == 1 else f"the parts {_list(wrong)} differ"
+        return Judgment(Outcome.DIFFERENT, f"{subject} from {nodes} at entry {index}", wrong)
+    unconfirmed = [part for part in parts if not _has_majority(part, own, others, members)]
+    other_versions = {name: answer for name, answer in others.items() if name not in peers}
+    if strangers := _disagreeing(unconfirmed, own, other_versions):
+        reason = f"a different version on {_list(strangers)} has other digests of {_list(unconfirmed)}"
+        return Judgment(Outcome.NOT_COMPARED, reason)
+    if unconfirmed or 2 * (len(others) + 1) <= members:
+        return Judgment(Outcome.NOT_COMPARED, "too few members have confirmed its state")
+    return Judgment(Outcome.EQUAL)
+
+
+def _has_majority(part: str, own: Answer, others: Mapping[str, Answer], total: int) -> bool:
+    agreeing = 1 + sum(answer.parts.get(part) == own.parts.get(part) for answer in others.values())
+    return 2 * agreeing > total
+
+
+def _disagreeing(parts: Sequence[str], own: Answer, others: Mapping[str, Answer]) -> list[str]:
+    """Returns the ids of the nodes that have a different digest of any of these parts."""
+    return sorted(name for name in others if any(others[name].parts.get(x) != own.parts.get(x) for x in parts))
+
+
+def _list(names: Sequence[str]) -> str:
+    if len(names) > MAX_LISTED:
+        names = [*names[:MAX_LISTED], f"{len(names) - MAX_LISTED} more"]
+    if len(names) == 1:
+        return names[0]
+    return f"{', '.join(names[:-1])} and {names[-1]}"

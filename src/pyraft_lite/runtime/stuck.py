@@ -1,0 +1,93 @@
+"""Reports the command of a service that does not finish. Replicated classes have their own watchdog."""
+
+import asyncio
+import logging
+import sys
+import threading
+import traceback
+from collections.abc import Sequence, Sized
+from contextlib import suppress
+from typing import NamedTuple
+
+from grpc_lite import system
+from pyraft_lite.core.entry import Entry
+from pyraft_lite.runtime.api import Busy
+from pyraft_lite.runtime.state_thread import STUCK
+
+SLOW = 1.0
+"""Seconds after which the status and the metrics show a command."""
+
+STACK_FRAMES = 20
+
+logger = logging.getLogger("raft")
+
+
+class _Batch(NamedTuple):
+    entries: Sequence[Entry]
+    responses: Sized | None
+    began: float
+    thread: int
+
+
+class ApplyWatch:
+    """Knows which entries the state machine is applying, and since when."""
+
+    def __init__(self) -> None:
+        self._batch: _Batch | None = None
+        self._stop = threading.Event()
+        self._thread = threading.Thread(target=self._watch, name="raft-watch", daemon=True)
+
+    def begin(self, entries: Sequence[Entry], began: float, responses: Sized | None = None) -> None:
+        """Notes the start of a batch, on the thread that applies it.
+
+        Args:
+            responses: Grows with each applied entry. None if the state machine receives all entries in one call.
+        """
+        self._batch = _Batch(entries, responses, began, threading.get_ident())
+
+    def finish(self) -> None:
+        self._batch = None
+
+    def busy(self) -> Busy | None:
+        """Returns the running command or batch, if it is slow."""
+        return _describe(self._batch)
+
+    def start(self) -> None:
+        """Starts to log stuck commands. That takes a thread, since a command may block the event loop."""
+        with suppress(RuntimeError):  # There are too many threads. The status still shows the command.
+            self._thread.start()
+
+    async def stop(self) -> None:
+        self._stop.set()
+        if self._thread.is_alive():
+            await asyncio.to_thread(self._thread.join)
+
+    def _watch(self) -> None:
+        logged_start = None
+        while not self._stop.wait(SLOW):
+            logged_start = self._log_if_stuck(logged_start)
+
+    def _log_if_stuck(self, logged_start: float | None) -> float | None:
+        """Logs the stack of a stuck batch once. Takes and returns the start time of the last one that was logged."""
+        batch = self._batch
+        busy = _describe(batch)
+        if batch is None or busy is None or not busy.is_stuck or batch.began == logged_start:
+            return logged_start
+        frame = sys._current_frames().get(batch.thread)
+        stack = "".join(traceback.format_stack(frame, STACK_FRAMES)).rstrip()
+        logger.warning("the state machine %s, and all later commands wait:\n%s", busy, stack)
+        return batch.began
+
+
+def _describe(batch: _Batch | None) -> Busy | None:
+    if batch is None:
+        return None
+    seconds = system.monotonic() - batch.began
+    running = batch.entries
+    if batch.responses is not None:
+        running = running[len(batch.responses) :][:1]
+    if seconds < SLOW or not running:
+        return None
+    first, last = running[0].index, running[-1].index
+    name = f"entry {first}" if first == last else f"the batch of entries {first} to {last}"
+    return Busy(name, seconds, seconds >= STUCK, first)
