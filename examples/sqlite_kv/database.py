@@ -77,7 +77,8 @@ class Database(DiskFSM):
         self._is_in_command = True
         try:
             result = self.apply_entry(entry)
-        except sqlite3.DatabaseError as error:
+        except Exception as error:
+            error.add_note(f"in the command at entry {entry.index}")  # The node knows only the batch.
             if getattr(error, "sqlite_errorcode", None) == sqlite3.SQLITE_AUTH:
                 raise RuntimeError(ENDS_TRANSACTION) from error
             raise
@@ -131,6 +132,13 @@ class Snapshot:
             self._db.close()  # The WAL grows for as long as the transaction is open.
             with file.open("rb") as content:
                 shutil.copyfileobj(content, sink, CHUNK_BYTES)
+
+    def content(self) -> Iterator[tuple[str, bytes]]:
+        """Yields the rows that all replicas must have. The mark is omitted, since it names the node's disk."""
+        tables = self._db.execute("SELECT name FROM sqlite_master WHERE type = 'table' AND name != 'raft'").fetchall()
+        for (table,) in tables:
+            for row in self._db.execute(f'SELECT * FROM "{table}" NOT INDEXED'):
+                yield table, ascii(row).encode()
 
     def release(self) -> None:
         self._db.close()

@@ -3,7 +3,6 @@
 import asyncio
 import hmac
 import logging
-import time
 from collections.abc import AsyncIterator
 
 import click
@@ -11,6 +10,7 @@ import grpc
 from grpc.aio import ServicerContext
 
 import kv_pb2 as pb
+from database import Snapshot
 from kv_pb2_grpc import KeyValueServicer, KeyValueStub, add_KeyValueServicer_to_server
 from pyraft_lite import Node, NodeOptions, Raft, RaftError, State, node_program, request_id
 from store import Store
@@ -78,14 +78,14 @@ async def expire_keys(raft: Raft, store: Store) -> None:
     while True:
         await asyncio.sleep(1)
         try:
-            while raft.state is State.LEADER and await asyncio.to_thread(store.has_expired_keys, time.time_ns()):
+            while raft.state is State.LEADER and await asyncio.to_thread(store.has_expired_keys, raft.log_time()):
                 await raft.apply(pb.Command(expire=pb.Expire()).SerializeToString())
         except RaftError as error:
             logger.warning("could not expire keys, the leader will retry: %s", error)
 
 
 @click.command()
-@node_program()
+@node_program(version="1.0")
 @click.option("--token", envvar="KV_TOKEN", show_envvar=True, required=True, help="The token that clients must send.")
 async def main(options: NodeOptions, token: str) -> None:
     """Runs one node of the key-value service."""
@@ -98,6 +98,7 @@ async def main(options: NodeOptions, token: str) -> None:
             forward=KeyValueStub,
             interceptors=[RequireToken(token)],
         )
+        node.compare_replicas(Snapshot.content)
         node.raft.supervise("expiring keys", expire_keys(node.raft, store))
         await node.run()
 

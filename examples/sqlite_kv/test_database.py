@@ -20,8 +20,9 @@ def store(tmp_path):
 
 
 def test_an_unknown_command_waits_for_an_upgrade(store):
-    with pytest.raises(NotImplementedError, match="upgrade this node"):
+    with pytest.raises(NotImplementedError, match="upgrade this node") as raised:
         store.apply_batch([UNKNOWN_COMMAND], "mark")
+    assert raised.value.__notes__ == ["in the command at entry 1"]
     assert store.query("SELECT mark FROM raft") == [("",)]
 
 
