@@ -6,6 +6,7 @@ import signal
 import sqlite3
 import subprocess
 import sys
+import time
 import uuid
 from contextlib import closing
 from pathlib import Path
@@ -16,6 +17,7 @@ import pytest
 from examples.sqlite_kv import kv_pb2 as pb
 from pyraft_lite import CallError, LeaderChannel
 from pyraft_lite.testing import LocalCluster
+from tests.support.programs import run_program
 from tests.support.sizes import size
 from tests.support.timing import until
 
@@ -70,6 +72,75 @@ def kill_during_restores(cluster, name):
     assert leftovers
     cluster.start(name)
     assert not any(each.exists() for each in leftovers)
+
+
+def admin(target, *arguments):
+    return run_program("raftadmin", target, *map(str, arguments))
+
+
+def put(cluster, key, ttl_seconds=0):
+    async def send():
+        async with LeaderChannel(cluster.addresses) as channel:
+            await call(channel, "Put", pb.PutRequest(key=key, value=b"x", ttl_seconds=ttl_seconds))
+
+    asyncio.run(send())
+
+
+def edit_by_hand(cluster, name, sql):
+    with closing(sqlite3.connect(cluster.directory / name / "disk-fsm/state.db", timeout=60)) as db, db:
+        db.execute(sql)
+
+
+def test_the_runbook_replaces_a_node_whose_rows_were_deleted_by_hand(tmp_path):
+    with LocalCluster(SERVER, tmp_path, flags=FLAGS) as cluster:
+        put(cluster, "a")
+        assert admin(cluster.addresses, "verify").returncode == 0
+        bad = min(cluster.nodes.keys() - {cluster.leader()})
+        edit_by_hand(cluster, bad, "DELETE FROM items")
+        found = admin(cluster.addresses, "verify")
+        assert (found.returncode, found.stdout.startswith(f"{bad} differed: the part items differs")) == (3, True)
+        restart(cluster, bad)
+        assert f"{bad} has diverged" in admin(cluster.addresses, "status").stdout
+        assert f"state of {bad}" not in admin(cluster.addresses, "backup", tmp_path / "backup").stderr
+        cluster.stop(bad)
+        (tmp_path / bad).rename(tmp_path / "old")
+        cluster.start(bad)
+        cluster.wait_for(lambda: admin(cluster.addresses, "verify").returncode == 0, "the node is equal")
+        assert stored_items(cluster, bad) == {"a": b"x"}
+
+
+def test_the_runbook_keeps_the_chosen_state_if_all_nodes_differ(tmp_path):
+    backup = tmp_path / "kept.backup"
+    with LocalCluster(SERVER, tmp_path / "old", flags=FLAGS) as cluster:
+        put(cluster, "a")
+        assert admin(cluster.addresses, "verify").returncode == 0
+        for name in cluster.nodes:
+            edit_by_hand(cluster, name, f"UPDATE items SET value = CAST('{name}' AS BLOB)")
+        assert admin(cluster.addresses, "verify").stdout.splitlines()[0].count(" differed: ") == 3
+        assert admin(cluster.nodes["b"].address, "backup", "--stale", backup).returncode == 0
+    (tmp_path / "new").mkdir()
+    cluster = LocalCluster(SERVER, tmp_path / "new", flags=FLAGS)
+    try:
+        for name in cluster.nodes:
+            cluster.launch(name, "--peers", cluster.addresses, "--restore", str(backup))
+        cluster.wait_for(lambda: admin(cluster.addresses, "verify").returncode == 0, "the nodes are equal")
+        assert [stored_items(cluster, name) for name in cluster.nodes] == [{"a": b"b"}] * 3
+    finally:
+        cluster.__exit__()
+
+
+def test_keys_expire_after_a_leader_with_a_fast_clock(tmp_path):
+    fast = "import runpy, sys, time; real = time.clock_gettime; time.clock_gettime = lambda x: real(x) + (0 if x else 7200)"
+    fast += f"; sys.path.insert(0, {str(EXAMPLE)!r}); runpy.run_path({str(SERVER)!r}, run_name='__main__')"
+    with LocalCluster([sys.executable, "-c", fast], tmp_path, size=1, flags=FLAGS) as cluster:
+        put(cluster, "lasting")
+        cluster.kind = SERVER
+        restart(cluster, "a")
+        put(cluster, "brief", ttl_seconds=1)
+        with closing(sqlite3.connect(tmp_path / "a/disk-fsm/state.db")) as db:
+            deadlines = db.execute("SELECT expires_at FROM items WHERE key = 'brief'").fetchall()
+        assert all(each / 1e9 > time.time() + 3600 for (each,) in deadlines)
+        cluster.wait_for(lambda: stored_items(cluster, "a").keys() == {"lasting"}, "the key has expired")
 
 
 def test_a_copy_passes_its_own_tests(tmp_path, monkeypatch):

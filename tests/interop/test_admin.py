@@ -136,6 +136,16 @@ def number(text: str, field: str) -> int:
     return int(re.findall(rf'"?{field}"?: *"?(\d+)', text)[-1])
 
 
+def test_a_round_of_checks_leaves_go_nodes_unharmed(tmp_path):
+    with MixedCluster(tmp_path, ("py1", "py2", "go1")) as cluster:
+        cluster.form()
+        result = cluster.raftadmin(cluster.target, "verify")
+        assert result.returncode == 3
+        assert result.stdout.splitlines()[0] == "go1 was not compared: its version has no state checks"
+        assert result.stdout.count(" equal") == 2
+        assert cluster.raftadmin(cluster.target, "status").returncode == 0
+
+
 def test_status_covers_both_kinds_though_only_ours_tell_it(tmp_path: Path) -> None:
     with MixedCluster(tmp_path, ("go1", "py1")) as cluster:
         cluster.form()

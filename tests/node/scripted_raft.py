@@ -124,6 +124,9 @@ class ScriptedRaft(RaftInterface):
     async def shutdown(self) -> None:
         await self._complete("shutdown")
 
+    def busy(self) -> None:
+        """No command is slow."""
+
     def stats(self) -> dict[str, str]:
         return self.counters
 

@@ -18,11 +18,18 @@ from tests.support.sim.divergence import MISTAKES, run_depot
 from tests.support.sim.guarantees import run_shop
 from tests.support.sim.ledger import Ledger, run_ledger
 from tests.support.sim.lottery import run_lottery
+from tests.support.sim.replicas import run_replicas
 from tests.support.sizes import size
 
 pytestmark = pytest.mark.usefixtures("short_runs")
 
-QUICK = ["a_set_returns_as_a_list", "the_history_rounds_times", "a_database_runs_ahead_of_the_log"]
+QUICK = [
+    "a_set_returns_as_a_list",
+    "the_history_rounds_times",
+    "a_database_runs_ahead_of_the_log",
+    "a_round_digests_a_later_state",
+    "a_missing_part_is_not_compared",
+]
 """Bugs that the shortest simulations reveal."""
 
 SLOWER = ["a_heartbeat_connection_is_forgotten", "a_restore_continues_at_the_index_of_its_backup"]
@@ -96,6 +103,13 @@ def test_histories_replay_under_faults_and_the_seed_repeats() -> None:
 def test_databases_hold_each_command_once_and_the_seed_repeats() -> None:
     first, second = run_database(1), run_database(1)
     assert first.counts["lost transactions"]
+    assert (first.log, first.counts) == (second.log, second.counts)
+
+
+def test_services_report_their_differences_and_the_seed_repeats():
+    first, second = run_replicas(3), run_replicas(3)
+    assert first.counts["round: equal"]
+    assert first.counts["round: different"]
     assert (first.log, first.counts) == (second.log, second.counts)
 
 

@@ -12,6 +12,7 @@ from tests.sim.mutants import (
     moves,
     nodes,
     reads,
+    replicas,
     replication,
     snapshots,
     storage,
@@ -21,7 +22,7 @@ from tests.sim.mutants.mutant import Mutant
 
 _MODULES = (
     *(election, storage, replication, commit, membership, snapshots, reads, transfer, clusters, moves, links),
-    *(nodes, guarantees, divergence, databases),
+    *(nodes, guarantees, divergence, databases, replicas),
 )
 
 ALL_MUTANTS = [mutant for module in _MODULES for mutant in vars(module).values() if isinstance(mutant, Mutant)]

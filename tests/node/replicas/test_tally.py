@@ -1,0 +1,54 @@
+"""The outcome of a round, for any digests and any answers that get through (G24)."""
+
+from itertools import combinations
+from random import Random
+
+from pyraft_lite.node.replicas.tally import Answer, judge
+from pyraft_lite.runtime.guard import Outcome
+from tests.support.sizes import size
+
+
+def draw_cluster(random):
+    def parts():
+        return {name: random.choice([b"a"] * 6 + [b"b", b"c"]) for name in "xy" if random.random() < 0.9}
+
+    versions = random.choice(["1", "12"])
+    return {f"n{number}": Answer(random.choice(versions), parts()) for number in range(random.randint(1, 6))}
+
+
+def judge_all(cluster, is_heard):
+    def judge_one(me):
+        others = {name: answer for name, answer in cluster.items() if name != me and is_heard()}
+        return judge(cluster[me], others, len(cluster), 7).outcome
+
+    return {name: judge_one(name) for name in cluster}
+
+
+def test_no_difference_is_false_and_equal_nodes_agree():
+    random = Random(1)
+    for _ in range(size(3000, 100_000)):
+        cluster = draw_cluster(random)
+        outcomes = judge_all(cluster, lambda: random.random() < 0.7)
+        for name, own in cluster.items():
+            if outcomes[name] is Outcome.DIFFERENT:
+                assert any(x.version == own.version and x.parts != own.parts for x in cluster.values())
+        for one, other in combinations([cluster[x] for x in cluster if outcomes[x] is Outcome.EQUAL], 2):
+            assert all(one.parts[part] == other.parts[part] for part in one.parts.keys() & other.parts.keys())
+
+
+def test_of_two_nodes_of_one_version_that_differ_at_least_one_reports_it():
+    random = Random(2)
+    for _ in range(size(3000, 100_000)):
+        cluster = draw_cluster(random)
+        outcomes = judge_all(cluster, lambda: True)
+        for one, other in combinations(cluster, 2):
+            if cluster[one].version == cluster[other].version and cluster[one].parts != cluster[other].parts:
+                assert Outcome.DIFFERENT in (outcomes[one], outcomes[other])
+
+
+def test_a_reason_names_few_parts_and_the_nodes():
+    own, other = Answer("1", dict.fromkeys("abcdefg", b"1")), Answer("1", {})
+    reason = judge(own, {"n2": other, "n3": other}, 3, 7).reason
+    assert reason == "the parts a, b, c, d, e and 2 more differ from n2 and n3 at entry 7"
+    judgment = judge(Answer("2", {"a": b"1"}), {"n2": other, "n3": other}, 3, 7)
+    assert judgment[:2] == (Outcome.NOT_COMPARED, "a different version on n2 and n3 has other digests of a")
