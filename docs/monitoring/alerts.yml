@@ -68,7 +68,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has been running one call for {{ $value | humanizeDuration }}, and serves no others"
-          next_step: Run "raftadmin HOST:PORT status" to find the method. The node's log has the stack trace.
+          next_step: Run "raftadmin HOST:PORT status" to find the method or the entry. The node's log has the stack trace.
           runbook: runbooks.md#stuck-node
 
       - alert: RaftTaskFails
@@ -138,7 +138,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.member }} of {{ $labels.job }} diverged in entries {{ $labels.entries }} (fields: {{ or $labels.fields `unknown` }}; commands: {{ or $labels.commands `none` }})"
-          next_step: Run "raftadmin HOST:PORT status" to see whether it is repaired. Then make these commands deterministic.
+          next_step: Run "raftadmin HOST:PORT status" to see whether it is repaired, or what to do. Then make the commands deterministic.
           runbook: runbooks.md#diverged-node
 
       - alert: RaftDataRewritten

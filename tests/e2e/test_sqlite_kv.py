@@ -98,7 +98,7 @@ def test_the_runbook_replaces_a_node_whose_rows_were_deleted_by_hand(tmp_path):
         bad = min(cluster.nodes.keys() - {cluster.leader()})
         edit_by_hand(cluster, bad, "DELETE FROM items")
         found = admin(cluster.addresses, "verify")
-        assert (found.returncode, found.stdout.startswith(f"{bad} differed: the part items differs")) == (3, True)
+        assert (found.returncode, found.stdout.startswith(f"{bad} differed: the part 'items' differs")) == (3, True)
         restart(cluster, bad)
         assert f"{bad} has diverged" in admin(cluster.addresses, "status").stdout
         assert f"state of {bad}" not in admin(cluster.addresses, "backup", tmp_path / "backup").stderr
@@ -130,9 +130,10 @@ def test_the_runbook_keeps_the_chosen_state_if_all_nodes_differ(tmp_path):
 
 
 def test_keys_expire_after_a_leader_with_a_fast_clock(tmp_path):
-    fast = "import runpy, sys, time; real = time.clock_gettime; time.clock_gettime = lambda x: real(x) + (0 if x else 7200)"
+    fast = "import runpy, sys, time; real = time.clock_gettime"
+    fast += "; time.clock_gettime = lambda clock: real(clock) + 7200 * (clock == time.CLOCK_REALTIME)"
     fast += f"; sys.path.insert(0, {str(EXAMPLE)!r}); runpy.run_path({str(SERVER)!r}, run_name='__main__')"
-    with LocalCluster([sys.executable, "-c", fast], tmp_path, size=1, flags=FLAGS) as cluster:
+    with LocalCluster(["env", sys.executable, "-c", fast], tmp_path, size=1, flags=FLAGS) as cluster:
         put(cluster, "lasting")
         cluster.kind = SERVER
         restart(cluster, "a")

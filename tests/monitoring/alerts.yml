@@ -90,7 +90,7 @@ tests:
           - exp_labels: {job: raft, member: a, fields: stock, entries: 5 to 9, commands: "add, sell", rollout: "false", severity: warning}
             exp_annotations:
               summary: "a of raft diverged in entries 5 to 9 (fields: stock; commands: add, sell)"
-              next_step: &next_step Run "raftadmin HOST:PORT status" to see whether it is repaired. Then make these commands deterministic.
+              next_step: &next_step Run "raftadmin HOST:PORT status" to see whether it is repaired, or what to do. Then make the commands deterministic.
               runbook: runbooks.md#diverged-node
       - alertname: RaftStateDiffers
         eval_time: 30m

@@ -32,6 +32,7 @@ from pyraft_lite.pb.private.raft_status_pb2 import Findings
 from pyraft_lite.pb.private.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.runtime import stuck
 from pyraft_lite.testing.processes import free_ports
+from tests.node.scripted_raft import run
 from tests.support.certificates import Authority
 from tests.support.timing import WAIT_TIMEOUT, until
 
@@ -158,6 +159,25 @@ async def test_a_command_that_blocks_the_event_loop_is_logged(tmp_path, caplog):
 
     async with leading(options_for(tmp_path, apply_on_loop=True), Blocking()) as (node, _):
         assert "in apply" in (await node.raft.apply(b"block")).response
+
+
+@pytest.mark.usefixtures("impatient")
+async def test_a_backup_avoids_a_stuck_follower(tmp_path):
+    leader, follower = Plain(), Plain()
+    leader.may_continue.set()
+    options = replace(options_for(tmp_path / "b"), bootstrap=False, http_address=None)
+    options = replace(options, raft=replace(options.raft, local_id="b"))
+    async with leading(options_for(tmp_path / "a"), leader) as (node, _), Node(options, follower) as other:
+        running = asyncio.create_task(other.run())
+        await other.is_serving.wait()
+        await node.raft.add_nonvoter("b", options.listen)
+        await node.raft.apply(b"hang")
+        await until(lambda: other.raft.busy() and other.raft.busy().is_stuck)
+        code, _, errors = await run("raftadmin", node.raft.me.address, "backup", str(tmp_path / "backup"))
+        assert (code, "holds the state of a" in errors) == (0, True)
+        follower.may_continue.set()
+        other.stop()
+        await running
 
 
 async def test_a_stop_abandons_a_round_and_releases_its_view_before_the_database_closes(tmp_path):

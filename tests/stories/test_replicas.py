@@ -119,7 +119,9 @@ def test_an_emptied_table_degrades_the_status_across_a_restart_until_a_round_fin
         bad.fsm.tables["orders"].clear()
         await asyncio.sleep(12)
         others = " and ".join(sorted(each.id for each in world.machines if each is not bad))
-        expected = f"degraded, tolerates 1 failure: {bad.id} has diverged: the part orders differs from {others} at"
+        expected = (
+            f"degraded, tolerates 1 failure: {bad.id} has diverged: the part 'orders' differs from {others} after"
+        )
         assert (await verdict(world)).startswith(expected)
         assert metrics_of(bad)("raft_state_check", {"outcome": "different"}) == 1
         assert metrics_of(bad)("raft_state_differences_total") == 1
@@ -137,7 +139,7 @@ def test_without_a_majority_all_nodes_differ_and_still_work():
     async def story(world):
         for machine in world.machines:
             machine.fsm.tables["items"].append(machine.id)
-        assert (await verify(world)).count("differed: the part items differs") == 3
+        assert (await verify(world)).count("differed: the part 'items' differs") == 3
         assert set((await outcomes(world)).values()) == {"different"}
         for method in ("Snapshot", "LeadershipTransfer"):
             assert not await operate(world.target, method)
@@ -182,6 +184,37 @@ def test_slow_rounds_get_long_pauses_and_verify_waits_for_them():
         play_shelf(story)
 
 
+def test_a_leader_whose_digest_fails_still_waits_for_slow_members():
+    async def story(world):
+        digester = world.leader.raft.guard._digester
+
+        async def fail(digest, view):
+            digest.failure = "the content function raised KeyError"
+
+        digester._hash_in_turn = fail
+        await keep_writing(world, 60)
+        assert len(marker_times(world)) == 1
+        assert all(each.raft.guard.findings().outcome == "equal" for each in world.followers)
+
+    with slow_digests(12):
+        play_shelf(story)
+
+
+def test_frequent_verifies_do_not_prevent_a_snapshot():
+    async def story(world):
+        raft = world.leader.raft
+        raft.guard.verify()
+        await asyncio.sleep(1)
+        snapshot = asyncio.create_task(raft.snapshot())
+        for _ in range(4):
+            await asyncio.sleep(3)
+            raft.guard.verify()
+        assert snapshot.result()
+
+    with slow_digests(5):
+        play_shelf(story)
+
+
 def test_a_snapshot_waits_for_a_round():
     async def story(world):
         raft = world.leader.raft
@@ -215,7 +248,7 @@ def test_the_word_tracker_compares_only_on_verify():
         assert await verify(world) == VERIFIED
         bad = world.followers[0]
         bad.fsm.words = ("pear", "", "")
-        assert (await verify(world)).startswith(f"{bad.id} differed: the part words differs")
+        assert (await verify(world)).startswith(f"{bad.id} differed: the part 'words' differs")
 
     play_tracker(story)
 
@@ -288,6 +321,11 @@ def test_a_transfer_prefers_an_equal_node_but_honours_a_named_one(number):
         bad = world.followers[number]
         bad.fsm.tables["items"].clear()
         await verify(world)
+        leader = world.leader
+        await restart(world, leader)  # It has forgotten the round.
+        if world.leader is not leader:
+            await world.leader.raft.leadership_transfer(leader.id)
+        await asyncio.sleep(1)
         for _ in range(4):
             await world.leader.raft.leadership_transfer()
             await asyncio.sleep(1)
@@ -296,7 +334,7 @@ def test_a_transfer_prefers_an_equal_node_but_honours_a_named_one(number):
         await asyncio.sleep(1)
         assert world.leader is bad
 
-    play_shelf(story)
+    play_shelf(story, shelf(interval=None))
 
 
 def test_a_transfer_falls_back_to_a_node_that_differs():

@@ -69,9 +69,7 @@ class ApplicationMetrics:
                         texts.append(generate_latest(Families([family])))
                         taken |= names
             except BaseException as error:  # Even SystemExit, which would stop the event loop.
-                self._log.write(
-                    f"omitting metrics of the application: {type(collector).__name__} raised {error!r:.300}"
-                )
+                self._log.write(f"omitting the application's metrics: {type(collector).__name__} raised {error!r:.300}")
         return b"".join(texts)
 
 

@@ -19,7 +19,7 @@ def draw_cluster(random):
 def judge_all(cluster, is_heard):
     def judge_one(me):
         others = {name: answer for name, answer in cluster.items() if name != me and is_heard()}
-        return judge(cluster[me], others, len(cluster), 7).outcome
+        return judge(cluster[me], others, len(cluster)).outcome
 
     return {name: judge_one(name) for name in cluster}
 
@@ -48,7 +48,9 @@ def test_of_two_nodes_of_one_version_that_differ_at_least_one_reports_it():
 
 def test_a_reason_names_few_parts_and_the_nodes():
     own, other = Answer("1", dict.fromkeys("abcdefg", b"1")), Answer("1", {})
-    reason = judge(own, {"n2": other, "n3": other}, 3, 7).reason
-    assert reason == "the parts a, b, c, d, e and 2 more differ from n2 and n3 at entry 7"
-    judgment = judge(Answer("2", {"a": b"1"}), {"n2": other, "n3": other}, 3, 7)
-    assert judgment[:2] == (Outcome.NOT_COMPARED, "a different version on n2 and n3 has other digests of a")
+    reason = judge(own, {"n2": other, "n3": other}, 3).reason
+    assert reason == "the parts 'a', 'b', 'c', 'd', 'e' and 2 more differ from n2 and n3"
+    assert judge(own, {"n2": other}, 3).reason.endswith("from n2 (only 2 of 3 members could be compared)")
+    judgment = judge(Answer("2", {"a": b"1"}), {"n2": other, "n3": other}, 3)
+    assert judgment.outcome is Outcome.NOT_COMPARED
+    assert judgment.reason == "its version differs from that of n2 and n3, and so does its digest of the part 'a'"

@@ -71,21 +71,21 @@ class Digester:
         return task
 
     async def wait_idle(self, stall_timeout: float) -> None:
-        """Waits until all views are released, or until no item has been digested for so many seconds."""
-        progress = None
-        while self._tasks and progress != self._progress():
-            progress = self._progress()
-            await asyncio.wait(self._tasks, timeout=stall_timeout)
+        """Waits for each current digest, until it releases its view or makes no progress for so many seconds.
+
+        Later digests do not count, or frequent rounds could prevent snapshots.
+        """
+        for task, digest in list(self._tasks.items()):
+            items = None
+            while not task.done() and items != digest.items:
+                items = digest.items
+                await asyncio.wait([task], timeout=stall_timeout)
 
     async def close(self) -> None:
         """Abandons all digests, and waits until their views are released."""
         self._abandon_all()
         if self._tasks:
             await asyncio.wait(self._tasks)
-
-    def _progress(self) -> tuple[int, int]:
-        oldest = next(iter(self._tasks.values()))
-        return oldest.marker.index, oldest.items
 
     def _abandon_all(self) -> None:
         for digest in self._tasks.values():

@@ -73,13 +73,14 @@ class ReplicaGuard(Guard):
         if self._record.current is not None:
             outcome, reason = Outcome.DIFFERENT, self._record.current.text
         items = self._digest.items if self._digest is not None else 0
+        awaits_verify = self._schedule is None and self._digest is None and self._record.current is None
         return Findings(
             outcome,
             reason,
             self._judged_index,
             differences=self._record.recent(),
             count=self._record.count,
-            rounds=Rounds(items, self._awaits_verify),
+            rounds=Rounds(items, awaits_verify),
         )
 
     def verify(self) -> None:
@@ -96,13 +97,9 @@ class ReplicaGuard(Guard):
 
     @asynccontextmanager
     async def stepping_down(self, successor: str) -> AsyncIterator[str]:
-        if not successor and self._raft.state is State.LEADER and not self._awaits_verify:
+        if not successor and self._raft.state is State.LEADER:
             successor = await self._find_successor()
         yield successor
-
-    @property
-    def _awaits_verify(self) -> bool:
-        return self._schedule is None and self._digest is None and self._record.current is None
 
     async def _find_successor(self) -> str:
         """Returns a voter that does not differ, if another voter does. Otherwise returns "", for Raft's own choice."""
@@ -184,37 +181,33 @@ class ReplicaGuard(Guard):
         self._round = self._raft.supervise("comparing replicas", comparing)
 
     async def _compare(self, digest: Digest, digesting: asyncio.Task[None]) -> None:
-        await asyncio.shield(digesting)
-        if digest is not self._digest:
-            return
-        seconds = digest.seconds
-        if digest.parts is None:
-            await self._report(Judgment(Outcome.NOT_COMPARED, digest.failure), digest.marker.index)
-        else:
-            exchange = Exchange(self._raft, self._channel, digest.marker)
-            await self._exchange(exchange, digest, Answer(self._version, digest.parts))
-            seconds = max(seconds, exchange.seconds)
-        if self._schedule is not None:
-            self._schedule.note_finish(seconds)
+        """Polls the other members until all have answered, or until the next round starts.
 
-    async def _exchange(self, exchange: Exchange, digest: Digest, own: Answer) -> None:
-        """Polls the other members until all have answered, or until the next round starts."""
-        index, pause = digest.marker.index, FIRST_POLL
-        has_others = not exchange.is_finished
-        while True:
+        A failure or a majority decides this node's outcome early. The polling continues regardless, so that the next
+        round waits for slower members.
+        """
+        await asyncio.shield(digesting)
+        exchange, pause = Exchange(self._raft, self._channel, digest.marker), FIRST_POLL
+        while digest is self._digest:
             await exchange.poll()
             if digest is not self._digest:
                 return
-            judgment = judge(own, exchange.answers, exchange.members, index)
-            if has_others and not exchange.answers:
-                judgment = Judgment(Outcome.NOT_COMPARED, "no other member was compared")
-            # A majority is final. The polling continues, so that the next round waits for slower members.
-            if exchange.is_finished or judgment.outcome is Outcome.EQUAL:
-                await self._report(judgment, index)
+            judgment = self._judge(digest, exchange)
+            if exchange.is_finished or digest.failure or judgment.outcome is Outcome.EQUAL:
+                await self._report(judgment, digest.marker.index)
             if exchange.is_finished:
+                if self._schedule is not None:
+                    self._schedule.note_finish(max(digest.seconds, exchange.seconds))
                 return
             await asyncio.sleep(pause)
             pause = min(2 * pause, LONGEST_POLL)
+
+    def _judge(self, digest: Digest, exchange: Exchange) -> Judgment:
+        if digest.parts is None:
+            return Judgment(Outcome.NOT_COMPARED, digest.failure)
+        if not exchange.answers and len(self._raft.configuration.servers) > 1:
+            return Judgment(Outcome.NOT_COMPARED, "no other member was compared")
+        return judge(Answer(self._version, digest.parts), exchange.answers, exchange.members)
 
     async def _report(self, judgment: Judgment, index: int) -> None:
         await self._record.add(judgment, index)

@@ -72,6 +72,7 @@ class Record:
         previous = self.current
         if previous is not None:  # The entries are labels of the alert, which would restart if they changed.
             found.time, found.first, found.last = previous.time, previous.first, previous.last
+        found.text += f" after entries {found.first} to {found.last}"
         await self._store(found)
         self.current = _as_difference(found)
         if previous is None:

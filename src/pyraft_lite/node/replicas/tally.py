@@ -24,7 +24,7 @@ class Judgment(NamedTuple):
     parts: Sequence[str] = ()
 
 
-def judge(own: Answer, others: Mapping[str, Answer], members: int, index: int) -> Judgment:
+def judge(own: Answer, others: Mapping[str, Answer], members: int) -> Judgment:
     """Returns the outcome for the node that has ``own``.
 
     It differs if, for some part, no majority of the answers of its version agrees with it. Other versions cannot
@@ -35,19 +35,22 @@ def judge(own: Answer, others: Mapping[str, Answer], members: int, index: int) -
     Args:
         others: The answers of the other members, by id.
         members: The number of members that may be able to compare, whether they have answered or not.
-        index: The index of the marker.
     """
     peers = {name: answer for name, answer in others.items() if answer.version == own.version}
     parts = sorted(set(own.parts).union(*(answer.parts for answer in peers.values())))
     wrong = [part for part in parts if not _has_majority(part, own, peers, len(peers) + 1)]
     if wrong:
         nodes = _list(_disagreeing(wrong, own, peers))
-        subject = f"the part {wrong[0]} differs" if len(wrong) == 1 else f"the parts {_list(wrong)} differ"
-        return Judgment(Outcome.DIFFERENT, f"{subject} from {nodes} at entry {index}", wrong)
+        reason = f"{_name_parts(wrong)} {'differs' if len(wrong) == 1 else 'differ'} from {nodes}"
+        if len(peers) + 1 < members:
+            reason += f" (only {len(peers) + 1} of {members} members could be compared)"
+        return Judgment(Outcome.DIFFERENT, reason, wrong)
     unconfirmed = [part for part in parts if not _has_majority(part, own, others, members)]
     other_versions = {name: answer for name, answer in others.items() if name not in peers}
     if strangers := _disagreeing(unconfirmed, own, other_versions):
-        reason = f"a different version on {_list(strangers)} has other digests of {_list(unconfirmed)}"
+        reason = (
+            f"its version differs from that of {_list(strangers)}, and so does its digest of {_name_parts(unconfirmed)}"
+        )
         return Judgment(Outcome.NOT_COMPARED, reason)
     if unconfirmed or 2 * (len(others) + 1) <= members:
         return Judgment(Outcome.NOT_COMPARED, "too few members have confirmed its state")
@@ -62,6 +65,11 @@ def _has_majority(part: str, own: Answer, others: Mapping[str, Answer], total: i
 def _disagreeing(parts: Sequence[str], own: Answer, others: Mapping[str, Answer]) -> list[str]:
     """Returns the ids of the nodes that have a different digest of any of these parts."""
     return sorted(name for name in others if any(others[name].parts.get(x) != own.parts.get(x) for x in parts))
+
+
+def _name_parts(parts: Sequence[str]) -> str:
+    names = _list([f"'{each}'" for each in parts])
+    return f"the part {names}" if len(parts) == 1 else f"the parts {names}"
 
 
 def _list(names: Sequence[str]) -> str:
