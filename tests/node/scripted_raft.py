@@ -63,6 +63,7 @@ class ScriptedRaft(RaftInterface):
     observers: list[Callable[[RoleChanged], None]] = field(default_factory=list)
     configuration_index: int = 0
     application: None = None
+    managed: None = None
     waits_for: str = ""
     awaited_leader: str = ""
     notice: Callable[[], str] = str

@@ -100,6 +100,8 @@ def print_status(found: ClusterResponse, as_json: bool) -> None:
 
 def _application_cells(member: Member) -> dict[str, str]:
     level = f"(level {member.node.level})" if member.node.level else ""
+    if member.node.migrations:
+        level = f"(migration {member.node.migrations} of {member.node.level})"
     application = " ".join(filter(None, [member.node.application, member.node.application_version, level]))
     history = f"since {_clock(member.node.history.since)}" if member.node.HasField("history") else ""
     return {"application": application, "history": history, "state": member.comparison.outcome}

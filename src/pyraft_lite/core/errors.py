@@ -118,6 +118,22 @@ class CommandTooLargeError(RaftError):
     had_no_effect = True
 
 
+class CommandFailedError(RaftError):
+    """A command of a ``SqliteFSM`` raised an exception, and changed nothing. Clients get FAILED_PRECONDITION.
+
+    Attributes:
+        type_name: The name of the exception's class, such as ``"IntegrityError"``.
+        message: The exception's message, up to 1,000 characters.
+    """
+
+    __reduce__ = _reduce_without_init
+
+    def __init__(self, type_name: str, message: str) -> None:
+        super().__init__(f"{type_name}: {message}")
+        self.type_name = type_name
+        self.message = message
+
+
 class StorageError(RaftError):
     """The disk failed, or the stored data is inconsistent. The node stops."""
 

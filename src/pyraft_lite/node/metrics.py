@@ -14,6 +14,7 @@ from grpc_lite import system
 from grpc_lite.server.interface import GrpcServer
 from pyraft_lite.core.effects import LinkFault, RoleChanged
 from pyraft_lite.node.services.cluster_status import findings_of
+from pyraft_lite.node.services.trouble import failing_tasks
 from pyraft_lite.pb.private.raft_status_pb2 import Findings
 from pyraft_lite.runtime import Raft, State
 from pyraft_lite.runtime.api import BUCKETS, Application
@@ -331,6 +332,12 @@ NODE_METRICS: Sequence[Definition[NodeMetrics]] = (
         _link_faults,
         labels=["peer", "kind"],
     ),
+    Definition(
+        "raft_task_failing",
+        "1 while a timed command, its `when`, `on_leader` or a migration keeps failing; otherwise absent.",
+        lambda node: [(task, 1) for task in failing_tasks(node.raft)],
+        labels=["task"],
+    ),
     # Deprecated since 0.2.0.
     Definition(
         "raft_leader_changes_total",
@@ -379,12 +386,6 @@ APPLICATION_METRICS: Sequence[Definition[Application]] = (
         "raft_idempotency_limit_bytes",
         "The memory beyond which the node drops the oldest responses.",
         lambda app: app.key_usage().max_size,
-    ),
-    Definition(
-        "raft_task_failing",
-        "1 while a timed command, its `when` or `on_leader` keeps failing; otherwise absent.",
-        lambda app: [(task, 1) for task in app.failures.lasting()],
-        labels=["task"],
     ),
     Definition(
         "raft_history_seconds", "How far back the node's history reaches, or 0 if it has none.", _history_seconds

@@ -17,7 +17,7 @@ import signal
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import replace
 from numbers import Real
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
 
 from grpc_health.v1.health_pb2_grpc import add_HealthServicer_to_server
 
@@ -58,7 +58,9 @@ from pyraft_lite.program.systemd import notify
 from pyraft_lite.runtime import FSM, Raft, State
 from pyraft_lite.runtime.disk_fsm import DiskFSM
 from pyraft_lite.runtime.home_loop import HomeLoop, on_home_loop
+from pyraft_lite.runtime.managed_fsm import ManagedStore, as_store
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore, set_aside
+from pyraft_lite.storage.snapshots import RETAIN
 from pyraft_lite.transport.grpc_transport import GrpcTransport
 
 if TYPE_CHECKING:
@@ -115,7 +117,8 @@ class Node:
 
     Args:
         options: The node's identity, addresses and other options.
-        fsm: The state machine to replicate: an empty :class:`FSM`, or a :class:`DiskFSM`, which the node opens.
+        fsm: The state machine to replicate: an empty :class:`FSM`, or a :class:`DiskFSM` or ``SqliteFSM``, which the
+            node opens.
 
     Attributes:
         raft: The node's :class:`Raft`, available once the context is entered.
@@ -131,11 +134,18 @@ class Node:
 
     raft: Raft
 
-    def __init__(self, options: NodeOptions, fsm: FSM | DiskFSM) -> None:
+    def __init__(self, options: NodeOptions, fsm: FSM | DiskFSM | ManagedStore) -> None:
         require_posix()
         check_type("options", options, NodeOptions)
         self._options = options
-        self._fsm = fsm
+        self._store = as_store(fsm)
+        if self._store is None:
+            self._fsm = cast(FSM | DiskFSM, fsm)
+        else:
+            self._fsm = self._store._pyraft_machine()
+            if options.level:
+                raise ValueError(f"level is {options.level}, but a SqliteFSM's is its number of migrations: omit it")
+            self._options = replace(options, level=self._fsm.level)
         self._security = options.security
         if options.owns_process:
             allow_open_files()
@@ -193,6 +203,8 @@ class Node:
                     raise
                 set_aside(self._options.directory)
                 await self._start_raft()
+            if self._store is not None:
+                self._store._pyraft_attach(self)
             self._exit = self._exit.pop_all()
         report_membership(self._options, self.raft)
         self._is_entered = True
@@ -319,7 +331,9 @@ class Node:
         if interval is not None and not (isinstance(interval, Real) and float(interval) > 0):
             raise ValueError(f"interval is {interval!r}, must be a positive number of seconds, or None")
         if self.raft.guard.findings() is not None:
-            raise RuntimeError("this node already compares its replicas: call compare_replicas once")
+            raise RuntimeError(
+                "this node already compares its replicas: call compare_replicas once, and not for a SqliteFSM"
+            )
         self.raft.guard = ReplicaGuard(self.raft, self.channel, self._options, content, interval)
 
     @on_home_loop
@@ -444,7 +458,8 @@ class Node:
             started.callback(store.close)
             config = replace(config, local_id=store.node_id)
             self._options = replace(self._options, raft=config)
-            self._snapshots = snapshots = FileSnapshotStore(self._options.directory)
+            retain = RETAIN if self._store is None else 1
+            self._snapshots = snapshots = FileSnapshotStore(self._options.directory, retain)
             recover(self._options, store, snapshots)
             self._transport = GrpcTransport(tls=self._security.outgoing)
             self.raft = Raft(config, self._fsm, store, snapshots, self._transport)

@@ -19,7 +19,7 @@ from pyraft_lite.program.addresses import check_address
 from pyraft_lite.program.flags import nodes_in
 from pyraft_lite.runtime import Raft, read_peers_json, recover_cluster
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore
-from pyraft_lite.storage.backups import open_backup
+from pyraft_lite.storage.backups import open_restore_source
 from pyraft_lite.storage.files import sync_directory
 from pyraft_lite.transport.grpc_transport import GrpcTransport
 
@@ -147,7 +147,8 @@ async def _stage(backup: Path, raft: Raft, *, is_alone: bool) -> StagedBackup:
         logger.warning("--restore: %s is missing, so this node waits for a peer that has a backup or data", backup)
         return StagedBackup(str(backup), MISSING)
     with ExitStack() as opened:
-        meta, state = await asyncio.to_thread(opened.enter_context, open_backup(backup))
+        source = open_restore_source(backup, accepts_database=raft.managed is not None)
+        meta, state = await asyncio.to_thread(opened.enter_context, source)
         if is_alone:
             await raft.preload(state, str(backup))
     return StagedBackup(str(backup), restored_id(meta))

@@ -476,9 +476,9 @@ class NodeResponse(_message.Message):
             TASK_FIELD_NUMBER: _builtins.int
             ERROR_FIELD_NUMBER: _builtins.int
             task: _builtins.str
-            """"the timed command NAME", "the condition of NAME" or "on_leader"."""
+            """"the timed command NAME", "the condition of NAME", "on_leader" or "migration NUMBER"."""
             error: _builtins.str
-            """The class of the latest exception, without its message."""
+            """The class of the latest exception, without its message. For a migration, the message follows in parentheses."""
             def __init__(
                 self,
                 *,
@@ -582,6 +582,7 @@ class NodeResponse(_message.Message):
     TROUBLE_FIELD_NUMBER: _builtins.int
     HISTORY_FIELD_NUMBER: _builtins.int
     LEVEL_FIELD_NUMBER: _builtins.int
+    MIGRATIONS_FIELD_NUMBER: _builtins.int
     role: _builtins.str
     """Follower, Candidate, Leader or Shutdown; Foreign if another member, or a node of another cluster, runs at the
     address; Separated if both clusters were one before a recovery with peers.json; New for a member that has lost its
@@ -627,7 +628,9 @@ class NodeResponse(_message.Message):
     follows: _builtins.str
     """On a follower: the id of the leader, while its heartbeats arrive; otherwise empty."""
     level: _builtins.int
-    """The level that the program of a service declares; 0 if it declares none."""
+    """The level that the program of a service declares; 0 if it declares none. For a SqliteFSM, its number of migrations."""
+    migrations: _builtins.int
+    """The number of migrations that the database of a SqliteFSM has had; otherwise 0."""
     @_builtins.property
     def silences(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
         """On the leader: seconds since each other member answered, by id."""
@@ -656,7 +659,7 @@ class NodeResponse(_message.Message):
 
     @_builtins.property
     def trouble(self) -> Global___NodeResponse.Trouble:
-        """Absent unless a replicated class has trouble."""
+        """Absent unless the application has trouble."""
 
     @_builtins.property
     def history(self) -> Global___NodeResponse.History:
@@ -697,10 +700,11 @@ class NodeResponse(_message.Message):
         trouble: Global___NodeResponse.Trouble | None = ...,
         history: Global___NodeResponse.History | None = ...,
         level: _builtins.int = ...,
+        migrations: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["busy", b"busy", "findings", b"findings", "history", b"history", "trouble", b"trouble"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["application", b"application", "application_version", b"application_version", "applied_index", b"applied_index", "busy", b"busy", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "commit_latency", b"commit_latency", "disk_full", b"disk_full", "disk_hangs", b"disk_hangs", "disk_id", b"disk_id", "disk_latency", b"disk_latency", "findings", b"findings", "follows", b"follows", "history", b"history", "http_address", b"http_address", "id", b"id", "last_index", b"last_index", "leader_error", b"leader_error", "level", b"level", "milestones", b"milestones", "notice", b"notice", "probes", b"probes", "refused_clients", b"refused_clients", "role", b"role", "silences", b"silences", "snapshot_error", b"snapshot_error", "snapshot_time", b"snapshot_time", "snapshot_transfer_errors", b"snapshot_transfer_errors", "stalls", b"stalls", "term", b"term", "trouble", b"trouble", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["application", b"application", "application_version", b"application_version", "applied_index", b"applied_index", "busy", b"busy", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "commit_latency", b"commit_latency", "disk_full", b"disk_full", "disk_hangs", b"disk_hangs", "disk_id", b"disk_id", "disk_latency", b"disk_latency", "findings", b"findings", "follows", b"follows", "history", b"history", "http_address", b"http_address", "id", b"id", "last_index", b"last_index", "leader_error", b"leader_error", "level", b"level", "migrations", b"migrations", "milestones", b"milestones", "notice", b"notice", "probes", b"probes", "refused_clients", b"refused_clients", "role", b"role", "silences", b"silences", "snapshot_error", b"snapshot_error", "snapshot_time", b"snapshot_time", "snapshot_transfer_errors", b"snapshot_transfer_errors", "stalls", b"stalls", "term", b"term", "trouble", b"trouble", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -22,9 +22,11 @@ from pyraft_lite.runtime.disk_fsm import DiskFSM
 from pyraft_lite.runtime.fsm import FSM, FSMSnapshot, call_fsm
 from pyraft_lite.runtime.fsm_checks import check_fsm
 from pyraft_lite.runtime.fsm_runner import ENTRY_COST, FsmRunner
+from pyraft_lite.runtime.managed_fsm import ManagedFSM
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore
 from pyraft_lite.storage.files import make_directory, trying_to
 from pyraft_lite.storage.marks import DISK_FSM, format_mark, parse_mark
+from pyraft_lite.storage.snapshots import DamagedSnapshotError
 
 SAMPLES = 256
 """How many entries a start reads to estimate the size of the log that it skips."""
@@ -74,6 +76,9 @@ class DiskRunner(FsmRunner):
         self._log: RaftLog
         self._stored = Position()  # The last entry in the database.
         self._is_open = False
+        if isinstance(fsm, ManagedFSM):
+            self.replaces_corrupt_snapshots = True
+            fsm.mark_after = lambda entry: format_mark(self._disk_id, Position(entry.index, entry.term))
 
     @asynccontextmanager
     async def starting(self) -> AsyncIterator[None]:
@@ -183,7 +188,15 @@ class DiskRunner(FsmRunner):
             call_fsm(f"close {self._directory}", disk_checks.call, self._database, "close")
 
     def _restore_from(self, meta: SnapshotMeta) -> None:
-        with self._snapshots.open(meta.id) as source:  # Verifies it in any case, since a follower may need it.
+        try:
+            source = self._snapshots.open(meta.id)  # Verifies it in any case, since a follower may need it.
+        except DamagedSnapshotError as error:
+            if not (self.replaces_corrupt_snapshots and self.holds(meta)):
+                raise
+            logger.warning("%s; taking a new one from the database", error)
+            self.has_corrupt_snapshot = True
+            return
+        with source:
             if not self.holds(meta):
                 last = Position(meta.index, meta.term)
                 mark = format_mark(self._disk_id, last)

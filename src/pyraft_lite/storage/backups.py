@@ -2,6 +2,7 @@
 
 import contextlib
 import logging
+import os
 import tarfile
 import zlib
 from collections.abc import Callable, Iterator
@@ -13,9 +14,10 @@ from typing import BinaryIO, cast
 
 from fastcrc import crc64
 
+from pyraft_lite.core.configuration import Configuration
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.core.messages import SnapshotMeta
-from pyraft_lite.storage.files import CHUNK_BYTES, rename, write_file
+from pyraft_lite.storage.files import CHUNK_BYTES, rename, trying_to, write_file
 from pyraft_lite.storage.snapshots import DamagedSnapshotError, check_state, format_description, parse_description
 
 try:
@@ -24,6 +26,10 @@ except ImportError:  # CPython can be built without it. Then tarfile rejects suc
     from tarfile import CompressionError as LZMAError  # type: ignore[assignment]
 
 _NOTE = "STALE.txt"
+
+SQLITE_HEADER = b"SQLite format 3\0"
+
+HOW_TO_COPY = """to make a complete copy, stop its program, and run: sqlite3 FILE "VACUUM INTO 'copy.db'\""""
 
 logger = logging.getLogger("raft")
 
@@ -94,3 +100,42 @@ def open_backup(path: Path, warn: Callable[[str], object] = logger.warning) -> I
         except OSError as error:
             raise StorageError(f"cannot read {error.filename or path}: {error.strerror}") from error
         yield meta, state
+
+
+def is_sqlite_file(path: Path) -> bool:
+    """Returns whether a path is a regular file that can be read, and starts like an SQLite database."""
+    if not os.path.isfile(path):
+        return False
+    with contextlib.suppress(OSError), path.open("rb") as file:
+        return file.read(len(SQLITE_HEADER)) == SQLITE_HEADER
+    return False
+
+
+@contextlib.contextmanager
+def open_restore_source(path: Path, *, accepts_database: bool) -> Iterator[tuple[SnapshotMeta, BinaryIO]]:
+    """Opens the file of ``--restore``: a backup as in :func:`open_backup`, or a plain SQLite file as its state."""
+    if not is_sqlite_file(path):
+        with open_backup(path) as opened:
+            yield opened
+        return
+    if not accepts_database:
+        raise StorageError(f"{path} is an SQLite database, which only a SqliteFSM can restore: give a backup instead")
+    with contextlib.ExitStack() as files:
+        with trying_to(f"read {path}"):
+            _require_complete(path.resolve())
+            state = files.enter_context(path.open("rb"))
+            crc = 0
+            while data := state.read(CHUNK_BYTES):
+                crc = crc64.xz(data, crc)
+            size = state.tell()
+            state.seek(0)
+        yield SnapshotMeta(f"{crc:016x}-0", 0, 1, Configuration(), 0, size), state
+
+
+def _require_complete(database: Path) -> None:
+    """Raises StorageError if a part of the database may be in its WAL or its journal."""
+    for suffix in ("-wal", "-journal"):
+        companion = Path(f"{database}{suffix}")
+        with contextlib.suppress(FileNotFoundError), companion.open("rb") as file:
+            if file.read(1) not in (b"", b"\0"):  # A finished journal may remain, with a zeroed header.
+                raise StorageError(f"{database} is incomplete without {companion.name}: {HOW_TO_COPY}")

@@ -15,10 +15,11 @@ from typing import Any, TypeVar
 from pyraft_lite.core.entry import Entry, EntryType
 from pyraft_lite.runtime.disk_fsm import DiskFSM
 from pyraft_lite.runtime.fsm import FSM
+from pyraft_lite.runtime.managed_fsm import ManagedFSM, ManagedStore, as_store
 from pyraft_lite.testing.comparable import comparable
 from pyraft_lite.testing.fsm_driver import FsmDriver
 
-F = TypeVar("F", bound=FSM | DiskFSM)
+F = TypeVar("F", bound=FSM | DiskFSM | ManagedStore)
 
 Command = bytes | tuple[bytes, bytes] | tuple[bytes, bytes, int] | Entry
 
@@ -26,28 +27,32 @@ EXCERPT = 200
 """How many characters of a value a failure shows."""
 
 
-def check_fsm(create: Callable[[], F], commands: Iterable[Command], state: Callable[[F], object]) -> None:
+def check_fsm(create: Callable[[], F], commands: Iterable[Command], state: Callable[[F], object] | None = None) -> None:
     """Checks that snapshots, restores, restarts and batch boundaries change neither results nor state.
 
     It takes and restores snapshots after every command, so use tens of commands rather than thousands. It simulates no
     crash, and therefore cannot tell whether a change and its mark share a transaction.
 
     Args:
-        create: Returns a new :class:`~pyraft_lite.FSM` or :class:`~pyraft_lite.DiskFSM`. Usually the class itself.
+        create: Returns a new :class:`~pyraft_lite.FSM`, :class:`~pyraft_lite.DiskFSM` or ``SqliteFSM``. Usually the
+            class itself.
         commands: Each is ``data``, ``(data, extensions)``, ``(data, extensions, appended_at)`` or an
             :class:`~pyraft_lite.Entry`. The time is in nanoseconds, and defaults to that of the previous command, or 0.
             The entries get the indexes 1, 2, 3 and so on.
         state: Returns the content of a state machine without the mark, such as a dict or sorted rows. It runs on the
             state machine's thread. Snapshots cannot be compared instead, since equal states may have different bytes.
+            Omit it for a ``SqliteFSM``: the check runs all migrations first, and compares all tables.
 
     Raises:
         AssertionError: The state machine broke a rule or raised an exception. The message names the rule and the
             command.
-        TypeError: ``create`` is not callable, or a command has none of these forms.
+        TypeError: ``create`` is not callable, ``state`` is missing, or a command has none of these forms.
         ValueError: There are no commands.
     """
     if not callable(create):
         raise TypeError(f"create is an instance of {type(create).__name__}: pass a class, or a function that makes one")
+    if state is None and as_store(create()) is None:
+        raise TypeError("state is missing: pass a function that returns the content of the state machine")
     entries = _entries(commands)
     with tempfile.TemporaryDirectory(prefix="check_fsm-") as directory:
         _Contract(create, entries, state, Path(directory)).check()
@@ -82,7 +87,7 @@ class _MismatchError(Exception):
 
 class _Contract:
     def __init__(
-        self, create: Callable[[], Any], entries: list[Entry], state: Callable[[Any], object], directory: Path
+        self, create: Callable[[], Any], entries: list[Entry], state: Callable[[Any], object] | None, directory: Path
     ) -> None:
         self._create = create
         self._entries = entries
@@ -227,6 +232,7 @@ class _Contract:
             replica = FsmDriver(self._create(), Path(directory))
             try:
                 _compare("the mark that open returned for an empty directory", "", replica.open())
+                replica.migrate()
                 yield replica
             finally:
                 replica.close()
@@ -249,7 +255,7 @@ class _Contract:
     def _reopen(self, replica: FsmDriver, *, new_instance: bool = True) -> None:
         replica.close()
         if new_instance:
-            replica.fsm = self._create()
+            replica.use(self._create())
         _compare("the mark that open returned", replica.mark, replica.open())
         self._compare_state(replica, " after reopening")
 
@@ -257,7 +263,9 @@ class _Contract:
         _compare(f"the state{where}", self._states[self._position], self._state(replica))
 
     def _state(self, replica: FsmDriver) -> object:
-        state = comparable(self._read_state(replica.fsm))
+        state = None if self._read_state is None else comparable(self._read_state(replica.owner))
+        if isinstance(replica.fsm, ManagedFSM):
+            return replica.fsm.read_content(), state
         if replica.mark and replica.mark in repr(state):
             raise _MismatchError("the state function returned the mark, which differs between nodes: leave it out")
         return state

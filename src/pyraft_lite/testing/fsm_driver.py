@@ -11,6 +11,7 @@ from typing import Any
 from pyraft_lite.core.entry import Entry
 from pyraft_lite.runtime import disk_checks, fsm_checks
 from pyraft_lite.runtime.disk_fsm import DiskFSM
+from pyraft_lite.runtime.managed_fsm import ManagedFSM, as_store
 from pyraft_lite.runtime.sink import persist
 from pyraft_lite.testing.comparable import comparable
 
@@ -22,14 +23,31 @@ class FsmDriver:
     """One replica of a state machine.
 
     Attributes:
+        owner: The application's object.
+        fsm: The state machine that a node would run for it.
         mark: The last mark that a DiskFSM was given.
     """
 
     def __init__(self, fsm: Any, directory: Path) -> None:
-        self.fsm = fsm
+        self.use(fsm)
         self._directory = directory
         self._is_open = False
         self.mark = ""
+
+    def use(self, owner: Any) -> None:
+        """Replaces the application's object, which must be closed."""
+        store = as_store(owner)
+        self.owner = owner
+        self.fsm: Any = owner if store is None else store._pyraft_machine()
+
+    def migrate(self) -> None:
+        """Runs all migrations of a SqliteFSM, as a new leader does before it takes calls."""
+        if not isinstance(self.fsm, ManagedFSM):
+            return
+        for entry in self.fsm.pending_migrations():
+            (failure,) = self.fsm.apply_batch([entry], self._next_mark())
+            if failure is not None:
+                raise RuntimeError(f"migration {self.fsm.version + 1} failed: {failure}")
 
     @property
     def is_on_disk(self) -> bool:

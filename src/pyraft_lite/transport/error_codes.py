@@ -30,7 +30,7 @@ def status_code(error: errors.RaftError, *, retriable: bool) -> StatusCode:
             return StatusCode.UNAVAILABLE if retriable else StatusCode.UNKNOWN
         case errors.OverloadedError() | errors.DiskFullError():
             return StatusCode.RESOURCE_EXHAUSTED
-        case errors.NothingToSnapshotError() | errors.CantBootstrapError():
+        case errors.NothingToSnapshotError() | errors.CantBootstrapError() | errors.CommandFailedError():
             return StatusCode.FAILED_PRECONDITION
         case errors.CommandTooLargeError():
             return StatusCode.INVALID_ARGUMENT

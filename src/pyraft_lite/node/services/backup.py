@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, suppress
 from itertools import chain
+from typing import BinaryIO
 
 from grpc_lite.server.interface import CallContext
 from pyraft_lite.core.errors import RaftError
@@ -15,6 +16,7 @@ from pyraft_lite.runtime import Raft
 from pyraft_lite.storage import FileSnapshotStore
 from pyraft_lite.storage.backups import backup_parts
 from pyraft_lite.storage.files import CHUNK_BYTES
+from pyraft_lite.storage.snapshots import DamagedSnapshotError
 
 STALL_TIMEOUT = 10.0
 """Seconds without a new commit after which a lagging node gives up."""
@@ -29,9 +31,13 @@ class BackupService(RaftBackupServicer):
         self._history = history
 
     async def Read(self, request: BackupRequest, context: CallContext) -> AsyncIterator[BackupPart]:
-        meta = await self._snapshot(request.index)
-        description = await asyncio.to_thread(self._snapshots.read_description, meta.id)
-        state = await asyncio.to_thread(self._snapshots.open, meta.id)
+        try:
+            meta, description, state = await self._open(request.index)
+        except DamagedSnapshotError:
+            if self._raft.managed is None:
+                raise
+            await self._raft.snapshot()  # The sole snapshot is corrupt, or a newer one has just replaced it.
+            meta, description, state = await self._open(request.index)
         async with AsyncExitStack() as opened:
             opened.enter_context(state)
             head, parts = BackupPart(size=meta.size), backup_parts(meta, description, state)
@@ -53,6 +59,12 @@ class BackupService(RaftBackupServicer):
                 for start in range(0, len(files), CHUNK_BYTES):
                     yield ResponsesPart(data=files[start : start + CHUNK_BYTES])
                 yield ResponsesPart(is_complete=True)
+
+    async def _open(self, index: int) -> tuple[SnapshotMeta, bytes, BinaryIO]:
+        """Returns a snapshot that has the entry ``index``, the content of its description, and its verified state."""
+        meta = await self._snapshot(index)
+        description = await asyncio.to_thread(self._snapshots.read_description, meta.id)
+        return meta, description, await asyncio.to_thread(self._snapshots.open, meta.id)
 
     async def _snapshot(self, index: int) -> SnapshotMeta:
         """Returns the newest snapshot. Takes one if it lacks the entry ``index``."""

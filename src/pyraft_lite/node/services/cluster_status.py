@@ -149,6 +149,7 @@ class StatusService(RaftStatusServicer):
             application=raft.application.name if raft.application else "",
             application_version=raft.application.version if raft.application else self._application_version,
             level=self._level,
+            migrations=raft.managed.version if raft.managed else 0,
             busy=Busy(method=busy.method, seconds=busy.seconds, is_stuck=busy.is_stuck) if busy else None,
             trouble=trouble_of(raft),
             history=_history_of(raft),

@@ -1,6 +1,6 @@
-"""The trouble of a replicated class: what a node reports, and what that adds to the verdict."""
+"""The trouble of an application: what a node reports, and what that adds to the verdict."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from pyraft_lite.pb.private.raft_status_pb2 import ClusterResponse, Member, NodeResponse
 from pyraft_lite.runtime import Raft
@@ -12,15 +12,20 @@ LOAD_TIME = 30.0
 
 def trouble_of(raft: Raft) -> NodeResponse.Trouble | None:
     """Returns the trouble that a node knows of, or None."""
-    if raft.application is None:
-        return None
-    failing = sorted(raft.application.failures.lasting().items())
-    trouble = NodeResponse.Trouble(
-        failing=[NodeResponse.Trouble.Failing(task=task, error=error) for task, error in failing],
-        keys_full=raft.application.key_usage().is_full,
-        silent_after_snapshot=_silent_after_snapshot(raft),
-    )
+    trouble = NodeResponse.Trouble()
+    for task, error in sorted(failing_tasks(raft).items()):
+        trouble.failing.add(task=task, error=error)
+    if raft.application is not None:
+        trouble.keys_full = raft.application.key_usage().is_full
+        trouble.silent_after_snapshot.extend(_silent_after_snapshot(raft))
     return trouble if trouble.ListFields() else None
+
+
+def failing_tasks(raft: Raft) -> Mapping[str, str]:
+    """Returns the error of each background task that keeps failing, and of a migration that has failed."""
+    if raft.application is not None:
+        return raft.application.failures.lasting()
+    return {} if raft.managed is None else raft.managed.failures()
 
 
 def _silent_after_snapshot(raft: Raft) -> Iterator[str]:
@@ -40,11 +45,22 @@ def add_trouble(status: ClusterResponse) -> None:
         status.only_application_trouble = True
     elif problems:
         status.verdict += f"; {problems}"
+    if pending := _pending_migration(status.members):
+        status.verdict += f"; {pending}"
     silent = {name for member in status.members for name in member.node.trouble.silent_after_snapshot}
     for member in status.members:
         if member.id in silent and member.error:
             step = "if its log says that it cannot load it, first upgrade it to the leader's version of the class"
             status.verdict += f"; {member.id} went down right after the leader sent it a snapshot: {step}"
+
+
+def _pending_migration(members: Sequence[Member]) -> str:
+    """Names the members that the next migration waits for, if any. The cluster is healthy meanwhile."""
+    applied = max((member.node.migrations for member in members), default=0)
+    if not applied or all(member.node.level <= applied for member in members):
+        return ""
+    awaited = [member.id for member in members if member.node.level <= applied]
+    return f"migration {applied + 1} waits for {' and '.join(awaited)}" if awaited else ""
 
 
 def _problems(members: Sequence[Member]) -> Iterator[str]:

@@ -1,0 +1,54 @@
+"""What a node knows of a state machine whose database the library manages. ``pyraft_lite.sqlite`` implements it."""
+
+from abc import abstractmethod
+from collections.abc import Callable, Mapping
+from typing import Any, Protocol, cast, runtime_checkable
+
+from pyraft_lite.core.entry import Entry
+from pyraft_lite.runtime.disk_fsm import DiskFSM
+
+
+class ManagedFSM(DiskFSM):
+    """A DiskFSM with migrations, whose snapshots are verified. So its node keeps only one, and replaces a corrupt one.
+
+    Attributes:
+        level: The number of migrations that the program has.
+        mark_after: Returns the mark for a batch that commits only up to this entry. The node sets it.
+        failures: Returns the error of each background task that has failed, for the status.
+    """
+
+    level: int
+    mark_after: Callable[[Entry], str] | None = None
+    failures: Callable[[], Mapping[str, str]] = dict
+
+    @property
+    @abstractmethod
+    def version(self) -> int:
+        """The number of migrations that the database has had."""
+
+    @abstractmethod
+    def pending_migrations(self) -> list[Entry]:
+        """Returns the entries that a leader would append, without their positions. For tests."""
+
+    @abstractmethod
+    def read_content(self) -> list[tuple[str, bytes]]:
+        """Returns everything that replicas compare. For tests."""
+
+
+@runtime_checkable
+class ManagedStore(Protocol):
+    """The application's object. It is no DiskFSM itself, so that it may have methods such as ``open`` and ``close``."""
+
+    def _pyraft_machine(self) -> ManagedFSM:
+        """Returns a new state machine that runs this object's commands."""
+
+    def _pyraft_attach(self, node: Any) -> None:
+        """Receives the node once Raft has started."""
+
+
+def as_store(fsm: object) -> ManagedStore | None:
+    """Returns the object if it is a managed store. Raises TypeError for such a class."""
+    if isinstance(fsm, type) and issubclass(fsm, ManagedStore):
+        raise TypeError(f"the state machine is the class {fsm.__name__}: pass an instance, such as {fsm.__name__}()")
+    is_store = issubclass(type(fsm), ManagedStore)  # Asks no __getattr__ of the application.
+    return cast(ManagedStore, fsm) if is_store else None

@@ -1,0 +1,118 @@
+"""The live database file and its connections. A restore replaces the file while reads of the old one continue."""
+
+import os
+import sqlite3
+import threading
+from collections.abc import Callable
+from pathlib import Path
+
+from pyraft_lite.core.errors import ShutdownError
+from pyraft_lite.sqlite.connection import Session
+from pyraft_lite.sqlite.pages import PageReader
+from pyraft_lite.storage.files import rename, sync_directory
+
+FILE_NAME = "state.db"
+
+_WRITER_PRAGMAS = (
+    "journal_mode = WAL",  # Readers and the writer do not block each other.
+    "synchronous = NORMAL",  # Raft replays the commits that a power failure loses. With OFF, it could corrupt the file.
+    "wal_autocheckpoint = 8000",  # A checkpoint waits for the disk, so run one only every 32 MB.
+    "journal_size_limit = 41943040",  # The WAL grows during a snapshot. Shrink it afterwards.
+    "foreign_keys = ON",
+    "temp_store = MEMORY",  # Then a command writes to no file but the WAL.
+)
+
+
+class OpenFile:
+    """One database file with its connections.
+
+    Attributes:
+        idle: Readers that are ready for the next read.
+        borrowed: The number of readers in use.
+    """
+
+    def __init__(self, file: Path, configure: Callable[[sqlite3.Connection], object]) -> None:
+        self.writer = Session(file, configure, is_writer=True)
+        try:
+            for pragma in _WRITER_PRAGMAS:
+                self.writer.sql(f"PRAGMA {pragma}")
+            self.writer.sql("SELECT count(*) FROM sqlite_schema")  # Creates the WAL.
+            self.pages = PageReader(file)
+        except BaseException:
+            self.writer.close()
+            raise
+        self.idle: list[Session] = []
+        self.borrowed = 0
+
+
+class Database:
+    """The file ``state.db`` in a directory. Any thread may borrow readers; one thread does everything else."""
+
+    def __init__(self, directory: Path, configure: Callable[[sqlite3.Connection], object]) -> None:
+        self.file = directory / FILE_NAME
+        self._configure = configure
+        # SQLite finds and deletes the WAL by its name, so no connection may open or close while the file is replaced.
+        self._lock = threading.Lock()
+        self._current: OpenFile | None = None
+
+    def open(self, replacement: Path | None = None) -> Session:
+        """Opens the file, and returns its writer. First moves a complete ``replacement`` into its place."""
+        with self._lock:
+            self._close()
+            if replacement is not None:
+                self._replace(replacement)
+            self._current = OpenFile(self.file, self._configure)
+            return self._current.writer
+
+    def close(self) -> None:
+        """Closes the file. Borrowed readers continue until they are given back."""
+        with self._lock:
+            self._close()
+
+    def borrow(self, *, is_fresh: bool = False) -> tuple[OpenFile, Session]:
+        """Returns a reader, and its file. A fresh one has no cached pages."""
+        with self._lock:
+            current = self._current
+            if current is None:
+                raise ShutdownError
+            reader = current.idle.pop() if current.idle and not is_fresh else self._new_reader()
+            current.borrowed += 1
+            return current, reader
+
+    def give_back(self, file: OpenFile, reader: Session, *, may_reuse: bool = True) -> None:
+        with self._lock:
+            file.borrowed -= 1
+            if file is self._current and may_reuse:
+                file.idle.append(reader)
+                return
+            reader.close()
+            if file is not self._current and not file.borrowed:
+                file.pages.close()
+
+    def _new_reader(self) -> Session:
+        reader = Session(self.file, self._configure, is_writer=False)
+        try:
+            reader.sql("SELECT count(*) FROM sqlite_schema")  # Opens the WAL.
+        except BaseException:
+            reader.close()
+            raise
+        return reader
+
+    def _close(self) -> None:
+        file, self._current = self._current, None
+        if file is None:
+            return
+        for session in (*file.idle, file.writer):
+            session.close()
+        if not file.borrowed:
+            file.pages.close()
+
+    def _replace(self, replacement: Path) -> None:
+        """Never leaves a file with the WAL of another, or without its own. The node rebuilds a missing file."""
+        companions = [Path(f"{self.file}{suffix}") for suffix in ("-wal", "-shm")]
+        if any(map(os.path.exists, companions)):
+            for files in ([self.file], companions):
+                for each in files:
+                    each.unlink(missing_ok=True)
+                sync_directory(self.file.parent)
+        rename(replacement, self.file)

@@ -1,0 +1,139 @@
+"""The ``DiskFSM`` that a node runs for a ``SqliteFSM``."""
+
+import logging
+import shutil
+import sqlite3
+import threading
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import BinaryIO
+
+from pyraft_lite.core.entry import Entry, EntryType
+from pyraft_lite.core.errors import StorageError
+from pyraft_lite.runtime.managed_fsm import ManagedFSM
+from pyraft_lite.sqlite import migrations, preparation, tables
+from pyraft_lite.sqlite.connection import Session
+from pyraft_lite.sqlite.database import FILE_NAME, Database
+from pyraft_lite.sqlite.errors import is_corruption
+from pyraft_lite.sqlite.snapshots import View
+from pyraft_lite.sqlite.tables import Outcome
+from pyraft_lite.sqlite.writer import Program, Writer
+from pyraft_lite.storage.backups import HOW_TO_COPY, is_sqlite_file
+
+logger = logging.getLogger("node")
+
+
+class SqliteMachine(ManagedFSM):
+    """Keeps ``state.db`` in the node's ``disk-fsm/``.
+
+    Attributes:
+        database: Available once the machine has been opened.
+        stopping: Set this to end the wait for an outside program's lock.
+    """
+
+    database: Database
+
+    def __init__(self, program: Program, min_sqlite: tuple[int, ...]) -> None:
+        self.program = program
+        self.level = len(program.migrations)
+        self.stopping = threading.Event()
+        self._min_sqlite = min_sqlite
+        self._writer: Writer | None = None
+
+    @property
+    def version(self) -> int:
+        return 0 if self._writer is None else self._writer.version
+
+    def open(self, directory: Path) -> str:
+        if sqlite3.sqlite_version_info < self._min_sqlite:
+            needed = ".".join(map(str, self._min_sqlite))
+            raise StorageError(f"this program needs SQLite {needed}, but its Python has {sqlite3.sqlite_version}")
+        self.database = Database(directory, self.program.configure)
+        with self._closing_on_error(f"open {self.database.file}"):
+            for leftover in directory.glob("copy-*"):  # From a crash during a restore.
+                shutil.rmtree(leftover)
+            with preparation.scratch_directory(directory) as scratch:
+                return self._start(self.database.open(self._prepare(directory, scratch)))
+
+    def apply_batch(self, entries: Sequence[Entry], mark: str) -> list[Outcome]:
+        assert self._writer is not None, "the database is not open"
+        return self._writer.apply(entries, mark, self.mark_after)
+
+    def snapshot(self) -> View:
+        return View(self.database)
+
+    def restore(self, source: BinaryIO, mark: str) -> None:
+        with (
+            self._explaining("restore a snapshot"),
+            preparation.scratch_directory(self.database.file.parent) as scratch,
+        ):
+            self._start(self.database.open(preparation.receive(scratch, self.program, source, mark)))
+
+    def close(self) -> None:
+        self.database.close()
+
+    def pending_migrations(self) -> list[Entry]:
+        entries = []
+        for number in range(self.version + 1, self.level + 1):
+            data = migrations.Migration(number, self.program.migrations[number - 1]).encode()
+            entries.append(Entry(0, 0, EntryType.COMMAND, data, migrations.EXTENSIONS))
+        return entries
+
+    def read_content(self) -> list[tuple[str, bytes]]:
+        view = self.snapshot()
+        try:
+            return list(view.content())
+        finally:
+            view.release()
+
+    def _prepare(self, directory: Path, scratch: Path) -> Path | None:
+        """Returns a file to replace ``state.db`` if that is missing or has the legacy format."""
+        file = directory / FILE_NAME
+        if not file.exists():
+            for each in sorted(directory.iterdir()):
+                if is_sqlite_file(each):
+                    raise _foreign(each)
+            return preparation.create(scratch, self.program)
+        with closing(Session(file, self.program.configure, is_writer=True)) as session:
+            if tables.exist(session):
+                return None
+            mark = tables.legacy_mark(session)
+            if not mark:
+                raise _foreign(file)
+            logger.warning("converting %s for SqliteFSM: the previous program cannot open it afterwards", file)
+            return preparation.convert(scratch, self.program, session, mark)
+
+    def _start(self, session: Session) -> str:
+        """Takes an opened file into use, and returns its mark."""
+        executed = tables.read_migrations(session)
+        migrations.require_known(len(executed), self.program.migrations)
+        for number, sql in enumerate(executed, 1):
+            migrations.warn_if_edited(number, sql, self.program.migrations)
+        self._writer = Writer(session, self.program, self.stopping)
+        return tables.read_mark(session)
+
+    @contextmanager
+    def _closing_on_error(self, action: str) -> Iterator[None]:
+        try:
+            with self._explaining(action):
+                yield
+        except BaseException:
+            self.database.close()
+            raise
+
+    @contextmanager
+    def _explaining(self, action: str) -> Iterator[None]:
+        try:
+            yield
+        except sqlite3.DatabaseError as error:
+            if is_corruption(error):
+                raise StorageError(f'cannot {action}: {error}; see the runbook "Corrupt database"') from error
+            raise
+
+
+def _foreign(file: Path) -> StorageError:
+    return StorageError(
+        f"{file} was not written by this node, and the other nodes would lack its rows: move it out of "
+        f"{file.parent.name}/; to form a cluster from it, start empty nodes with --restore FILE; {HOW_TO_COPY}"
+    )

@@ -1,0 +1,75 @@
+"""The log entry of a migration, and how it runs."""
+
+import logging
+import sqlite3
+from collections.abc import Sequence
+
+import msgspec
+
+from pyraft_lite.core.errors import IncompatibleError
+from pyraft_lite.sqlite.connection import Session
+from pyraft_lite.sqlite.statements import split, tokens
+
+EXTENSIONS = b"\x00pyraft-lite migration 1"
+"""Marks a command as a migration. The extensions of other commands are their request ids."""
+
+_IMPLIED = ["begin"], ["commit"], ["end"], ["pragma", "foreign_keys"], ["pragma", "defer_foreign_keys"]
+"""The starts of statements in SQLite's own recipe for a table rebuild, whose effect a migration has anyway."""
+
+logger = logging.getLogger("node")
+
+
+class Migration(msgspec.Struct):
+    """The data of such an entry, as JSON. The first migration has the number 1."""
+
+    number: int
+    sql: str
+
+    def encode(self) -> bytes:
+        return msgspec.json.encode(self)
+
+
+def decode(data: bytes) -> Migration:
+    """Returns the migration in an entry's data. Raises msgspec.DecodeError or ValueError if there is none."""
+    return msgspec.json.decode(data, type=Migration)
+
+
+def run(session: Session, script: str) -> None:
+    """Runs a migration in the caller's transaction, for which foreign keys must be off. Checks them afterwards."""
+    statements = [each for each in split(script) if not _is_implied(each)]
+    if not statements:
+        return
+    session.call(_run_statements, statements)
+    for table, _, parent, _ in session.sql("SELECT * FROM pragma_foreign_key_check LIMIT 1"):
+        problem = f"rows of {table} lack their parent in {parent}"
+        raise sqlite3.IntegrityError(f"{problem}: delete them explicitly, since ON DELETE does not act in a migration")
+
+
+def _run_statements(db: sqlite3.Connection, statements: Sequence[str]) -> None:
+    for statement in statements:
+        db.execute(statement).fetchall()
+
+
+def _is_implied(statement: str) -> bool:
+    words = tokens(statement)
+    return words[:1] in _IMPLIED or words[:2] in _IMPLIED
+
+
+def require_known(number: int, program: Sequence[str]) -> None:
+    """Raises IncompatibleError unless the program has the migration with this number."""
+    if number > len(program):
+        raise IncompatibleError(
+            f"the data has had migration {number}, but this program's migrations end at {len(program)}: "
+            "run a version that has it; a migration cannot be rolled back, except by restoring an older backup"
+        )
+
+
+def warn_if_edited(number: int, executed: str | None, program: Sequence[str]) -> None:
+    """Warns if the program has other SQL for a migration than the database has had."""
+    if executed is not None and _essence(executed) != _essence(program[number - 1]):
+        text = "migration %d was edited after it had run, and does not run again: undo the edit, and add a migration"
+        logger.warning(text, number)
+
+
+def _essence(script: str) -> list[list[str]]:
+    return [tokens(statement) for statement in split(script)]

@@ -1,0 +1,97 @@
+"""Prepares a file that becomes the live database: a new one, a snapshot, or a database from elsewhere.
+
+Each is built under a different name, and is complete and durable before it takes the place of ``state.db``.
+"""
+
+import shutil
+import sqlite3
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import BinaryIO
+
+from pyraft_lite.core.errors import StorageError
+from pyraft_lite.sqlite import migrations, tables
+from pyraft_lite.sqlite.connection import Session
+from pyraft_lite.sqlite.errors import is_local
+from pyraft_lite.sqlite.snapshots import check_integrity
+from pyraft_lite.sqlite.writer import Program
+from pyraft_lite.storage.backups import SQLITE_HEADER
+from pyraft_lite.storage.files import CHUNK_BYTES, sync_file
+
+SCRATCH = "copy-new"
+"""The directory for unfinished files. A start deletes all that match ``copy-*``, as legacy programs do."""
+
+AUTO_VACUUM_FULL = 1
+
+
+@contextmanager
+def scratch_directory(directory: Path) -> Iterator[Path]:
+    """Yields an empty directory on the database's volume, and deletes it afterwards."""
+    scratch = directory / SCRATCH
+    scratch.mkdir()
+    try:
+        yield scratch
+    finally:
+        shutil.rmtree(scratch, ignore_errors=True)  # The next start deletes the rest.
+
+
+def create(scratch: Path, program: Program) -> Path:
+    """Returns a new database that has had the first migration."""
+    file = scratch / "new.db"
+    with _editing(file, program) as session:
+        session.sql("PRAGMA auto_vacuum = FULL")  # Each commit returns its free pages to the file system.
+        session.sql("BEGIN")
+        try:
+            migrations.run(session, program.migrations[0])
+        except (sqlite3.Error, ValueError) as error:
+            if is_local(error):
+                raise
+            raise StorageError(f"migration 1 failed, so there is no database: {error}") from error
+        tables.create(session, program.migrations[0])
+        session.sql("COMMIT")
+    return file
+
+
+def receive(scratch: Path, program: Program, source: BinaryIO, mark: str) -> Path:
+    """Returns the database in a snapshot, verified, and with this node's mark."""
+    file = scratch / "received.db"
+    header = source.read(len(SQLITE_HEADER))
+    if header != SQLITE_HEADER:
+        raise StorageError("the snapshot or backup is not an SQLite database: it belongs to a different program")
+    with file.open("wb") as content:
+        content.write(header)
+        shutil.copyfileobj(source, content, CHUNK_BYTES)
+    with _editing(file, program) as session:
+        if problem := check_integrity(session):
+            raise StorageError(f"the database in the snapshot or backup is corrupt: {problem}")
+        if not tables.exist(session) or session.sql("PRAGMA auto_vacuum") != [(AUTO_VACUUM_FULL,)]:
+            return convert(scratch, program, session, mark)
+        migrations.require_known(len(tables.read_migrations(session)), program.migrations)
+        tables.write_mark(session, mark)
+    return file
+
+
+def convert(scratch: Path, program: Program, original: Session, mark: str) -> Path:
+    """Returns a copy of a database from elsewhere, with the library's tables, and without free pages."""
+    file = scratch / "converted.db"
+    original.sql("PRAGMA auto_vacuum = FULL")
+    original.sql("VACUUM INTO ?", (str(file),))  # Unlike a plain VACUUM, this keeps all rowids.
+    with _editing(file, program) as session:
+        session.sql("BEGIN")
+        if not tables.exist(session):
+            tables.adopt(session, program.migrations[0])
+        migrations.require_known(len(tables.read_migrations(session)), program.migrations)
+        tables.write_mark(session, mark)
+        session.sql("COMMIT")
+    return file
+
+
+@contextmanager
+def _editing(file: Path, program: Program) -> Iterator[Session]:
+    with closing(Session(file, program.configure, is_writer=True)) as session:
+        session.sql("PRAGMA synchronous = OFF")
+        session.sql("PRAGMA foreign_keys = OFF")
+        yield session
+    with file.open("rb") as content:
+        sync_file(content.fileno())

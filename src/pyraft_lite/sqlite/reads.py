@@ -1,0 +1,126 @@
+"""Runs reads on threads, since they may wait for the disk.
+
+Only one thread runs Python code at a time, and waking one costs more than a typical query. So the reads of one turn of
+the event loop go to a single thread, for which the loop waits briefly. If they take longer, further threads join.
+"""
+
+import asyncio
+import concurrent.futures
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+from pyraft_lite.core.errors import ShutdownError
+from pyraft_lite.program.daemon_pool import DaemonPool
+from pyraft_lite.runtime.state_thread import Outcome, outcome_of, resolve
+from pyraft_lite.sqlite.connection import Session
+from pyraft_lite.sqlite.database import Database
+
+T = TypeVar("T")
+
+MAX_THREADS = 8
+
+PATIENCE = 0.003
+"""Seconds for which the event loop waits for a thread, and after which waiting reads get a further one."""
+
+
+@dataclass(eq=False, slots=True)
+class _Read:
+    job: Callable[[Session], Any]
+    future: asyncio.Future[Any]
+
+
+def run_read(database: Database, job: Callable[[Session], T], should_stop: Callable[[], bool] = bool) -> T:
+    """Runs a job with a reader, on the calling thread."""
+    file, reader = database.borrow()
+    reader.should_stop = should_stop
+    try:
+        return job(reader)
+    finally:
+        reader.should_stop = bool
+        try:
+            reader.roll_back()
+        finally:
+            database.give_back(file, reader, may_reuse=not reader.db.in_transaction)
+
+
+class ReadPool:
+    """Call its methods on the event loop."""
+
+    def __init__(self, database: Database) -> None:
+        self._database = database
+        self._loop = asyncio.get_running_loop()
+        self._threads = DaemonPool(MAX_THREADS, "raft-read")
+        self._workers: list[concurrent.futures.Future[None]] = []
+        self._waiting: deque[_Read] = deque()
+        self._finished: deque[tuple[_Read, Outcome]] = deque()
+        self._dispatch_is_due = self._delivery_is_due = self._is_closed = False
+        self._timer: asyncio.TimerHandle | None = None
+
+    async def run(self, job: Callable[[Session], T]) -> T:
+        """Returns the result of a job. A cancellation interrupts its running statement."""
+        if self._is_closed:
+            raise ShutdownError
+        read = _Read(job, self._loop.create_future())
+        self._waiting.append(read)
+        if not self._dispatch_is_due:
+            self._dispatch_is_due = True
+            self._loop.call_soon(self._dispatch)
+        result: T = await read.future
+        return result
+
+    async def close(self) -> None:
+        """Fails all reads with ShutdownError, and waits for the threads."""
+        self._is_closed = True
+        self._workers.append(self._threads.submit(self._work))  # Fails the waiting reads.
+        await asyncio.to_thread(self._threads.shutdown)
+        self._deliver()
+
+    def _dispatch(self) -> None:
+        self._dispatch_is_due = False
+        if self._timer is not None:
+            self._timer.cancel()
+        if not self._waiting or self._is_closed:
+            return
+        self._workers = [each for each in self._workers if not each.done()]
+        if not self._workers:
+            self._delivery_is_due = True  # The thread need not wake the loop.
+            self._workers.append(self._threads.submit(self._work))
+            with suppress(TimeoutError):
+                self._workers[0].result(PATIENCE)
+            self._deliver()
+        elif len(self._workers) < MAX_THREADS:
+            self._workers.append(self._threads.submit(self._work))
+        if self._waiting:
+            self._timer = self._loop.call_later(PATIENCE, self._dispatch)
+
+    def _deliver(self) -> None:
+        self._delivery_is_due = False
+        while self._finished:
+            read, (result, error) = self._finished.popleft()
+            if error is not None and self._is_closed:
+                error = ShutdownError()
+            resolve(read.future, result, error)
+
+    # -- on the threads -----------------------------------------------------------------------------------------------
+
+    def _work(self) -> None:
+        while True:
+            try:
+                read = self._waiting.popleft()
+            except IndexError:
+                return
+            self._finished.append((read, outcome_of((self._run, (read,)))))
+            if not self._delivery_is_due:
+                self._delivery_is_due = True
+                self._loop.call_soon_threadsafe(self._deliver)
+
+    def _run(self, read: _Read) -> Any:
+        def should_stop() -> bool:
+            return self._is_closed or read.future.cancelled()
+
+        if should_stop():
+            raise ShutdownError
+        return run_read(self._database, read.job, should_stop)

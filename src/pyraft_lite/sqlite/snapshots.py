@@ -1,0 +1,71 @@
+"""A read transaction, from which the node takes a snapshot or a digest."""
+
+import sqlite3
+from collections.abc import Iterator
+from contextlib import closing
+
+from pyraft_lite.core.errors import StorageError
+from pyraft_lite.runtime.fsm import Sink
+from pyraft_lite.sqlite.connection import Session
+from pyraft_lite.sqlite.content import read_content
+from pyraft_lite.sqlite.database import Database
+from pyraft_lite.sqlite.errors import code_of, is_corruption
+from pyraft_lite.sqlite.pages import Extent
+
+MAX_PROBLEMS = 2**31 - 1
+"""No limit, since problems that do not count could use it up."""
+
+
+class View:
+    """Sees neither later commands nor a later restore. Create it on the writer's thread."""
+
+    def __init__(self, database: Database) -> None:
+        self._database = database
+        self._file, self._reader = database.borrow(is_fresh=True)
+        try:
+            self._reader.sql("BEGIN")
+            [(page_count,)] = self._reader.sql("PRAGMA page_count")  # The transaction starts with its first read.
+            [(page_size,)] = self._reader.sql("PRAGMA page_size")
+            self._extent = Extent(page_size, page_count, self._file.pages.pending_frames())
+        except BaseException:
+            self.release()
+            raise
+
+    def persist(self, sink: Sink) -> None:
+        """Verifies the database, and writes it as a plain SQLite file."""
+        self._reader.should_stop = lambda: sink.write(b"")  # Raises an exception if the node has given up.
+        try:
+            problem = check_integrity(self._reader)
+        except sqlite3.OperationalError as error:
+            if code_of(error) == sqlite3.SQLITE_INTERRUPT:
+                sink.write(b"")
+            raise
+        if problem:
+            raise StorageError(f'its database is corrupt, see the runbook "Corrupt database": {problem}')
+        for chunk in self._file.pages.read(self._extent):
+            sink.write(chunk)  # type: ignore[arg-type]  # Any buffer will do.
+
+    def content(self) -> Iterator[tuple[str, bytes]]:
+        return read_content(self._reader)
+
+    def release(self) -> None:
+        self._database.give_back(self._file, self._reader, may_reuse=False)
+
+
+def check_integrity(session: Session) -> str:
+    """Returns the first problem in the structure of a database or in its indexes, or "".
+
+    Constraints and types do not count. A CHECK may use a function that has changed, and SQLite 3.40 reports NULL values
+    in intact tables without rowids. The comparison finds changed values.
+    """
+    session.sql("PRAGMA ignore_check_constraints = ON")
+    try:
+        with closing(sqlite3.Cursor(session.db)) as cursor:
+            for (line,) in cursor.execute(f"PRAGMA integrity_check({MAX_PROBLEMS})"):
+                if line != "ok" and " value in " not in line:
+                    return str(line.removeprefix("*** in database main ***\n").partition("\n")[0])
+    except sqlite3.DatabaseError as error:
+        if not is_corruption(error):
+            raise
+        return str(error)
+    return ""

@@ -1,0 +1,56 @@
+"""Splits and normalizes SQL text."""
+
+import re
+import sqlite3
+from collections.abc import Iterator
+
+_TOKEN = re.compile(
+    r"""
+      (?P<comment> --[^\n]* | /\*.*?(?:\*/|\Z) )
+    | (?P<string> '(?:[^']|'')*+' )
+    | (?P<quoted> "(?:[^"]|"")*+" | `(?:[^`]|``)*+` | \[[^]]*] )
+    | \w+
+    | [^\s\ufeff]
+    """,
+    re.VERBOSE | re.DOTALL,
+)
+
+
+def tokens(sql: str) -> list[str]:
+    """Returns the tokens without comments. Keywords and names are in lower case, and names lose their quotes.
+
+    Texts that differ only in their layout have equal tokens. So do those that ALTER TABLE writes in different versions
+    of SQLite.
+    """
+    found = []
+    for match in _TOKEN.finditer(sql):
+        if match.lastgroup == "string":
+            found.append(match[0])
+        elif match.lastgroup == "quoted":
+            found.append(match[0][1:-1].lower())
+        elif match.lastgroup != "comment":
+            found.append(match[0].lower())
+    return found
+
+
+def split(script: str) -> Iterator[str]:
+    """Yields the statements of a script, without their semicolons.
+
+    Omits comments after the last token, which ALTER TABLE would copy into the schema, and then fail to parse.
+    """
+    start = end = 0
+    for match in _TOKEN.finditer(script):
+        if match[0] == ";" and sqlite3.complete_statement(script[start : match.end()]):  # A trigger contains several.
+            if end > start:
+                yield script[start:end]
+            start = match.end()
+        elif match.lastgroup != "comment":
+            end = match.end()
+    if end > start:
+        yield script[start:end]
+
+
+def quote(name: str) -> str:
+    """Returns a name as an SQL identifier."""
+    escaped = name.replace('"', '""')
+    return f'"{escaped}"'

@@ -1,0 +1,85 @@
+"""Runs the commands and migrations of a ``SqliteFSM`` in a unit test, without a node."""
+
+import os
+import sqlite3
+import time
+from collections.abc import Callable
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, Self, TypeVar
+
+from pyraft_lite.core.arguments import check_type, to_bytes
+from pyraft_lite.core.entry import Entry, EntryType
+from pyraft_lite.sqlite.fsm import Parameters, SqliteFSM, checked_id, query_job, read_job, result_of
+from pyraft_lite.sqlite.reads import run_read
+from pyraft_lite.storage.backups import open_restore_source
+
+T = TypeVar("T")
+
+
+class LocalDatabase:
+    """A context manager that gives a store a temporary database. Its methods block, and apply the rules of a node.
+
+    Args:
+        store: An instance of your class.
+        version: The number of migrations to run on entering. The default is all of them.
+        restore: A backup or a plain SQLite file to start from, which is not changed.
+
+    Attributes:
+        time: The ``appended_at`` of the next entries, in nanoseconds since the Unix epoch. It starts at the current
+            time, and changes only if you set it.
+    """
+
+    def __init__(
+        self, store: SqliteFSM, version: int | None = None, *, restore: str | os.PathLike[str] | None = None
+    ) -> None:
+        check_type("store", store, SqliteFSM)
+        self._machine = store._pyraft_machine()
+        self._version = version
+        self._restore = restore
+        self._index = 0
+        self._exit = ExitStack()
+        self.time = time.time_ns()
+
+    def __enter__(self) -> Self:
+        with ExitStack() as opened:
+            self._machine.open(Path(opened.enter_context(TemporaryDirectory(prefix="local-database-"))))
+            opened.callback(self._machine.close)
+            if self._restore is not None:
+                with open_restore_source(Path(self._restore), accepts_database=True) as (_, state):
+                    self._machine.restore(state, "restored")
+            self.migrate(self._version)
+            self._exit = opened.pop_all()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._exit.close()
+
+    def migrate(self, version: int | None = None) -> None:
+        """Runs the migrations up to this number, by default all. Raises CommandFailedError if one fails."""
+        machine = self._machine
+        if version is None:
+            version = machine.level
+        if not machine.version <= version <= machine.level:
+            raise ValueError(f"version is {version}, must be from {machine.version} to {machine.level}")
+        for entry in machine.pending_migrations()[: version - machine.version]:
+            self._apply(entry.data, entry.extensions)
+
+    def submit(self, command: bytes, request_id: bytes = b"") -> bytes | None:
+        """Runs a command, like :meth:`SqliteFSM.submit`."""
+        return self._apply(to_bytes("a command", command), checked_id(request_id))
+
+    def query(self, sql: str, parameters: Parameters = ()) -> list[Any]:
+        """Returns the rows of one statement, like :meth:`SqliteFSM.query`."""
+        return run_read(self._machine.database, partial(query_job, sql, parameters))
+
+    def read(self, function: Callable[[sqlite3.Connection], T]) -> T:
+        """Calls ``function(db)`` in a read transaction, like :meth:`SqliteFSM.read`."""
+        return run_read(self._machine.database, partial(read_job, function))
+
+    def _apply(self, data: bytes, extensions: bytes) -> bytes | None:
+        self._index += 1
+        entry = Entry(self._index, 1, EntryType.COMMAND, data, extensions, self.time)
+        return result_of(self._machine.apply_batch([entry], str(self._index))[0])

@@ -1,0 +1,299 @@
+"""Applies batches of entries, so that each has the effect of a transaction of its own (G25).
+
+Commands normally share one transaction, with a savepoint for each. Three things need more than a savepoint:
+
+* ``OR ROLLBACK`` and ``RAISE(ROLLBACK)`` end the whole transaction.
+* A deferred foreign key is checked only by COMMIT.
+* A migration turns foreign keys off, which is impossible within a transaction.
+
+Such an entry runs alone. The commands before it commit first, with their own mark, and run again if it undid them.
+"""
+
+import logging
+import sqlite3
+import threading
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from itertools import takewhile
+from typing import NamedTuple
+
+from pyraft_lite.core.entry import Entry
+from pyraft_lite.core.errors import IncompatibleError, ShutdownError, StorageError
+from pyraft_lite.sqlite import migrations, tables
+from pyraft_lite.sqlite.connection import ROLLED_BACK, Session
+from pyraft_lite.sqlite.errors import Failure, code_of, is_corruption, is_local
+from pyraft_lite.sqlite.statements import tokens
+from pyraft_lite.sqlite.tables import Outcome
+
+_MISSING = "no such function", "no such collation", "no such module", "unknown function"
+"""A migration may fail with these only because an older program lacks something that ``configure`` adds."""
+
+logger = logging.getLogger("node")
+
+
+class Program(NamedTuple):
+    """What the application defines. See :class:`~pyraft_lite.sqlite.SqliteFSM`."""
+
+    migrations: Sequence[str]
+    configure: Callable[[sqlite3.Connection], object]
+    execute: Callable[[sqlite3.Connection, Entry], object]
+    expected_errors: tuple[type[BaseException], ...]
+
+
+class _Attempt(NamedTuple):
+    """The outcome of a command that is not committed yet, and the exception behind a new failure."""
+
+    outcome: Outcome
+    error: BaseException | None = None
+
+
+class Writer:
+    """Runs the entries of one open database. Use it on one thread.
+
+    Args:
+        stopping: Ends the wait for a lock.
+
+    Attributes:
+        version: The number of migrations that the database has had.
+    """
+
+    def __init__(self, session: Session, program: Program, stopping: threading.Event) -> None:
+        assert session.functions is not None
+        self._session = session
+        self._functions = session.functions
+        self._program = program
+        self._stopping = stopping
+        self._running: Sequence[Entry] = ()
+        self._has_deferred_keys = self._find_deferred_keys()
+        self.version = len(tables.read_migrations(session))
+
+    def apply(self, entries: Sequence[Entry], mark: str, mark_after: Callable[[Entry], str] | None) -> list[Outcome]:
+        """Applies a batch, and stores ``mark``.
+
+        Args:
+            mark_after: Returns the mark for a part of the batch. Tests that simulate no crash need none.
+
+        Raises:
+            StorageError: This node has failed. The database holds the entries up to the mark that it has.
+        """
+
+        def mark_of(entry: Entry) -> str:
+            return mark if entry is entries[-1] or mark_after is None else mark_after(entry)
+
+        outcomes: list[Outcome] = []
+        self._running = ()
+        try:
+            if not entries:
+                self._begin()
+                self._commit(mark)
+            while len(outcomes) < len(entries):
+                entry = entries[len(outcomes)]
+                if entry.extensions == migrations.EXTENSIONS:
+                    outcomes.append(self._migrate(entry, mark_of(entry)))
+                else:
+                    outcomes += self._apply_commands(entries[len(outcomes) :], mark_of)
+        except (sqlite3.Error, OSError, MemoryError) as error:
+            raise self._node_failure(error) from error
+        finally:
+            with suppress(sqlite3.Error):  # It can only fail after the error above.
+                self._session.roll_back()
+        return outcomes
+
+    # -- commands -----------------------------------------------------------------------------------------------------
+
+    def _apply_commands(self, entries: Sequence[Entry], mark_of: Callable[[Entry], str]) -> list[Outcome]:
+        """Commits the first commands, at least one, and returns their outcomes."""
+        group = entries[:1]
+        if self._may_share_transaction:
+            group = list(takewhile(lambda each: each.extensions != migrations.EXTENSIONS, entries))
+        while len(group) > 1:
+            attempts = self._try_together(group, mark_of(group[-1]))
+            if len(attempts) == len(group):
+                return self._report(group, attempts)
+            group = group[: len(attempts)] if attempts and self._may_share_transaction else group[:1]
+        return self._report(group, [self._apply_alone(group[0], mark_of(group[0]))])
+
+    @property
+    def _may_share_transaction(self) -> bool:
+        return not (self._has_deferred_keys or self._session.has_changed_tables)
+
+    def _try_together(self, entries: Sequence[Entry], mark: str) -> list[_Attempt]:
+        """Commits all commands. If one needs its own transaction, commits none, and returns the attempts before it."""
+        attempts: list[_Attempt] = []
+        self._begin()
+        try:
+            for entry in entries:
+                attempt = self._run(entry, mark)
+                if not (self._session.db.in_transaction and self._may_share_transaction):
+                    break
+                attempts.append(attempt)
+            else:
+                self._running = entries
+                self._commit(mark)
+        except sqlite3.Error as error:
+            if len(attempts) == len(entries) or code_of(error) != sqlite3.SQLITE_FULL:
+                raise
+        self._session.roll_back()
+        return attempts
+
+    def _apply_alone(self, entry: Entry, mark: str) -> _Attempt:
+        try:
+            return self._transact(entry, mark)
+        except sqlite3.Error as error:
+            if code_of(error) != sqlite3.SQLITE_FULL:
+                raise
+        # An exhausted AUTOINCREMENT has the code of a full disk, but occurs on every node. To tell them apart, keep
+        # all pages in memory: then only the COMMIT can find the disk full.
+        self._session.roll_back()
+        self._session.sql("PRAGMA cache_spill = OFF")
+        attempt = self._transact(entry, mark, is_in_memory=True)
+        self._session.sql("PRAGMA cache_spill = ON")
+        return attempt
+
+    def _transact(self, entry: Entry, mark: str, *, is_in_memory: bool = False) -> _Attempt:
+        """Commits one command, or its failure."""
+        self._begin()
+        attempt = self._run(entry, mark, is_in_memory=is_in_memory)
+        if self._session.db.in_transaction:
+            try:
+                self._commit(mark)
+            except sqlite3.IntegrityError as error:  # A deferred foreign key.
+                self._session.roll_back()
+                attempt = _Attempt(Failure.of(error), error)
+            else:
+                return attempt
+        self._begin()
+        if entry.extensions:
+            tables.record_request(self._session, entry.extensions, entry.appended_at, attempt.outcome)
+        self._commit(mark)
+        return attempt
+
+    def _run(self, entry: Entry, mark: str, *, is_in_memory: bool = False) -> _Attempt:
+        """Runs a command in the open transaction, which it may end. Raises only local failures."""
+        session = self._session
+        self._running = (entry,)
+        if entry.extensions:
+            for outcome in tables.find_request(session, entry.extensions, entry.appended_at):
+                return _Attempt(outcome)
+        self._functions.time = entry.appended_at
+        tables.write_mark(session, mark)  # Hides the last rowid and row count, which a restart would reset.
+        session.sql("SAVEPOINT _raft_command")
+        result, error = self._execute(entry)
+        for each in (session.local_error, error):
+            if each is not None and is_local(each) and not (is_in_memory and code_of(each) == sqlite3.SQLITE_FULL):
+                raise each
+        if not session.db.in_transaction:
+            error = error or sqlite3.OperationalError(ROLLED_BACK)
+            return _Attempt(Failure.of(error), error)
+        if error is not None:
+            session.sql("ROLLBACK TO _raft_command")
+        session.sql("RELEASE _raft_command")
+        attempt = _Attempt(result) if error is None else _Attempt(Failure.of(error), error)
+        if entry.extensions:
+            tables.record_request(session, entry.extensions, entry.appended_at, attempt.outcome)
+        return attempt
+
+    def _execute(self, entry: Entry) -> tuple[bytes | None, BaseException | None]:
+        """Returns the result of the application's method, or its exception."""
+        try:
+            result = self._session.call(self._program.execute, entry)
+        except BaseException as error:  # Even SystemExit: it would stop every node, and again after each restart.
+            return None, error
+        if result is None:
+            return None, None
+        if isinstance(result, bytes | bytearray | memoryview):
+            return bytes(result), None
+        return None, TypeError(f"execute returned {type(result).__name__}: return bytes or None")
+
+    def _report(self, entries: Sequence[Entry], attempts: Sequence[_Attempt]) -> list[Outcome]:
+        """Logs the unexpected exceptions of committed commands, and returns their outcomes."""
+        for entry, (_, error) in zip(entries, attempts, strict=True):
+            if error is not None and not isinstance(error, self._program.expected_errors):
+                logger.error("the command at entry %d failed, and was rolled back", entry.index, exc_info=error)
+        return [each.outcome for each in attempts]
+
+    # -- migrations ---------------------------------------------------------------------------------------------------
+
+    def _migrate(self, entry: Entry, mark: str) -> Failure | None:
+        session = self._session
+        self._running = (entry,)
+        self._functions.time = entry.appended_at
+        session.sql("PRAGMA foreign_keys = OFF")  # Otherwise DROP TABLE would delete the child rows.
+        session.sql("PRAGMA temp_store = FILE")  # A new index may not fit into memory.
+        self._begin()
+        version, failure = self.version, None
+        try:
+            version = self._run_migration(entry, mark)
+        except IncompatibleError:
+            raise
+        except Exception as error:
+            if is_local(error):
+                raise
+            logger.error("the migration at entry %d failed, and changed nothing: %r", entry.index, error)
+            failure = Failure.of(error)
+            session.roll_back()
+            self._begin()
+        self._commit(mark)
+        self.version = version
+        session.sql("PRAGMA temp_store = MEMORY")
+        session.sql("PRAGMA foreign_keys = ON")
+        session.has_changed_tables = False
+        self._has_deferred_keys = self._find_deferred_keys()
+        return failure
+
+    def _run_migration(self, entry: Entry, mark: str) -> int:
+        """Runs the migration in an entry, and returns the new version."""
+        migration, known = migrations.decode(entry.data), self._program.migrations
+        if migration.number != self.version + 1:
+            return self.version
+        tables.write_mark(self._session, mark)  # As for a command.
+        try:
+            migrations.run(self._session, migration.sql)
+        except sqlite3.OperationalError as error:
+            if any(each in str(error) for each in _MISSING):
+                migrations.require_known(migration.number, known)
+            raise
+        migrations.require_known(migration.number, known)  # Only now, since a rollback may have removed a failed one.
+        migrations.warn_if_edited(migration.number, migration.sql, known)
+        tables.record_migration(self._session, migration.number, migration.sql)
+        logger.info("applying migration %d at entry %d", migration.number, entry.index)
+        return migration.number
+
+    def _find_deferred_keys(self) -> bool:
+        definitions = self._session.sql("SELECT sql FROM sqlite_schema WHERE type = 'table' AND sql LIKE '%deferred%'")
+        return any("deferrable" in tokens(sql) for (sql,) in definitions)
+
+    # -- transactions -------------------------------------------------------------------------------------------------
+
+    def _begin(self) -> None:
+        """Starts a transaction. Waits for as long as an outside program holds the write lock."""
+        has_warned = False
+        while True:
+            try:
+                self._session.sql("BEGIN IMMEDIATE")
+            except sqlite3.OperationalError as error:
+                if code_of(error) != sqlite3.SQLITE_BUSY:
+                    raise
+            else:
+                return
+            if self._stopping.is_set():
+                raise ShutdownError
+            if not has_warned:
+                logger.warning("commands wait, since a different program has locked the database: close that program")
+                has_warned = True
+
+    def _commit(self, mark: str) -> None:
+        tables.write_mark(self._session, mark)
+        self._session.sql("COMMIT")
+
+    def _node_failure(self, error: BaseException) -> StorageError:
+        indexes = [each.index for each in self._running]
+        action = "store its mark"
+        if len(indexes) == 1:
+            action = f"apply entry {indexes[0]}"
+        elif indexes:
+            action = f"commit entries {indexes[0]} to {indexes[-1]}"
+        step = 'see the runbook "Corrupt database"' if is_corruption(error) else "fix the cause, and restart the node"
+        text = f"the database failed to {action}: {type(error).__name__}: {error}; {step}"
+        logger.error("%s", text, exc_info=error)
+        return StorageError(text)

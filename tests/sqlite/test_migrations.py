@@ -1,0 +1,142 @@
+"""A migration is atomic, has the same outcome in a replay, and cannot be rolled back unnoticed."""
+
+import sqlite3
+
+import pytest
+
+from pyraft_lite import Entry, EntryType
+from pyraft_lite.core.errors import IncompatibleError, StorageError
+from pyraft_lite.sqlite import CommandFailedError, migrations
+from pyraft_lite.sqlite.errors import Failure
+from pyraft_lite.sqlite.statements import split
+from pyraft_lite.sqlite.testing import LocalDatabase
+from tests.sqlite.stores import FAMILY, Scripts, entries, opened, rows, save, script
+
+FILL = script("INSERT INTO parent VALUES (1, 'a'), (2, NULL)", "INSERT INTO child (parent) VALUES (1), (1), (2)")
+
+REBUILD = """
+    PRAGMA foreign_keys = OFF;
+    BEGIN TRANSACTION;
+    CREATE TABLE new_parent (id INTEGER PRIMARY KEY, name TEXT NOT NULL, since DEFAULT CURRENT_DATE);
+    INSERT INTO new_parent (id, name) SELECT id, coalesce(name, 'a;b') FROM parent; -- It's; a comment.
+    DROP TABLE parent;
+    ALTER TABLE new_parent RENAME TO parent;
+    PRAGMA foreign_key_check;
+    COMMIT;
+    PRAGMA foreign_keys = ON;
+"""
+
+
+def migration(number, sql, index=9):
+    return Entry(index, 1, EntryType.COMMAND, migrations.Migration(number, sql).encode(), migrations.EXTENSIONS)
+
+
+def test_a_rebuild_keeps_the_child_rows_and_their_cascade():
+    store = Scripts(FAMILY, REBUILD)
+    with LocalDatabase(store, version=1) as database:
+        database.submit(FILL)
+        database.time = 0
+        database.migrate()
+        assert store.version == 2
+        assert database.query("SELECT * FROM parent") == [(1, "a", "1970-01-01"), (2, "a;b", "1970-01-01")]
+        database.submit(script("DELETE FROM parent WHERE id = 2"))
+        assert database.query("SELECT parent FROM child") == [(1,), (1,)]
+
+
+@pytest.mark.parametrize(
+    ("sql", "message"),
+    [
+        ("DELETE FROM parent", "rows of child lack their parent in parent"),
+        ("CREATE UNIQUE INDEX one ON child (parent)", "UNIQUE constraint failed"),
+        ("INSERT OR ROLLBACK INTO parent VALUES (1, 'x')", "UNIQUE constraint failed"),
+        ("UPDATE parent SET name = random()", "differs between nodes"),
+        ("CREATE TABEL x (y)", "syntax error"),
+        ("ROLLBACK", "not allowed"),
+        ("VACUUM", "cannot VACUUM"),
+        ("SELECT '\0'", "null character"),
+    ],
+)
+def test_a_failed_migration_changes_nothing(sql, message):
+    store = Scripts(FAMILY, f"CREATE TABLE added (x); {sql}")
+    with LocalDatabase(store, version=1) as database:
+        database.submit(FILL)
+        before = database._machine.read_content()
+        with pytest.raises(CommandFailedError, match=message):
+            database.migrate()
+        assert (store.version, database._machine.read_content()) == (1, before)
+        with pytest.raises(CommandFailedError, match="FOREIGN KEY"):
+            database.submit(script("INSERT INTO child (parent) VALUES (9)"))
+
+
+def test_a_command_sees_the_version_as_of_its_entry_and_a_replay_runs_the_logged_text(tmp_path, caplog):
+    store = Scripts(FAMILY, "CREATE TABLE edited (x)")
+    store.execute = lambda db, entry: b"%d" % store.version
+    machine = store._pyraft_machine()
+    machine.open(tmp_path)
+    logged, junk = migration(2, "CREATE TABLE logged (x)"), migration(2, "")._replace(data=b"hi")
+    batch = [*entries(b"", b""), logged, logged._replace(index=10), junk, migration(4, ""), *entries(b"")]
+    first, second, applied, repeated, rejected, skipped, last = machine.apply_batch(batch, "mark")
+    assert (first, second, applied, repeated, skipped, last) == (b"1", b"1", None, None, None, b"2")
+    assert isinstance(rejected, Failure)
+    assert rows(machine, "SELECT * FROM logged") == []
+    machine.close()
+    assert caplog.text.count("migration 2 was edited") == 1
+    with opened(Scripts(FAMILY.lower() + " -- A remark.", "CREATE TABLE edited (x)"), tmp_path):
+        assert (caplog.text.count("migration 1 was edited"), caplog.text.count("migration 2 was edited")) == (0, 2)
+
+
+def test_a_program_without_a_migration_of_its_data_refuses_to_run(tmp_path):
+    refusal = "the data has had migration 2, but this program's migrations end at 1"
+    with opened(Scripts(FAMILY, ""), tmp_path / "new") as machine:
+        snapshot = save(machine.snapshot(), tmp_path / "snapshot")
+    with pytest.raises(IncompatibleError, match=refusal), opened(Scripts(), tmp_path / "new"):
+        pass
+    with opened(Scripts(), tmp_path / "old") as machine:
+        with pytest.raises(IncompatibleError, match=refusal), snapshot.open("rb") as source:
+            machine.restore(source, "restored")
+        for sql in ("CREATE TABLE added (x)", "CREATE INDEX folded ON parent (fold(name))"):
+            with pytest.raises(IncompatibleError, match=refusal):
+                machine.apply_batch([migration(2, sql)], "later")
+        assert rows(machine, "SELECT mark FROM _raft_state") == [("",)]
+        (failure,) = machine.apply_batch([migration(2, "DROP TABLE missing")], "later")  # It failed on all nodes.
+        assert isinstance(failure, Failure)
+
+
+def test_the_first_migration_has_no_time(tmp_path):
+    store = Scripts("CREATE TABLE t (at DEFAULT CURRENT_TIMESTAMP); INSERT INTO t DEFAULT VALUES")
+    with pytest.raises(StorageError, match=r"migration 1 failed.*use a later migration"), opened(store, tmp_path):
+        pass
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize(
+    ("changes", "error", "message"),
+    [
+        ({"migrations": FAMILY}, TypeError, "want a list of SQL scripts"),
+        ({"migrations": []}, TypeError, "want a list of SQL scripts"),
+        ({"min_sqlite": "3.45"}, TypeError, "want a tuple of numbers"),
+        ({"expected_errors": [KeyError]}, TypeError, "want a tuple of classes"),
+        ({"execute": lambda db, entry: (yield)}, TypeError, "must be a plain def"),
+        ({"min_sqlite": (9, 1)}, StorageError, f"needs SQLite 9.1, but its Python has {sqlite3.sqlite_version}"),
+    ],
+)
+def test_mistakes_in_the_class_are_rejected(changes, error, message):
+    store = Scripts()
+    vars(store).update(changes)
+    with pytest.raises(error, match=message), LocalDatabase(store):
+        pass
+
+
+def test_a_script_is_split_at_the_ends_of_statements():
+    statements = [
+        "\ufeffSELECT ';' AS [a;b]",
+        " CREATE TRIGGER t AFTER INSERT ON x BEGIN SELECT 1; END",
+        "\r\nSELECT 2",
+    ]
+    assert list(split(";".join(statements))) == statements
+    assert list(split(" ; /* ; */ ; -- Nothing.")) == []
+
+
+def test_a_comment_may_follow_a_new_column():
+    with LocalDatabase(Scripts(FAMILY, "ALTER TABLE parent ADD COLUMN added -- Why.")) as database:
+        assert database.query("SELECT added FROM parent") == []

@@ -1,0 +1,263 @@
+"""Real nodes with a SqliteFSM, in this process."""
+
+import asyncio
+import sqlite3
+import threading
+from contextlib import AsyncExitStack, closing
+from dataclasses import replace
+
+import grpc
+import pytest
+
+from pyraft_lite import Config, Node, NodeOptions, NotLeaderError, Settings, State
+from pyraft_lite.admin.entrance import Target
+from pyraft_lite.admin.status_table import ask_all
+from pyraft_lite.core.errors import ShutdownError, StorageError
+from pyraft_lite.sqlite import CommandFailedError, service
+from pyraft_lite.storage.backups import open_backup
+from pyraft_lite.testing.processes import free_ports
+from tests.node.scripted_raft import run
+from tests.parity.servers import NAME, Stub, call, register
+from tests.sqlite.stores import FAMILY, Scripts, script, zero_page
+from tests.support.timing import WAIT_TIMEOUT, until
+
+ADDED = "ALTER TABLE parent ADD COLUMN added"
+UNIQUE = "CREATE UNIQUE INDEX one ON child (parent)"
+ENDLESS = "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT count(*) FROM n"
+
+
+class Cluster:
+    def __init__(self, directory):
+        self.directory = directory
+        self.addresses = dict(zip("abc", (f"127.0.0.1:{port}" for port in free_ports(3)), strict=True))
+        self.nodes, self.stores, self._exits = {}, {}, {}
+
+    def options(self, name, **changes):
+        settings = Settings(heartbeat_timeout=2, election_timeout=2, trailing_logs=0)
+        config = Config(local_id=name, local_address=self.addresses[name], settings=settings)
+        options = NodeOptions(raft=config, directory=self.directory / name, listen=config.local_address)
+        return replace(options, owns_process=False, bootstrap=name == "a" and not changes, **changes)
+
+    async def start(self, name, *migrations, **changes):
+        store = self.stores[name] = Scripts(*migrations)
+
+        class Servicer:
+            async def Call(self, request, context):
+                request.value = (await store.submit(script(request.value))).decode()
+                return request
+
+        self._exits[name] = stack = AsyncExitStack()
+        node = self.nodes[name] = await stack.enter_async_context(Node(self.options(name, **changes), store))
+        node.add_service(NAME, Servicer(), register, forward=Stub)
+        running = asyncio.create_task(node.run())
+        stack.push_async_callback(asyncio.wait_for, running, None)
+        stack.callback(node.stop)
+        await node.is_serving.wait()
+        return store
+
+    async def form(self, names, *migrations, **changes):
+        await self.start("a", *migrations, **changes)
+        await self.leader()
+        for name in names[1:]:
+            await self.start(name, *migrations)
+            await self.nodes["a"].raft.add_voter(name, self.addresses[name])
+        return self.stores["a"]
+
+    async def stop(self, name):
+        del self.nodes[name]
+        await self._exits.pop(name).aclose()
+
+    async def restart(self, name, *migrations):
+        await self.stop(name)
+        return await self.start(name, *migrations)
+
+    async def leader(self):
+        def leaders():
+            return [name for name, node in self.nodes.items() if node.raft.state is State.LEADER]
+
+        await until(leaders)
+        return leaders()[0]
+
+    async def wait_for_verdict(self, text):
+        async with asyncio.timeout(WAIT_TIMEOUT):
+            while True:
+                status = await ask_all(Target(",".join(self.addresses[x] for x in self.nodes), None, 10))
+                if text in status.verdict:
+                    return status
+                await asyncio.sleep(0.05)
+
+
+@pytest.fixture
+async def cluster(tmp_path):
+    cluster = Cluster(tmp_path)
+    yield cluster
+    for name in list(cluster.nodes):
+        await cluster.stop(name)
+
+
+async def test_a_follower_forwards_and_a_failure_becomes_failed_precondition(cluster):
+    await cluster.form("ab")
+    follower, insert = cluster.stores["b"], "INSERT INTO parent VALUES (1, 'a') RETURNING name"
+    await until(lambda: cluster.nodes["b"].raft.leader.address)
+    assert (await call(cluster.addresses["b"], text=insert))["responses"] == ["[[('a',)]]"]
+    rejected = await call(cluster.addresses["b"], text=insert)
+    assert rejected["raised"] is grpc.StatusCode.FAILED_PRECONDITION
+    assert "IntegrityError: UNIQUE constraint failed: parent" in str(rejected)
+    for operation in (follower.submit(b""), follower.query("SELECT 1")):
+        with pytest.raises(NotLeaderError):
+            await operation
+    await cluster.nodes["b"].raft.wait_applied(cluster.nodes["a"].raft.applied_index)
+    assert await follower.query("SELECT name FROM parent WHERE id = :id", {"id": 1}, local=True) == [("a",)]
+    assert isinstance((await cluster.nodes["a"].raft.apply(b"hi")).response, tuple)
+    assert await asyncio.to_thread(asyncio.run, cluster.stores["a"].query("SELECT 1")) == [(1,)]
+    assert (await run("raftadmin", cluster.addresses["a"], "verify"))[0] == 0
+
+
+async def test_a_new_leader_takes_no_call_on_an_old_schema(cluster):
+    store = await cluster.start("a", FAMILY, ADDED, "")
+    raft = cluster.nodes["a"].raft
+    while raft.state is not State.LEADER:  # noqa: ASYNC110  # The very first moment matters.
+        await asyncio.sleep(0)
+    assert store.version == 1
+    first = store.submit(script("SELECT added FROM parent")), store.query("SELECT added FROM parent", local=True)
+    assert await asyncio.gather(*first) == [b"[[]]", []]
+    assert store.version == 3
+
+
+async def test_a_migration_waits_for_all_members_and_holds_no_calls(cluster):
+    await cluster.form("abc")
+    await cluster.restart("c", FAMILY, ADDED)
+    await cluster.wait_for_verdict("healthy, tolerates 1 failure; migration 2 waits for a and b")
+    await cluster.restart("c")  # A rollback is still possible.
+    await cluster.stop("c")
+    for name in "ab":
+        await cluster.restart(name, FAMILY, ADDED)
+    await cluster.wait_for_verdict("migration 2 waits for c")
+    store = cluster.stores[await cluster.leader()]
+    assert (await store.submit(script("SELECT 1")), store.version) == (b"[[(1,)]]", 1)
+    await cluster.start("c", FAMILY, ADDED)
+    await until(lambda: {each.version for each in cluster.stores.values()} == {2})
+    await cluster.stop("c")
+    with pytest.raises(StorageError, match="the data has had migration 2"):
+        await cluster.start("c")
+
+
+async def test_a_failed_migration_shows_until_its_fix_is_deployed(cluster):
+    store = await cluster.form("a")
+    await store.submit(script("INSERT INTO parent (id) VALUES (1)", "INSERT INTO child (parent) VALUES (1), (1)"))
+    store = await cluster.restart("a", FAMILY, UNIQUE)
+    status = await cluster.wait_for_verdict("migration 2 keeps raising IntegrityError (UNIQUE constraint failed: child")
+    assert status.verdict.startswith("degraded") and status.only_application_trouble  # noqa: PT018
+    last_index = cluster.nodes["a"].raft.last_index
+    await asyncio.sleep(1.2)
+    assert await store.query("SELECT count(*) FROM child") == [(2,)]
+    assert cluster.nodes["a"].raft.last_index == last_index
+    store = await cluster.restart("a", FAMILY, f"DELETE FROM child WHERE id > 1; {UNIQUE}")
+    await cluster.wait_for_verdict("healthy")
+    assert (await store.query("SELECT count(*) FROM child"), store.version) == ([(1,)], 2)
+
+
+async def test_long_reads_neither_delay_short_ones_nor_outlast_their_callers(cluster):
+    store = await cluster.form("a")
+    for _ in range(3):  # More than there are threads.
+        endless = [asyncio.create_task(store.query(ENDLESS)) for _ in range(4)]
+        counts = await asyncio.gather(*(store.query("SELECT ?", (number,)) for number in range(200)))
+        assert counts == [[(number,)] for number in range(200)]
+        for each in endless:
+            each.cancel()
+    started = threading.Event()
+    last = asyncio.create_task(store.read(lambda db: started.set() or db.execute(ENDLESS).fetchall()))
+    await until(started.is_set)
+    await cluster.stop("a")
+    with pytest.raises(ShutdownError):
+        await last
+
+
+async def test_corruption_stays_on_its_node_and_the_runbook_rebuilds_it(cluster, tmp_path):
+    store = await cluster.form("abc")
+    await store.submit(script("INSERT INTO parent VALUES (1, 'needle')"))
+    await cluster.nodes["b"].raft.wait_applied(cluster.nodes["a"].raft.applied_index)
+    await cluster.nodes["b"].raft.snapshot()
+    await cluster.stop("b")
+    await cluster.stop("c")
+    zero_page(tmp_path / "b/disk-fsm/state.db", b"needle")
+    bad = await cluster.start("b")
+    with pytest.raises(sqlite3.DatabaseError, match="malformed"):
+        await bad.query("SELECT * FROM parent NOT INDEXED", local=True)
+    await cluster.start("c")
+    await cluster.wait_for_verdict("b cannot take a snapshot, so its log grows: its database is corrupt")
+    await cluster.stop("c")
+    code, _, errors = await run("raftadmin", cluster.addresses["a"], "backup", str(tmp_path / "backup"))
+    assert (code, "holds the state of b" in errors) == (0, False), errors
+    await cluster.stop("b")
+    (tmp_path / "b/disk-fsm").rename(tmp_path / "corrupt")
+    rebuilt = await cluster.start("b")
+    assert await rebuilt.query("SELECT name FROM parent NOT INDEXED", local=True) == [("needle",)]
+
+
+def snapshots_of(cluster, name):
+    return sorted((cluster.directory / name / "snapshots").iterdir())
+
+
+@pytest.mark.parametrize("file", ["state.bin", "meta.json"])
+async def test_a_start_replaces_the_sole_snapshot_if_it_is_corrupt(cluster, file):
+    store = await cluster.form("a")
+    for number in range(3):
+        await store.submit(script(f"INSERT INTO parent (id) VALUES ({number})"))
+        await cluster.nodes["a"].raft.snapshot()
+    await cluster.stop("a")
+    (snapshot,) = snapshots_of(cluster, "a")
+    (snapshot / file).write_bytes(b"corrupt")
+    store = await cluster.start("a")
+    await until(lambda: file == "meta.json" or not snapshot.exists())
+    await cluster.stop("a")
+    (cluster.directory / "a/disk-fsm").rename(cluster.directory / "moved")
+    assert await (await cluster.start("a")).query("SELECT count(*) FROM parent", local=True) == [(3,)]
+
+
+async def test_a_leader_replaces_a_corrupt_snapshot_that_a_follower_needs(cluster):
+    store = await cluster.form("a")
+    await store.submit(script("INSERT INTO parent (id) VALUES (1)"))
+    await cluster.nodes["a"].raft.snapshot()
+    (snapshots_of(cluster, "a")[0] / "state.bin").write_bytes(b"corrupt")
+    follower = await cluster.start("b")
+    await cluster.nodes["a"].raft.add_nonvoter("b", cluster.addresses["b"])
+    await cluster.nodes["b"].raft.wait_applied(cluster.nodes["a"].raft.applied_index)
+    assert await follower.query("SELECT id FROM parent", local=True) == [(1,)]
+
+
+async def test_deleted_data_leaves_the_snapshot_too(cluster, monkeypatch):
+    monkeypatch.setattr(service, "MIN_LOG_BYTES", 500_000)
+    store = await cluster.form("a")
+    raft = cluster.nodes["a"].raft
+    await store.submit(script("INSERT INTO parent VALUES (1, zeroblob(1000000))"))
+    await raft.snapshot()
+    await store.submit(script("DELETE FROM parent"))
+    await until(lambda: raft.latest_snapshot.size < 100_000)
+
+
+async def test_a_plain_file_forms_a_cluster_and_a_backup_holds_one(cluster, tmp_path):
+    with closing(sqlite3.connect(tmp_path / "app.db")) as db:
+        db.executescript(f"{FAMILY} INSERT INTO parent VALUES (1, 'a')")
+    store = await cluster.form("ab", FAMILY, ADDED, restore=tmp_path / "app.db")
+    assert await store.query("SELECT * FROM parent") == [(1, "a", None)]
+    assert (await run("raftadmin", cluster.addresses["a"], "verify"))[0] == 0
+    assert (await run("raftadmin", cluster.addresses["a"], "backup", str(tmp_path / "backup")))[0] == 0
+    with open_backup(tmp_path / "backup") as (_, state):
+        (tmp_path / "exported.db").write_bytes(state.read())
+    with closing(sqlite3.connect(tmp_path / "exported.db")) as db:
+        assert db.execute("SELECT * FROM parent").fetchall() == [(1, "a", None)]
+
+
+async def test_misuse_is_explained(cluster):
+    with pytest.raises(TypeError, match=r"pass an instance, such as Scripts\(\)"):
+        Node(cluster.options("a"), Scripts)
+    with pytest.raises(ValueError, match="number of migrations"):
+        Node(cluster.options("a", level=2), Scripts())
+    with pytest.raises(RuntimeError, match="has no node"):
+        await Scripts().submit(b"")
+    store = await cluster.form("a")
+    with pytest.raises(TypeError, match="request_id"):
+        await store.submit(b"", "text")
+    with pytest.raises(CommandFailedError, match="KeyError: 'on purpose'"):
+        await store.submit(script("raise"))
