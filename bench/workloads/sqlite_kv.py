@@ -1,4 +1,4 @@
-"""The service in ``examples/sqlite_kv``, and its writes beside those of etcd."""
+"""The service in ``examples/sqlite_kv``, and its writes and linearizable reads beside those of etcd."""
 
 import math
 import statistics
@@ -15,7 +15,14 @@ from bench.systems.processes import cpu_seconds
 TOKEN = "bench"
 AUTHORIZATION = f"Bearer {TOKEN}"
 
-CALLERS = {"1 caller": 1, "64 callers": 64}
+CASES = {
+    "1 caller": (1, False),
+    "64 callers": (64, False),
+    "reads, 1 caller": (1, True),
+    "reads, 64 callers": (64, True),
+}
+"""The number of callers, and whether they read. The writes come first, and fill the keys."""
+
 SLICE_SECONDS = 1.0
 
 
@@ -30,27 +37,31 @@ class SqliteCluster(BenchCluster):
 def sqlite_writes(
     systems: Sequence[type[BenchCluster]], directory: Path, seconds: float
 ) -> Iterator[tuple[str, Measurement]]:
-    """Measures ``Put`` for ``seconds`` on each system, in interleaved slices. Yields the means of the slices."""
+    """Measures each case for ``seconds`` on each system, in interleaved slices. Yields the means of the slices."""
     count = math.ceil(seconds / SLICE_SECONDS)
     with ExitStack() as stack:
         clusters = [stack.enter_context(system(directory / str(number))) for number, system in enumerate(systems)]
         for cluster in clusters:
             cluster.form()
-        for case, callers in CALLERS.items():
+        for case, (callers, reads) in CASES.items():
             slices: dict[str, list[dict[str, float]]] = {cluster.title: [] for cluster in clusters}
             for number in range(count):
                 for cluster in reversed(clusters) if number % 2 else clusters:
-                    slices[cluster.title].append(_measure_slice(cluster, callers, seconds / count))
+                    slices[cluster.title].append(_measure_slice(cluster, callers, reads, seconds / count))
             for title, measured in slices.items():
                 means = {name: statistics.mean(each[name] for each in measured) for name in measured[0]}
                 yield title, (case, means)
 
 
-def _measure_slice(cluster: BenchCluster, callers: int, seconds: float) -> dict[str, float]:
+def _measure_slice(cluster: BenchCluster, callers: int, reads: bool, seconds: float) -> dict[str, float]:
     leader = cluster.nodes[cluster.leader()]
-    authorization = AUTHORIZATION if isinstance(cluster, SqliteCluster) else ""  # etcd rejects an unknown token.
+    is_example = isinstance(cluster, SqliteCluster)
+    authorization = AUTHORIZATION if is_example else ""  # etcd rejects an unknown token.
+    request = cluster.write
+    if reads:
+        request = "kv_get" if is_example else "etcd_range"
     cpu_before = cpu_seconds(leader)
-    result = run_load([leader.address], cluster.write, seconds, concurrency=callers, authorization=authorization)
+    result = run_load([leader.address], request, seconds, concurrency=callers, authorization=authorization)
     return {
         "ops/s": result.per_second,
         "p50 ms": result.p50_ms,

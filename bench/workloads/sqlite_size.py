@@ -25,7 +25,7 @@ WRITE_TIMEOUT = 60.0
 SAMPLE_INTERVAL = 0.1
 
 SNAPSHOTS = 4
-"""A node retains three snapshots, so its disk usage peaks during the fourth."""
+"""The disk usage peaks during each, while the previous one still exists."""
 
 
 def sqlite_size(system: type[SqliteCluster], directory: Path, _seconds: float) -> Iterator[Measurement]:

@@ -3,6 +3,7 @@
 import asyncio
 import hmac
 import logging
+import sqlite3
 from collections.abc import AsyncIterator
 
 import click
@@ -10,7 +11,6 @@ import grpc
 from grpc.aio import ServicerContext
 
 import kv_pb2 as pb
-from database import Snapshot
 from kv_pb2_grpc import KeyValueServicer, KeyValueStub, add_KeyValueServicer_to_server
 from pyraft_lite import Node, NodeOptions, Raft, RaftError, State, node_program, request_id
 from store import Store
@@ -20,29 +20,29 @@ logger = logging.getLogger("kv")
 
 class KeyValue(KeyValueServicer):
     def __init__(self, raft: Raft, store: Store) -> None:
-        self._raft = raft
         self._store = store
         self._changed = asyncio.Event()
         raft.observe_applied(self._wake_watches)
         raft.observe(lambda _role: self._wake_watches())
 
     async def Put(self, request: pb.PutRequest, context: ServicerContext) -> pb.PutResponse:
-        await self._raft.apply(pb.Command(put=request).SerializeToString())
+        await self._store.submit(pb.Command(put=request).SerializeToString())
         return pb.PutResponse()
 
     async def Get(self, request: pb.GetRequest, context: ServicerContext) -> pb.Item:
-        await self._raft.read_index()
-        return await asyncio.to_thread(self._store.get, request.key)
+        rows = await self._store.query("SELECT value FROM items WHERE key = ?", (request.key,))
+        return pb.Item(found=True, value=rows[0][0]) if rows else pb.Item()
 
     async def Delete(self, request: pb.DeleteRequest, context: ServicerContext) -> pb.DeleteResponse:
-        await self._raft.apply(pb.Command(delete=request).SerializeToString())
+        await self._store.submit(pb.Command(delete=request).SerializeToString())
         return pb.DeleteResponse()
 
     async def Increment(self, request: pb.IncrementRequest, context: ServicerContext) -> pb.IncrementResponse:
-        applied = await self._raft.apply(pb.Command(increment=request).SerializeToString(), request_id(context))
-        if applied.response.error:
-            await context.abort(grpc.StatusCode.FAILED_PRECONDITION, applied.response.error)
-        return pb.IncrementResponse(value=applied.response.value)
+        command = pb.Command(increment=request).SerializeToString()
+        result = pb.Result.FromString(await self._store.submit(command, request_id(context)))
+        if result.error:
+            await context.abort(grpc.StatusCode.FAILED_PRECONDITION, result.error)
+        return pb.IncrementResponse(value=result.value)
 
     async def Watch(self, request: pb.GetRequest, context: ServicerContext) -> AsyncIterator[pb.Item]:
         sent = None
@@ -75,17 +75,18 @@ class RequireToken(grpc.aio.ServerInterceptor):
 
 async def expire_keys(raft: Raft, store: Store) -> None:
     """Deletes expired keys through the log, whenever this node is the leader."""
+    expired = "SELECT 1 FROM items WHERE expires_at <= ? LIMIT 1"
     while True:
         await asyncio.sleep(1)
         try:
-            while raft.state is State.LEADER and await asyncio.to_thread(store.has_expired_keys, raft.log_time()):
-                await raft.apply(pb.Command(expire=pb.Expire()).SerializeToString())
-        except RaftError as error:
+            while raft.state is State.LEADER and await store.query(expired, (raft.log_time(),)):
+                await store.submit(pb.Command(expire=pb.Expire()).SerializeToString())
+        except (RaftError, sqlite3.Error) as error:
             logger.warning("could not expire keys, the leader will retry: %s", error)
 
 
 @click.command()
-@node_program(version="1.0")
+@node_program(version="2.0")
 @click.option("--token", envvar="KV_TOKEN", show_envvar=True, required=True, help="The token that clients must send.")
 async def main(options: NodeOptions, token: str) -> None:
     """Runs one node of the key-value service."""
@@ -98,7 +99,6 @@ async def main(options: NodeOptions, token: str) -> None:
             forward=KeyValueStub,
             interceptors=[RequireToken(token)],
         )
-        node.compare_replicas(Snapshot.content)
         node.raft.supervise("expiring keys", expire_keys(node.raft, store))
         await node.run()
 

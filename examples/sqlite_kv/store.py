@@ -1,49 +1,31 @@
-"""The state machine: keys and values in SQLite. To build a different service, change this file and keep database.py."""
+"""The state machine: keys and values in SQLite."""
 
 import re
+import sqlite3
 
 from google.protobuf.message import DecodeError
 
-from database import Database
-from kv_pb2 import Command, IncrementRequest, Item, PutRequest, Result
+from kv_pb2 import Command, IncrementRequest, PutRequest, Result
 from pyraft_lite import Entry
+from pyraft_lite.sqlite import SqliteFSM
 
 SECOND = 10**9
 """Times are nanoseconds since the Unix epoch, like ``Entry.appended_at``."""
 
-REQUEST_ID_TTL = 3600 * SECOND
-"""Must be much longer than any client retries, and the same on all nodes."""
 
+class Store(SqliteFSM):
+    migrations = (
+        """
+        CREATE TABLE items (key TEXT PRIMARY KEY, expires_at INTEGER, value BLOB);
+        CREATE INDEX items_by_expiry ON items (expires_at, key) WHERE expires_at IS NOT NULL;
+        """,
+    )
 
-class Store(Database):
-    schema = """
-        CREATE TABLE IF NOT EXISTS items (key TEXT PRIMARY KEY, expires_at INTEGER, value BLOB);
-        CREATE INDEX IF NOT EXISTS items_by_expiry ON items (expires_at, key) WHERE expires_at IS NOT NULL;
-        CREATE TABLE IF NOT EXISTS requests (id BLOB PRIMARY KEY, time INTEGER, result BLOB);
-        CREATE INDEX IF NOT EXISTS requests_by_time ON requests (time);
-    """
-
-    def get(self, key: str) -> Item:
-        rows = self.query("SELECT value FROM items WHERE key = ?", key)
-        return Item(found=True, value=rows[0][0]) if rows else Item()
-
-    def has_expired_keys(self, now: int) -> bool:
-        return bool(self.query("SELECT 1 FROM items WHERE expires_at <= ? LIMIT 1", now))
-
-    def apply_entry(self, entry: Entry) -> Result:
-        """Executes a command, or returns the stored result if its request id is known."""
-        request_id, now = entry.extensions, entry.appended_at
-        if not request_id:
-            return self._execute(entry.data, now)
-        self.db.execute("DELETE FROM requests WHERE time < ?", (now - REQUEST_ID_TTL,))
-        if row := self.db.execute("SELECT result FROM requests WHERE id = ?", (request_id,)).fetchone():
-            return Result.FromString(row[0])
-        result = self._execute(entry.data, now)
-        self.db.execute("INSERT INTO requests VALUES (?, ?, ?)", (request_id, now, result.SerializeToString()))
-        return result
+    def execute(self, db: sqlite3.Connection, entry: Entry) -> bytes:
+        self.db = db
+        return self._execute(entry.data, entry.appended_at).SerializeToString()
 
     def _execute(self, data: bytes, now: int) -> Result:
-        """Returns bad input as an error, since an exception would stop every node."""
         try:
             command = Command.FromString(data)
         except DecodeError:
@@ -57,10 +39,8 @@ class Store(Database):
                 return self._increment(command.increment)
             case "expire":
                 self._expire(now)
-            case None if not data:
-                return Result(error="empty command: want put, delete, increment or expire")
-            case _:  # Newer nodes execute it, so this one must stop instead of diverging.
-                raise NotImplementedError("the log has a command that this version lacks: upgrade this node")
+            case _:
+                return Result(error="empty or unknown command: want put, delete, increment or expire")
         return Result()
 
     def _put(self, request: PutRequest, now: int) -> None:

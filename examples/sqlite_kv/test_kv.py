@@ -1,7 +1,6 @@
 """Tests of the state machine alone, and of three real nodes."""
 
 import uuid
-from contextlib import closing
 from pathlib import Path
 
 import grpc
@@ -9,36 +8,28 @@ import pytest
 
 import kv_pb2 as pb
 from kv_pb2_grpc import KeyValueStub
-from pyraft_lite import Entry, EntryType, grpcio_channel
+from pyraft_lite import grpcio_channel
+from pyraft_lite.sqlite.testing import LocalDatabase
 from pyraft_lite.testing import LocalCluster, check_fsm
-from store import REQUEST_ID_TTL, SECOND, Store
+from store import SECOND, Store
+
+INCREMENT = pb.Command(increment=pb.IncrementRequest(key="n", amount=1)).SerializeToString()
+EXPIRE = pb.Command(expire=pb.Expire()).SerializeToString()
+PUT = pb.Command(put=pb.PutRequest(key="a", value=b"red", ttl_seconds=1)).SerializeToString()
 
 
-def test_the_store_keeps_the_contract():
-    increment = pb.Command(increment=pb.IncrementRequest(key="n", amount=1)).SerializeToString()
-    commands = [
-        pb.Command(put=pb.PutRequest(key="a", value=b"red", ttl_seconds=1)).SerializeToString(),
-        (increment, b"an id"),
-        (increment, b"an id"),
-        (pb.Command(expire=pb.Expire()).SerializeToString(), b"", 2 * SECOND),
-        (increment, b"an id", 2 * REQUEST_ID_TTL),
-        pb.Command(delete=pb.DeleteRequest(key="n")).SerializeToString(),
-        b"not a command",
-    ]
-
-    def rows(store):
-        return store.query("SELECT * FROM items ORDER BY key"), store.query("SELECT * FROM requests ORDER BY id")
-
-    check_fsm(Store, commands, state=rows)
+def test_a_key_expires_by_the_time_of_the_log():
+    with LocalDatabase(Store()) as database:
+        database.submit(PUT)
+        database.submit(EXPIRE)
+        assert database.query("SELECT key FROM items") == [("a",)]
+        database.time += SECOND
+        database.submit(EXPIRE)
+        assert database.query("SELECT key FROM items") == []
 
 
-def test_a_request_id_expires(tmp_path):
-    increment = pb.Command(increment=pb.IncrementRequest(key="n", amount=1)).SerializeToString()
-    times = [0, REQUEST_ID_TTL, REQUEST_ID_TTL + 1]
-    entries = [Entry(index, 1, EntryType.COMMAND, increment, b"an id", time) for index, time in enumerate(times, 1)]
-    with closing(Store()) as store:
-        store.open(tmp_path)
-        assert [result.value for result in store.apply_batch(entries, "a mark")] == [1, 1, 2]
+def test_the_commands_are_deterministic():
+    check_fsm(Store, [PUT, (INCREMENT, b"an id"), (INCREMENT, b"an id"), (EXPIRE, b"", 2 * SECOND), b"not a command"])
 
 
 @pytest.fixture(scope="module")

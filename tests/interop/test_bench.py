@@ -14,7 +14,7 @@ from bench.systems.processes import tree_cpu_seconds
 from bench.workloads import sqlite_size
 from bench.workloads.calls import unary
 from bench.workloads.classes import CounterCluster, SyncObjCluster, classes
-from bench.workloads.sqlite_kv import SqliteCluster, sqlite_writes
+from bench.workloads.sqlite_kv import CASES, SqliteCluster, sqlite_writes
 from bench.workloads.values import MSGSPEC, PICKLE, ValueCluster, values
 from bench.workloads.workers import Callers, TableCluster, workers
 from pyraft_lite.testing.processes import LocalClusterError
@@ -90,7 +90,7 @@ def test_workers_and_nodes_run_the_sources_of_their_system(tmp_path, monkeypatch
 
 def test_writes_of_the_sqlite_example_are_measured(tmp_path):
     measured = [each for _, each in sqlite_writes([SqliteCluster], tmp_path, seconds=1)]
-    assert [case for case, metrics in measured if metrics["ops/s"] > 0] == ["1 caller", "64 callers"]
+    assert [case for case, metrics in measured if metrics["ops/s"] > 0] == [*CASES]
 
 
 def test_each_size_of_the_sqlite_example_is_measured(tmp_path, monkeypatch):

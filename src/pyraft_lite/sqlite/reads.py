@@ -1,4 +1,4 @@
-"""Runs reads on threads, since they may wait for the disk.
+"""Confirms reads with a quorum, and runs them on threads, since they may wait for the disk.
 
 Only one thread runs Python code at a time, and waking one costs more than a typical query. So the reads of one turn of
 the event loop go to a single thread, for which the loop waits briefly. If they take longer, further threads join.
@@ -9,11 +9,14 @@ import concurrent.futures
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from copy import copy
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, TypeVar
 
-from pyraft_lite.core.errors import ShutdownError
+from pyraft_lite.core.errors import OverloadedError, RaftError, ShutdownError
 from pyraft_lite.program.daemon_pool import DaemonPool
+from pyraft_lite.runtime import Raft
 from pyraft_lite.runtime.state_thread import Outcome, outcome_of, resolve
 from pyraft_lite.sqlite.connection import Session
 from pyraft_lite.sqlite.database import Database
@@ -49,8 +52,10 @@ def run_read(database: Database, job: Callable[[Session], T], should_stop: Calla
 class ReadPool:
     """Call its methods on the event loop."""
 
-    def __init__(self, database: Database) -> None:
+    def __init__(self, database: Database, raft: Raft) -> None:
         self._database = database
+        self._raft = raft
+        self._unconfirmed: list[_Read] = []
         self._loop = asyncio.get_running_loop()
         self._threads = DaemonPool(MAX_THREADS, "raft-read")
         self._workers: list[concurrent.futures.Future[None]] = []
@@ -59,17 +64,18 @@ class ReadPool:
         self._dispatch_is_due = self._delivery_is_due = self._is_closed = False
         self._timer: asyncio.TimerHandle | None = None
 
-    async def run(self, job: Callable[[Session], T]) -> T:
-        """Returns the result of a job. A cancellation interrupts its running statement."""
+    def start(self, job: Callable[[Session], T], *, local: bool) -> asyncio.Future[T]:
+        """Returns the future result of a job. Cancelling it interrupts the running statement."""
         if self._is_closed:
             raise ShutdownError
         read = _Read(job, self._loop.create_future())
-        self._waiting.append(read)
-        if not self._dispatch_is_due:
-            self._dispatch_is_due = True
-            self._loop.call_soon(self._dispatch)
-        result: T = await read.future
-        return result
+        if local:
+            self._enqueue([read])
+        else:
+            if not self._unconfirmed:
+                self._loop.call_soon(self._confirm)
+            self._unconfirmed.append(read)
+        return read.future
 
     async def close(self) -> None:
         """Fails all reads with ShutdownError, and waits for the threads."""
@@ -77,6 +83,29 @@ class ReadPool:
         self._workers.append(self._threads.submit(self._work))  # Fails the waiting reads.
         await asyncio.to_thread(self._threads.shutdown)
         self._deliver()
+
+    def _confirm(self) -> None:
+        """Asks for one confirmation of leadership for all reads of this turn (R16)."""
+        reads, self._unconfirmed = self._unconfirmed, []
+        try:
+            self._raft.confirm_reads(len(reads), partial(self._continue, reads))
+        except OverloadedError as error:
+            self._continue(reads, error)
+
+    def _continue(self, reads: list[_Read], outcome: int | RaftError) -> None:
+        if self._is_closed:
+            outcome = ShutdownError()
+        if not isinstance(outcome, RaftError):
+            self._enqueue(reads)
+            return
+        for read in reads:
+            resolve(read.future, None, copy(outcome))
+
+    def _enqueue(self, reads: list[_Read]) -> None:
+        self._waiting.extend(reads)
+        if not self._dispatch_is_due:
+            self._dispatch_is_due = True
+            self._loop.call_soon(self._dispatch)
 
     def _dispatch(self) -> None:
         self._dispatch_is_due = False

@@ -39,7 +39,7 @@ class Service:
         self._machine = machine
         self._home = HomeLoop()
         self._home.bind()
-        self._reads = ReadPool(machine.database)
+        self._reads = ReadPool(machine.database, node.raft)
         self._upgrades = Upgrades(node, machine.program.migrations, lambda: machine.version)
         self._seems_corrupt = False
         machine.failures = self._upgrades.failures
@@ -59,10 +59,8 @@ class Service:
             return await self._home.submit(partial(self.read, job, local))
         if self._upgrades.holds_calls:
             await self._upgrades.admit()
-        if not local:
-            await self._raft.read_index()
         try:
-            return await self._reads.run(job)
+            return await self._reads.start(job, local=local)
         except Exception as error:
             self._note_corruption(error.__cause__ or error)  # SQLAlchemy wraps it.
             raise
@@ -100,6 +98,6 @@ class Service:
             return False
         with suppress(RaftError, sqlite3.Error):  # Commands and rounds report a lasting failure.
             sql = "SELECT page_count * page_size FROM pragma_page_count, pragma_page_size"
-            [(size,)] = await self._reads.run(lambda reader: reader.sql(sql))
+            [(size,)] = await self._reads.start(lambda reader: reader.sql(sql), local=True)
             return bool(2 * size < snapshot.size)
         return False

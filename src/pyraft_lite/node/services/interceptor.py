@@ -51,6 +51,8 @@ MAX_WRAPPED = 1024
 _ERRORS = (RaftError, CallError, ValueError, DecodeError)
 """Errors of a method that have a status. The server reports others as UNKNOWN, and logs their tracebacks."""
 
+_NONE = None, None
+
 logger = logging.getLogger("node")
 
 
@@ -147,7 +149,7 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
             found = find_handler(self._handlers, details)
             if found is None or relay is not None:
                 return found and self._wrap(path, found, relay)
-            original, wrapped = self._wrapped.get(path, (None, None))
+            original, wrapped = self._wrapped.get(path, _NONE)
             if original is not found:
                 wrapped = self._wrap(path, found, None)
                 if len(self._wrapped) < MAX_WRAPPED:
@@ -159,7 +161,11 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
             try:
                 details = CallDetails(path, tuple(context.invocation_metadata() or ()))
                 chosen = await choose_handler(self._interceptors, find, details)
-                return await run_serialized(chosen, handler, request, context)
+                if chosen is None or chosen.unary_unary is None or chosen is not self._wrapped.get(path, _NONE)[1]:
+                    return await run_serialized(chosen, handler, request, context)
+                # The same for a unary call that the interceptors have only let through, without inspecting its handler.
+                response = await chosen.unary_unary(await single_request(chosen, request, context), context)
+                return single_response(chosen, response, context)
             except NotLeaderError:  # An interceptor needs the leader, for example to look up a token.
                 if self._may_have_led(before) or not (responses := self._forward(name, relay, context)):
                     raise

@@ -21,6 +21,8 @@ var kinds = map[string]kind{
 	"get_words_quorum":  {method: "/Example/GetWords", encode: func(uint64, int) []byte { return []byte{1<<3 | 0, 1} }},
 	"echo":              {method: "/Echo/Unary", encode: addWord},
 	"kv_put":            {method: "/kv.v1.KeyValue/Put", encode: etcdPut},
+	"kv_get":            {method: "/kv.v1.KeyValue/Get", encode: etcdRange},
+	"etcd_range":        {method: "/etcdserverpb.KV/Range", encode: etcdRange},
 	"etcd_put":          {method: "/etcdserverpb.KV/Put", encode: etcdPut},
 	"etcd_range_serial": {method: "/etcdserverpb.KV/Range", encode: func(uint64, int) []byte { return append(field(nil, 1, []byte("key")), 7<<3|0, 1) }},
 }
@@ -60,6 +62,9 @@ func addWords(number uint64, size int) []byte {
 	}
 	return message
 }
+
+// etcdRange reads one of the keys that etcdPut writes. By default, such a read is linearizable.
+func etcdRange(number uint64, _ int) []byte { return field(nil, 1, value(number%1000, 8)) }
 
 // etcdPut writes to one of a thousand keys, so that only the log grows.
 func etcdPut(number uint64, size int) []byte {
