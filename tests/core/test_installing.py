@@ -281,3 +281,12 @@ def test_an_older_snapshot_is_not_the_latest() -> None:
     node.step(SnapshotTaken(snapshot_of(3, 2, members("ABC"))))
     assert node.core.snapshot == META
     assert node.of(Apply) == []
+
+
+def test_a_capped_trailing_log_does_not_grow_with_the_snapshot(monkeypatch):
+    monkeypatch.setattr(raw_node, "TRAILING_BYTES", 250)
+    monkeypatch.setitem(raw_node.RawNode.__init__.__kwdefaults__, "caps_trailing_log", True)
+    node = follower(terms=[1] * 19)
+    node.ask(AppendEntriesRequest(1, peer("B"), 20, 1, leader_commit=20))
+    node.step(SnapshotTaken(replace(node.core.snapshot_point(20), size=500)))
+    assert node.core.log.first_index == 18

@@ -10,7 +10,14 @@ import pytest
 
 from tests.docs.walk_through import ROOT
 
-MODULES = ["pyraft_lite", "pyraft_lite.locks", "pyraft_lite.store", "pyraft_lite.testing"]
+MODULES = [
+    "pyraft_lite",
+    "pyraft_lite.locks",
+    "pyraft_lite.store",
+    "pyraft_lite.sqlite",
+    "pyraft_lite.sqlite.testing",
+    "pyraft_lite.testing",
+]
 REFERENCE = (ROOT / "docs/api.md").read_text()
 ENTRIES = {
     name: set(re.findall(r"`(\w+)`", hidden))

@@ -18,7 +18,7 @@ NOT_EXCERPTS = ("asyncio.run", "PagedTheatre", "Carts", "run_beside")
 
 @pytest.mark.parametrize(
     ("guide", "files"),
-    [("docs/replicated-class.md", ["jobs.py", "back_office.py"]), (GUIDE, ["grpc_kv_store.py", "sqlite_kv/*.py"])],
+    [("docs/replicated-class.md", ["jobs.py", "back_office.py"]), (GUIDE, ["sqlite_kv/*.py"])],
 )
 def test_excerpts_are_in_the_examples_as_they_are_shown(guide: str, files: list[str]) -> None:
     example = "".join(file.read_text() for pattern in files for file in (ROOT / "examples").glob(pattern))

@@ -1,30 +1,33 @@
-"""Runs a node of examples/sqlite_kv that kills itself in a restore: ``dying_restore.py FRACTION SERVER FLAGS...``.
+"""Runs a node of examples/sqlite_kv that kills itself in a restore: ``dying_restore.py STEP SERVER FLAGS...``.
 
-It dies once that fraction of the pages has reached the live database. At 1, SQLite has committed them.
+At the step "check", it has received the snapshot. At "rename", only the new file exists. At "open", that is in place.
 """
 
 import runpy
 import signal
-import sqlite3
 import sys
-from functools import partial
 from pathlib import Path
 
+from pyraft_lite.sqlite import database, preparation
 
-class DyingConnection(sqlite3.Connection):
-    def backup(self, target):
-        ((_, _, file),) = target.execute("PRAGMA database_list")
-        is_restore = Path(file).parent.name == "disk-fsm"
 
-        def progress(_status, remaining, total):
-            if is_restore and total - remaining >= float(fraction) * total:
-                signal.raise_signal(signal.SIGKILL)
+def die(*_):
+    signal.raise_signal(signal.SIGKILL)
 
-        super().backup(target, pages=16, progress=progress)
 
+def receive(*arguments, receive=preparation.receive):
+    reader = database.Session(arguments[0].parent / "state.db", lambda db: None, is_writer=False)
+    reader.sql("SELECT * FROM items LIMIT 1")  # Keeps the WAL, as a running read would.
+    kept.append(reader)
+    setattr(*STEPS[step], die)
+    return receive(*arguments)
+
+
+STEPS = {"check": (preparation, "check_integrity"), "rename": (database, "rename"), "open": (database, "OpenFile")}
 
 if __name__ == "__main__":
-    _, fraction, *sys.argv = sys.argv
-    sqlite3.connect = partial(sqlite3.connect, factory=DyingConnection)
+    _, step, *sys.argv = sys.argv
+    kept = []
+    preparation.receive = receive
     sys.path[0] = str(Path(sys.argv[0]).parent)
     runpy.run_path(sys.argv[0], run_name="__main__")

@@ -8,7 +8,7 @@ import subprocess
 import sys
 import time
 import uuid
-from contextlib import closing
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 import grpc
@@ -57,21 +57,54 @@ def restart(cluster, *names):
 
 
 def kill_during_restores(cluster, name):
-    """Lets a node that is down receive a snapshot, and die before and after the restore commits."""
+    """Lets a node that is down receive a snapshot, and die at each step of the restore."""
     for other in cluster.nodes.keys() - {name}:
         cluster.operate(other, "Snapshot")
-    before = stored_items(cluster, name)
-    for fraction, is_committed in (("0.8", False), ("1", True)):
-        cluster.kind = [sys.executable, Path(__file__).with_name("dying_restore.py"), fraction, SERVER]
+    before, directory = stored_items(cluster, name), cluster.directory / name / "disk-fsm"
+
+    def die_at(step):
+        cluster.kind = [sys.executable, Path(__file__).with_name("dying_restore.py"), step, SERVER]
         cluster.launch(name)
         assert cluster.nodes[name].process.wait(60) == -signal.SIGKILL
-        has_changed = stored_items(cluster, name) != before
-        assert has_changed == is_committed
+
+    die_at("check")
+    assert stored_items(cluster, name) == before
+    die_at("rename")
+    assert [each.name for each in directory.iterdir()] == ["copy-new"]
+    die_at("open")
+    assert int(stored_items(cluster, name)["n"]) > int(before["n"])
     cluster.kind = SERVER
-    leftovers = list((cluster.directory / name).glob("disk-fsm/copy-*"))
-    assert leftovers
     cluster.start(name)
-    assert not any(each.exists() for each in leftovers)
+    assert not list(directory.glob("copy-*"))
+
+
+def kill_during_migration(cluster):
+    """Deploys a migration in which every node dies, and restarts the nodes as a supervisor would."""
+
+    def has_migrated():
+        for name, node in cluster.nodes.items():
+            if not node.is_running:
+                cluster.launch(name)
+        return admin(cluster.addresses, "status").stdout.count("(migration 2 of 2)") == 3
+
+    cluster.kind = Path(__file__).with_name("migrating_kv.py")
+    for name in cluster.nodes:
+        cluster.kill(name)
+    cluster.wait_for(has_migrated, "all nodes have migrated")
+    assert len(list(cluster.directory.glob("*.died"))) == 3
+
+
+@contextmanager
+def restored(directory, backup):
+    directory.mkdir()
+    cluster = LocalCluster(SERVER, directory, flags=FLAGS)
+    try:
+        for name in cluster.nodes:
+            cluster.launch(name, "--peers", cluster.addresses, "--restore", str(backup))
+        cluster.wait_for(lambda: admin(cluster.addresses, "verify").returncode == 0, "the nodes are equal")
+        yield cluster
+    finally:
+        cluster.__exit__()
 
 
 def admin(target, *arguments):
@@ -118,15 +151,8 @@ def test_the_runbook_keeps_the_chosen_state_if_all_nodes_differ(tmp_path):
             edit_by_hand(cluster, name, f"UPDATE items SET value = CAST('{name}' AS BLOB)")
         assert admin(cluster.addresses, "verify").stdout.splitlines()[0].count(" differed: ") == 3
         assert admin(cluster.nodes["b"].address, "backup", "--stale", backup).returncode == 0
-    (tmp_path / "new").mkdir()
-    cluster = LocalCluster(SERVER, tmp_path / "new", flags=FLAGS)
-    try:
-        for name in cluster.nodes:
-            cluster.launch(name, "--peers", cluster.addresses, "--restore", str(backup))
-        cluster.wait_for(lambda: admin(cluster.addresses, "verify").returncode == 0, "the nodes are equal")
+    with restored(tmp_path / "new", backup) as cluster:
         assert [stored_items(cluster, name) for name in cluster.nodes] == [{"a": b"b"}] * 3
-    finally:
-        cluster.__exit__()
 
 
 def test_keys_expire_after_a_leader_with_a_fast_clock(tmp_path):
@@ -154,7 +180,7 @@ def test_a_copy_passes_its_own_tests(tmp_path, monkeypatch):
 
 @pytest.mark.timeout(size(300, 1800))
 async def test_kills_neither_lose_nor_double_an_increment(tmp_path):
-    # Larger than SQLite's cache, so that an interrupted restore leaves pages in the WAL.
+    # Larger than SQLite's cache, so that an interrupted migration leaves pages in the WAL.
     ballast = {f"ballast {each}": bytes([each]) * 500_000 for each in range(size(10, 100))}
     totals = []
     is_done = False
@@ -183,6 +209,8 @@ async def test_kills_neither_lose_nor_double_an_increment(tmp_path):
                 await progress()
                 await asyncio.to_thread(restart, cluster, *cluster.nodes)
             await progress()
+            await asyncio.to_thread(kill_during_migration, cluster)
+            await progress()
             is_done = True
         assert sorted(totals) == list(range(1, len(totals) + 1))
         cluster.wait_until_equal()
@@ -200,7 +228,7 @@ def test_the_watch_of_the_client_outlasts_junk_and_leader_changes(tmp_path):
             try:
                 assert watch.stdout.readline() == "(not found)\n"
                 invalid_utf8_key = b"\x0a\x03\x0a\x01\xff"
-                for junk in (b"", b"junk", invalid_utf8_key):
+                for junk in (b"", b"hi", b"junk", invalid_utf8_key):
                     cluster.operate(cluster.leader(), "ApplyLog", data=junk, extensions=junk)
                 cluster.operate(cluster.leader(), "LeadershipTransfer")
                 subprocess.run([*client, "put", "n", "-5"], check=True)

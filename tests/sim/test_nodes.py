@@ -19,6 +19,7 @@ from tests.support.sim.guarantees import run_shop
 from tests.support.sim.ledger import Ledger, run_ledger
 from tests.support.sim.lottery import run_lottery
 from tests.support.sim.replicas import run_replicas
+from tests.support.sim.sqlite import run_sqlite
 from tests.support.sizes import size
 
 pytestmark = pytest.mark.usefixtures("short_runs")
@@ -29,6 +30,7 @@ QUICK = [
     "a_database_runs_ahead_of_the_log",
     "a_round_digests_a_later_state",
     "a_missing_part_is_not_compared",
+    "a_failed_command_keeps_its_writes",
 ]
 """Bugs that the shortest simulations reveal."""
 
@@ -110,6 +112,11 @@ def test_services_report_their_differences_and_the_seed_repeats():
     first, second = run_replicas(3), run_replicas(3)
     assert first.counts["round: equal"]
     assert first.counts["round: different"]
+    assert (first.log, first.counts) == (second.log, second.counts)
+
+
+def test_sqlite_commands_are_transactions_and_the_seed_repeats():
+    first, second = run_sqlite(1), run_sqlite(1)
     assert (first.log, first.counts) == (second.log, second.counts)
 
 

@@ -28,7 +28,8 @@ def test_a_view_keeps_its_state_through_commands_checkpoints_and_restores(tmp_pa
         for step in range(150):
             choice = random.random()
             if choice < 0.4:
-                sql = f"REPLACE INTO blobs VALUES ({random.randrange(30)}, printf('%.*c', {random.randrange(99999)}, 'x'))"
+                value = f"printf('%.*c', {random.randrange(99999)}, char({65 + step}))"
+                sql = f"REPLACE INTO blobs VALUES ({random.randrange(30)}, {value})"
                 machine.apply_batch(entries(script(sql)), "mark")
             elif choice < 0.5:
                 machine.apply_batch(entries(script(f"DELETE FROM blobs WHERE id > {random.randrange(30)}")), "mark")
@@ -67,6 +68,14 @@ def test_check_fsm_finds_a_command_that_keeps_state_in_python():
 
     with pytest.raises(AssertionError, match="a reopened state machine must have its state"):
         check_fsm(Counting, [b"", b""])
+
+
+def test_a_snapshot_has_no_trace_of_a_deleted_value(tmp_path):
+    fill = "INSERT INTO parent (name) VALUES ('kept'), ('secret'), (replace(hex(zeroblob(9000)), '00', 'secret'))"
+    with opened(Scripts(), tmp_path / "node") as machine:
+        machine.apply_batch(entries(script(fill), script("DELETE FROM parent WHERE id > 1")), "mark")
+        content = save(machine.snapshot(), tmp_path / "snapshot").read_bytes()
+    assert (b"kept" in content, b"secret" in content) == (True, False)
 
 
 def change_an_index(file, text):

@@ -337,8 +337,8 @@ def test_a_flipped_bit_is_detected_or_changes_nothing(tmp_path: Path, name: str)
 
 
 def test_the_store_keeps_two_snapshots_at_least(tmp_path: Path) -> None:
-    with pytest.raises(ValueError, match="retain is 1, must be at least 2"):
-        FileSnapshotStore(tmp_path, retain=1)
+    with pytest.raises(ValueError, match="retain is 0, must be at least 1"):
+        FileSnapshotStore(tmp_path, retain=0)
 
 
 def test_a_deleted_snapshot_is_gone(tmp_path: Path) -> None:

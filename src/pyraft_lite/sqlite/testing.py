@@ -16,7 +16,7 @@ from pyraft_lite.sqlite.fsm import Parameters, SqliteFSM, checked_id, query_job,
 from pyraft_lite.sqlite.reads import run_read
 from pyraft_lite.storage.backups import open_restore_source
 
-T = TypeVar("T")
+_T = TypeVar("_T")
 
 
 class LocalDatabase:
@@ -75,7 +75,7 @@ class LocalDatabase:
         """Returns the rows of one statement, like :meth:`SqliteFSM.query`."""
         return run_read(self._machine.database, partial(query_job, sql, parameters))
 
-    def read(self, function: Callable[[sqlite3.Connection], T]) -> T:
+    def read(self, function: Callable[[sqlite3.Connection], _T]) -> _T:
         """Calls ``function(db)`` in a read transaction, like :meth:`SqliteFSM.read`."""
         return run_read(self._machine.database, partial(read_job, function))
 

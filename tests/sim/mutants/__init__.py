@@ -15,6 +15,7 @@ from tests.sim.mutants import (
     replicas,
     replication,
     snapshots,
+    sqlite,
     storage,
     transfer,
 )
@@ -22,7 +23,7 @@ from tests.sim.mutants.mutant import Mutant
 
 _MODULES = (
     *(election, storage, replication, commit, membership, snapshots, reads, transfer, clusters, moves, links),
-    *(nodes, guarantees, divergence, databases, replicas),
+    *(nodes, guarantees, divergence, databases, replicas, sqlite),
 )
 
 ALL_MUTANTS = [mutant for module in _MODULES for mutant in vars(module).values() if isinstance(mutant, Mutant)]

@@ -164,7 +164,8 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
                 if chosen is None or chosen.unary_unary is None or chosen is not self._wrapped.get(path, _NONE)[1]:
                     return await run_serialized(chosen, handler, request, context)
                 # The same for a unary call that the interceptors have only let through, without inspecting its handler.
-                response = await chosen.unary_unary(await single_request(chosen, request, context), context)
+                answer: Behaviour = chosen.unary_unary
+                response = await answer(await single_request(chosen, request, context), context)
                 return single_response(chosen, response, context)
             except NotLeaderError:  # An interceptor needs the leader, for example to look up a token.
                 if self._may_have_led(before) or not (responses := self._forward(name, relay, context)):
