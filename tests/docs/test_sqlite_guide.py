@@ -1,13 +1,15 @@
 """The code in docs/sqlite.md runs as it is printed."""
 
 import asyncio
+import gc
 import re
 import sqlite3
 import subprocess
 import sys
-from contextlib import closing
+from contextlib import closing, suppress
 
 import pytest
+import sqlalchemy as sa
 
 from pyraft_lite.sqlite import CommandFailedError
 from pyraft_lite.sqlite.testing import LocalDatabase
@@ -38,6 +40,22 @@ def test_sqlalchemy_core_writes_reads_and_fails_cleanly(guide):
         database.submit(b'[{"name": "cy", "cents": 1}, {"name": "di", "cents": 2}]')
         for _ in range(2):
             assert database.read(guide["list_accounts"]) == [("ada", 5), ("cy", 1), ("di", 2)]
+
+
+def test_sqlalchemy_core_undoes_a_part_of_a_command_and_nothing_else(guide):
+    class Careful(guide["AlchemyBank"]):
+        def execute(self, db, entry):
+            super().execute(db, entry)
+            with suppress(sa.exc.IntegrityError), db.core.begin_nested():
+                db.core.execute(guide["accounts"].delete())
+                db.core.execute(guide["accounts"].insert().values(name="no cents"))
+            assert sa.inspect(db.core).has_table("accounts")
+            gc.collect()
+
+    with LocalDatabase(Careful()) as database:
+        for name in (b"a", b"b"):
+            database.submit(b'{"name": "%s", "cents": 1}' % name)
+        assert database.read(guide["list_accounts"]) == [("a", 1), ("b", 1)]
 
 
 async def test_its_calls_work_on_a_node_and_a_backup_holds_a_plain_file(guide, tmp_path):

@@ -61,6 +61,8 @@ def test_the_current_time_is_that_of_the_entry():
         ("ATTACH ':memory:' AS other", "keep all tables"),
         ("CREATE TEMP TABLE scratch (x)", "create an ordinary one"),
         ("CREATE TABLE temp.scratch (x)", "create an ordinary one"),
+        ("CREATE TRIGGER temp.scratch AFTER INSERT ON stamped BEGIN SELECT 1; END", "create an ordinary one"),
+        ("CREATE VIRTUAL TABLE temp.scratch USING fts5 (x)", "create an ordinary one"),
         ("CREATE TEMP VIEW scratch AS SELECT 1", "create an ordinary one"),
     ],
 )
@@ -77,6 +79,7 @@ def test_sql_that_could_diverge_names_the_alternative(sql, advice):
     [
         lambda db: db.create_function("f", 0, int),
         lambda db: db.set_authorizer(None),
+        lambda db: db.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, 100),
         lambda db: db.total_changes,
         lambda db: db.blobopen("parent", "name", 1),
     ],

@@ -1,6 +1,7 @@
 """A migration is atomic, has the same outcome in a replay, and cannot be rolled back unnoticed."""
 
 import sqlite3
+from contextlib import closing
 
 import pytest
 
@@ -74,9 +75,9 @@ def test_a_command_sees_the_version_as_of_its_entry_and_a_replay_runs_the_logged
     machine = store._pyraft_machine()
     machine.open(tmp_path)
     logged, junk = migration(2, "CREATE TABLE logged (x)"), migration(2, "")._replace(data=b"hi")
-    batch = [*entries(b"", b""), logged, logged._replace(index=10), junk, migration(4, ""), *entries(b"")]
-    first, second, applied, repeated, rejected, skipped, last = machine.apply_batch(batch, "mark")
-    assert (first, second, applied, repeated, skipped, last) == (b"1", b"1", None, None, None, b"2")
+    batch = [*entries(b"", b""), logged, logged._replace(index=10), junk, *entries(b"")]
+    first, second, applied, repeated, rejected, last = machine.apply_batch(batch, "mark")
+    assert (first, second, applied, repeated, last) == (b"1", b"1", None, None, b"2")
     assert isinstance(rejected, Failure)
     assert rows(machine, "SELECT * FROM logged") == []
     machine.close()
@@ -100,6 +101,14 @@ def test_a_program_without_a_migration_of_its_data_refuses_to_run(tmp_path):
         assert rows(machine, "SELECT mark FROM _raft_state") == [("",)]
         (failure,) = machine.apply_batch([migration(2, "DROP TABLE missing")], "later")  # It failed on all nodes.
         assert isinstance(failure, Failure)
+
+
+@pytest.mark.parametrize("entry", [migration(2, "SELECT only_on_the_leader()"), migration(3, "")])
+def test_a_node_that_cannot_follow_the_leader_stops(tmp_path, entry):
+    with closing(Scripts(FAMILY, "", "")._pyraft_machine()) as machine:
+        machine.open(tmp_path)
+        with pytest.raises(IncompatibleError, match="cannot run migration 2, unlike the leader"):
+            machine.apply_batch([entry], "mark")
 
 
 def test_the_first_migration_has_no_time(tmp_path):

@@ -13,7 +13,7 @@ from pyraft_lite import Config, Node, NodeOptions, NotLeaderError, Settings, Sta
 from pyraft_lite.admin.entrance import Target
 from pyraft_lite.admin.status_table import ask_all
 from pyraft_lite.core.errors import ShutdownError, StorageError
-from pyraft_lite.sqlite import CommandFailedError, service
+from pyraft_lite.sqlite import CommandFailedError, migrations, service
 from pyraft_lite.storage.backups import open_backup
 from pyraft_lite.testing.processes import free_ports
 from tests.node.scripted_raft import run
@@ -41,8 +41,11 @@ class Cluster:
     async def start(self, name, *migrations, **changes):
         store = self.stores[name] = Scripts(*migrations)
 
+        store.versions_in_calls = set()
+
         class Servicer:
             async def Call(self, request, context):
+                store.versions_in_calls.add(store.version)
                 request.value = (await store.submit(script(request.value))).decode()
                 return request
 
@@ -124,6 +127,16 @@ async def test_a_new_leader_takes_no_call_on_an_old_schema(cluster):
     assert store.version == 3
 
 
+async def test_a_method_starts_only_after_the_migrations_of_a_new_leader(cluster, monkeypatch):
+    may_continue, rehearse = threading.Event(), migrations.rehearse
+    monkeypatch.setattr(migrations, "rehearse", lambda *given: may_continue.wait(WAIT_TIMEOUT) and rehearse(*given))
+    store = await cluster.form("a", FAMILY, ADDED)
+    assert (await call(cluster.addresses["a"], timeout=0.3))["raised"] is grpc.StatusCode.DEADLINE_EXCEEDED
+    may_continue.set()
+    assert (await call(cluster.addresses["a"], text="SELECT added FROM parent"))["responses"] == ["[[]]"]
+    assert store.versions_in_calls == {2}
+
+
 async def test_a_migration_waits_for_all_members_and_holds_no_calls(cluster):
     await cluster.form("abc")
     await cluster.restart("c", FAMILY, ADDED)
@@ -155,6 +168,22 @@ async def test_a_failed_migration_shows_until_its_fix_is_deployed(cluster):
     store = await cluster.restart("a", FAMILY, f"DELETE FROM child WHERE id > 1; {UNIQUE}")
     await cluster.wait_for_verdict("healthy")
     assert (await store.query("SELECT count(*) FROM child"), store.version) == ([(1,)], 2)
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "UPDATE parent SET name = fold(name)",
+        "CREATE INDEX folded ON parent (name COLLATE fold)",
+        "CREATE VIRTUAL TABLE v USING fold",
+        "CREATE TABLE t (a, b DEFAULT (fold(1))); INSERT INTO t (a) SELECT id FROM parent",
+        "CREATE TABLE t (a NOT NULL); INSERT INTO t VALUES ((SELECT id FROM parent)); FOLD t",
+    ],
+)
+async def test_a_migration_that_needs_a_missing_feature_stays_out_of_the_log(cluster, sql):
+    await cluster.form("a", FAMILY, sql)
+    await cluster.wait_for_verdict("migration 2 keeps raising OperationalError")
+    assert not any(each.extensions for each in cluster.nodes["a"].raft.read_log(1, 100, 10_000))
 
 
 async def test_long_reads_neither_delay_short_ones_nor_outlast_their_callers(cluster):

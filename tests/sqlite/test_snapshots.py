@@ -108,6 +108,7 @@ def test_added_columns_and_full_text_indexes_pass_the_verification(tmp_path):
         INSERT INTO keyed VALUES (1, 2, 3);
         CREATE VIRTUAL TABLE notes USING fts5 (text);
         INSERT INTO notes VALUES ('some words');
+        CREATE VIRTUAL TABLE stale USING fts4 (name, content=parent);
         ANALYZE;
     """
     store = Scripts(FAMILY, changes)

@@ -123,6 +123,17 @@ def test_any_exception_of_a_command_only_rolls_it_back(error):
         assert database.query("SELECT * FROM parent") == []
 
 
+def test_a_command_has_the_same_room_for_recursion_in_every_batch(tmp_path):
+    def depth():
+        try:
+            return depth() + 1
+        except RecursionError:
+            return 0
+
+    with opened(store_of(lambda db: b"%d" % depth()), tmp_path) as machine:
+        assert machine.apply_batch(entries(b"", b""), "mark") == machine.apply_batch(entries(b""), "mark") * 2
+
+
 def test_only_unexpected_exceptions_are_logged_and_each_once(tmp_path, caplog):
     insert = "INSERT OR ROLLBACK INTO parent VALUES (1, 'a')"
     with opened(Scripts(), tmp_path) as machine:

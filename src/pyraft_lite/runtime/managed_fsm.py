@@ -1,7 +1,7 @@
 """What a node knows of a state machine whose database the library manages. ``pyraft_lite.sqlite`` implements it."""
 
 from abc import abstractmethod
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Protocol, cast, runtime_checkable
 
 from pyraft_lite.core.entry import Entry
@@ -15,11 +15,13 @@ class ManagedFSM(DiskFSM):
         level: The number of migrations that the program has.
         mark_after: Returns the mark for a batch that commits only up to this entry. The node sets it.
         failures: Returns the error of each background task that has failed, for the status.
+        hold: Returns what a call must await while a new leader commits migrations, or None.
     """
 
     level: int
     mark_after: Callable[[Entry], str] | None = None
     failures: Callable[[], Mapping[str, str]] = dict
+    hold: Callable[[], Awaitable[None] | None]
 
     @property
     @abstractmethod

@@ -77,8 +77,9 @@ class Session:
         self.sql(f"PRAGMA query_only = {not self._is_writer}")
         self.sql("PRAGMA locking_mode = NORMAL")
         self.sql("PRAGMA trusted_schema = ON")  # Otherwise the schema could not use replaced functions.
-        self.db.set_authorizer(self._authorize)
-        self.db.set_progress_handler(None if self._is_writer else self._poll, STEPS_PER_POLL)
+        sqlite3.Connection.set_authorizer(self.db, self._authorize)
+        if not self._is_writer:
+            sqlite3.Connection.set_progress_handler(self.db, self._poll, STEPS_PER_POLL)
         self.is_configured = True
 
     def sql(self, statement: str, parameters: Any = ()) -> list[Any]:
@@ -267,10 +268,10 @@ class Connection(sqlite3.Connection):
     create_window_function = _only_in_configure("create_window_function")
     enable_load_extension = _only_in_configure("enable_load_extension")
     load_extension = _only_in_configure("load_extension")
-    set_authorizer = _only_in_configure("set_authorizer")
-    set_progress_handler = _only_in_configure("set_progress_handler")
     setconfig = _only_in_configure("setconfig")
-    setlimit = _only_in_configure("setlimit")
+    set_authorizer = _unsupported("set_authorizer", "check the request before you submit it")
+    set_progress_handler = _unsupported("set_progress_handler", "to limit a read, use asyncio.timeout")
+    setlimit = _unsupported("setlimit", "check the request before you submit it")
     blobopen = _unsupported("blobopen", "read and write the value with SQL")
     deserialize = _unsupported("deserialize", "start the cluster with --restore")
     total_changes = property(_unsupported("total_changes", "use cursor.rowcount"))

@@ -19,6 +19,7 @@ _WRITER_PRAGMAS = (
     "wal_autocheckpoint = 8000",  # A checkpoint waits for the disk, so run one only every 32 MB.
     "journal_size_limit = 41943040",  # The WAL grows during a snapshot. Shrink it afterwards.
     "foreign_keys = ON",
+    "max_page_count = 4294967294",  # The size of the file differs between nodes, so it must not fail a command.
     "secure_delete = FAST",  # Snapshots copy whole pages, which must not keep deleted values.
     "temp_store = MEMORY",  # Then a command writes to no file but the WAL.
 )

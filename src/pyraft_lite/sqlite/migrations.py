@@ -2,12 +2,15 @@
 
 import logging
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import closing, suppress
+from pathlib import Path
 
 import msgspec
 
 from pyraft_lite.core.errors import IncompatibleError
 from pyraft_lite.sqlite.connection import Session
+from pyraft_lite.sqlite.errors import Failure
 from pyraft_lite.sqlite.statements import split, tokens
 
 EXTENSIONS = b"\x00pyraft-lite migration 1"
@@ -15,6 +18,16 @@ EXTENSIONS = b"\x00pyraft-lite migration 1"
 
 _IMPLIED = ["begin"], ["commit"], ["end"], ["pragma", "foreign_keys"], ["pragma", "defer_foreign_keys"]
 """The starts of statements in SQLite's own recipe for a table rebuild, whose effect a migration has anyway."""
+
+_LACKS = (
+    "no such function",
+    "no such collation",
+    "no such module",
+    "unknown function",
+    "unknown table option",
+    ": syntax error",
+)
+"""Parts of the errors that depend on ``configure`` or on the version of SQLite, and not on the data."""
 
 logger = logging.getLogger("node")
 
@@ -42,7 +55,35 @@ def run(session: Session, script: str) -> None:
     session.call(_run_statements, statements)
     for table, _, parent, _ in session.sql("SELECT * FROM pragma_foreign_key_check LIMIT 1"):
         problem = f"rows of {table} lack their parent in {parent}"
-        raise sqlite3.IntegrityError(f"{problem}: delete them explicitly, since ON DELETE does not act in a migration")
+        raise sqlite3.IntegrityError(
+            f"{problem}: delete or repair them in this migration, where ON DELETE does not act"
+        )
+
+
+def lacks_feature(error: BaseException) -> bool:
+    """Returns whether a migration that has failed with this error might succeed on a different node."""
+    return isinstance(error, sqlite3.OperationalError) and any(each in str(error) for each in _LACKS)
+
+
+def rehearse(reader: Session, configure: Callable[[sqlite3.Connection], object], script: str) -> Failure | None:
+    """Runs a migration on an empty copy of the schema, and returns its failure if it :func:`lacks_feature`.
+
+    Such a migration must stay out of the log: it would succeed in a later replay, once the program has the feature.
+    """
+    sql = "SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL ORDER BY type IN ('index', 'trigger'), rowid"
+    with closing(Session(Path(":memory:"), configure, is_writer=True)) as copy:
+        assert copy.functions is not None
+        copy.functions.time = 0
+        for (definition,) in reader.sql(sql):
+            with suppress(sqlite3.OperationalError):  # SQLite creates its own tables, and those of a virtual one.
+                copy.sql(definition)
+        for statement in split(script):
+            try:
+                copy.call(_run_statements, [] if _is_implied(statement) else [statement])
+            except (sqlite3.Error, ValueError) as error:  # Other errors may be due to the missing rows.
+                if lacks_feature(error):
+                    return Failure.of(error)
+    return None
 
 
 def _run_statements(db: sqlite3.Connection, statements: Sequence[str]) -> None:

@@ -22,18 +22,6 @@ _MODULE_PRAGMAS = {"data_version", "page_size"}
 
 _LOCAL_TABLES = {"dbstat", "sqlite_dbpage", "sqlite_stmt"}
 
-_CREATIONS = {
-    sqlite3.SQLITE_CREATE_INDEX,
-    sqlite3.SQLITE_CREATE_TABLE,
-    sqlite3.SQLITE_CREATE_TEMP_INDEX,
-    sqlite3.SQLITE_CREATE_TEMP_TABLE,
-    sqlite3.SQLITE_CREATE_TEMP_TRIGGER,
-    sqlite3.SQLITE_CREATE_TEMP_VIEW,
-    sqlite3.SQLITE_CREATE_TRIGGER,
-    sqlite3.SQLITE_CREATE_VIEW,
-    sqlite3.SQLITE_CREATE_VTABLE,
-}
-
 _MAINTENANCE = {sqlite3.SQLITE_ANALYZE, sqlite3.SQLITE_REINDEX}
 
 
@@ -45,8 +33,8 @@ def objection(action: int, first: str, second: str, database: str, *, is_writer:
         return "ATTACH is not allowed: keep all tables in the replicated database"
     if action == sqlite3.SQLITE_PRAGMA:
         return _pragma_objection(first.lower(), bool(second), database, is_writer=is_writer)
-    if action in _CREATIONS and database == "temp":
-        return f"the temporary object {first} would not survive a restart: create an ordinary one, and drop it"
+    if action == sqlite3.SQLITE_INSERT and database == "temp":  # Creating anything there inserts into its schema.
+        return "a temporary table, view or trigger would not survive a restart: create an ordinary one, and drop it"
     if not is_writer or action in _MAINTENANCE:
         return ""
     if first.lower() in _LOCAL_TABLES:

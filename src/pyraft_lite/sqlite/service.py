@@ -40,9 +40,9 @@ class Service:
         self._home = HomeLoop()
         self._home.bind()
         self._reads = ReadPool(machine.database, node.raft)
-        self._upgrades = Upgrades(node, machine.program.migrations, lambda: machine.version)
+        self._upgrades = Upgrades(node, machine, self._reads)
         self._seems_corrupt = False
-        machine.failures = self._upgrades.failures
+        machine.failures, machine.hold = self._upgrades.failures, self._upgrades.hold
         node.compare_replicas(self._content, interval=compare_interval)
         self._raft.supervise("maintaining the database", self._maintain())
 
@@ -50,15 +50,15 @@ class Service:
         """Returns the outcome of a command."""
         if self._home.is_elsewhere():
             return await self._home.submit(partial(self.submit, command, request_id))
-        if self._upgrades.holds_calls:
-            await self._upgrades.admit()
+        if held := self._upgrades.hold():
+            await held
         return (await self._raft.apply(command, request_id)).response
 
     async def read(self, job: Callable[[Session], T], local: bool) -> T:
         if self._home.is_elsewhere():
             return await self._home.submit(partial(self.read, job, local))
-        if self._upgrades.holds_calls:
-            await self._upgrades.admit()
+        if held := self._upgrades.hold():
+            await held
         try:
             return await self._reads.start(job, local=local)
         except Exception as error:

@@ -15,6 +15,12 @@ from pyraft_lite.sqlite.pages import Extent
 MAX_PROBLEMS = 2**31 - 1
 """No limit, since problems that do not count could use it up."""
 
+_NO_CORRUPTION = " value in ", "inverted index", "fts5: "
+"""Parts of problems that an intact file can have, and that would then prevent the snapshots of all nodes.
+
+SQLite 3.40 reports NULL values in intact tables without rowids. Commands can leave a full-text index out of step.
+"""
+
 
 class View:
     """Sees neither later commands nor a later restore. Create it on the writer's thread."""
@@ -53,16 +59,12 @@ class View:
 
 
 def check_integrity(session: Session) -> str:
-    """Returns the first problem in the structure of a database or in its indexes, or "".
-
-    Constraints and types do not count. A CHECK may use a function that has changed, and SQLite 3.40 reports NULL values
-    in intact tables without rowids. The comparison finds changed values.
-    """
-    session.sql("PRAGMA ignore_check_constraints = ON")
+    """Returns the first problem in the structure of a database or in its indexes, or ""."""
+    session.sql("PRAGMA ignore_check_constraints = ON")  # They may use the time, or a function that has changed.
     try:
         with closing(sqlite3.Cursor(session.db)) as cursor:
             for (line,) in cursor.execute(f"PRAGMA integrity_check({MAX_PROBLEMS})"):
-                if line != "ok" and " value in " not in line:
+                if line != "ok" and not any(each in line for each in _NO_CORRUPTION):
                     return str(line.removeprefix("*** in database main ***\n").partition("\n")[0])
     except sqlite3.DatabaseError as error:
         if not is_corruption(error):

@@ -13,6 +13,7 @@ from typing import Any, Self, TypeVar
 from pyraft_lite.core.arguments import check_type, to_bytes
 from pyraft_lite.core.entry import Entry, EntryType
 from pyraft_lite.sqlite.fsm import Parameters, SqliteFSM, checked_id, query_job, read_job, result_of
+from pyraft_lite.sqlite.migrations import rehearse
 from pyraft_lite.sqlite.reads import run_read
 from pyraft_lite.storage.backups import open_restore_source
 
@@ -65,6 +66,8 @@ class LocalDatabase:
         if not machine.version <= version <= machine.level:
             raise ValueError(f"version is {version}, must be from {machine.version} to {machine.level}")
         for entry in machine.pending_migrations()[: version - machine.version]:
+            script = machine.program.migrations[machine.version]
+            result_of(run_read(machine.database, partial(rehearse, configure=machine.program.configure, script=script)))
             self._apply(entry.data, entry.extensions)
 
     def submit(self, command: bytes, request_id: bytes = b"") -> bytes | None:

@@ -2,7 +2,8 @@
 
 import asyncio
 import logging
-from collections.abc import Callable, Sequence
+import sqlite3
+from collections.abc import Awaitable
 from contextlib import suppress
 
 from pyraft_lite.core.errors import CommandTooLargeError, DiskFullError, RaftError
@@ -10,6 +11,8 @@ from pyraft_lite.node.node import Node
 from pyraft_lite.runtime import State
 from pyraft_lite.sqlite import migrations
 from pyraft_lite.sqlite.errors import Failure
+from pyraft_lite.sqlite.machine import SqliteMachine
+from pyraft_lite.sqlite.reads import ReadPool
 
 POLL_INTERVAL = 0.5
 """Seconds between two attempts while a migration is pending."""
@@ -24,30 +27,32 @@ class Upgrades:
     """Runs on every node, and acts on the leader.
 
     Args:
-        scripts: The program's migrations.
-        version: Returns the number of migrations that this node's database has had.
+        reads: Run the rehearsals.
     """
 
-    def __init__(self, node: Node, scripts: Sequence[str], version: Callable[[], int]) -> None:
+    def __init__(self, node: Node, machine: SqliteMachine, reads: ReadPool) -> None:
         self._node = node
         self._raft = node.raft
-        self._scripts = scripts
-        self._version = version
+        self._machine = machine
+        self._reads = reads
         self._settled_term = 0  # The last term in which this leader has committed all that it could.
         self._failure: tuple[int, int, Failure] | None = None  # The term and the number of the migration.
         self._changed = asyncio.Event()
         self._raft.observe(lambda _: self._notify())
         self._raft.supervise("committing migrations", self._run())
 
+    def hold(self) -> Awaitable[None] | None:
+        """Returns what a call must await before it starts, or None."""
+        return self._admit() if self._holds_calls else None
+
     @property
-    def holds_calls(self) -> bool:
+    def _holds_calls(self) -> bool:
         """This node is a new leader that may still have a migration to commit."""
         raft = self._raft
-        return self._version() < len(self._scripts) and raft.state is State.LEADER and self._settled_term != raft.term
+        return self._is_pending and raft.state is State.LEADER and self._settled_term != raft.term
 
-    async def admit(self) -> None:
-        """Waits while :attr:`holds_calls`."""
-        while self.holds_calls:
+    async def _admit(self) -> None:
+        while self._holds_calls:
             await self._changed.wait()
 
     def failures(self) -> dict[str, str]:
@@ -59,12 +64,16 @@ class Upgrades:
             return {}
         return {f"migration {number}": f"{failure.type_name} ({' '.join(failure.message.split())[:MAX_MESSAGE]})"}
 
+    @property
+    def _is_pending(self) -> bool:
+        return self._machine.version < self._machine.level
+
     def _notify(self) -> None:
         self._changed.set()
         self._changed = asyncio.Event()
 
     async def _run(self) -> None:
-        while self._version() < len(self._scripts):
+        while self._is_pending:
             term = self._raft.term
             if self._raft.state is State.LEADER and not self.failures():
                 try:
@@ -85,12 +94,23 @@ class Upgrades:
     async def _commit_available(self, term: int) -> None:
         if self._settled_term != term:
             await self._raft.read_index()  # Applies the migrations of previous leaders.
-        while (number := self._version() + 1) <= len(self._scripts) and await self._node.lowest_level() >= number:
-            data = migrations.Migration(number, self._scripts[number - 1]).encode()
-            try:
-                outcome = (await self._raft.apply(data, migrations.EXTENSIONS)).response
-            except CommandTooLargeError as error:
-                outcome = Failure.of(error)
-            if isinstance(outcome, Failure):
-                self._failure = term, number, outcome
+        while self._is_pending:
+            number = self._machine.version + 1
+            if await self._node.lowest_level() < number:
                 return
+            if failure := await self._commit(number):
+                logger.error("migration %d failed, and the next leader retries it: %s", number, failure.as_error())
+                self._failure = term, number, failure
+                return
+
+    async def _commit(self, number: int) -> Failure | None:
+        program = self._machine.program
+        script = program.migrations[number - 1]
+        try:
+            rehearsal = self._reads.start(lambda db: migrations.rehearse(db, program.configure, script), local=True)
+            if failure := await rehearsal:
+                return failure
+            applied = await self._raft.apply(migrations.Migration(number, script).encode(), migrations.EXTENSIONS)
+        except (CommandTooLargeError, sqlite3.Error) as error:
+            return Failure.of(error)
+        return applied.response if isinstance(applied.response, Failure) else None

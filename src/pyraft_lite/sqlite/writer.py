@@ -25,9 +25,6 @@ from pyraft_lite.sqlite.errors import Failure, code_of, is_corruption, is_local
 from pyraft_lite.sqlite.statements import tokens
 from pyraft_lite.sqlite.tables import Outcome
 
-_MISSING = "no such function", "no such collation", "no such module", "unknown function"
-"""A migration may fail with these only because an older program lacks something that ``configure`` adds."""
-
 logger = logging.getLogger("node")
 
 
@@ -111,7 +108,19 @@ class Writer:
             if len(attempts) == len(group):
                 return self._report(group, attempts)
             group = group[: len(attempts)] if attempts and self._may_share_transaction else group[:1]
-        return self._report(group, [self._apply_alone(group[0], mark_of(group[0]))])
+        # Each path calls _run at the same depth, or batch boundaries could decide a RecursionError.
+        try:
+            attempt = self._apply_alone(group[0], mark_of(group[0]))
+        except sqlite3.Error as error:
+            if code_of(error) != sqlite3.SQLITE_FULL:
+                raise
+            # An exhausted AUTOINCREMENT has the code of a full disk, but occurs on every node. To tell them apart,
+            # keep all pages in memory: then only the COMMIT can find the disk full.
+            self._session.roll_back()
+            self._session.sql("PRAGMA cache_spill = OFF")
+            attempt = self._apply_alone(group[0], mark_of(group[0]), is_in_memory=True)
+            self._session.sql("PRAGMA cache_spill = ON")
+        return self._report(group, [attempt])
 
     @property
     def _may_share_transaction(self) -> bool:
@@ -136,21 +145,7 @@ class Writer:
         self._session.roll_back()
         return attempts
 
-    def _apply_alone(self, entry: Entry, mark: str) -> _Attempt:
-        try:
-            return self._transact(entry, mark)
-        except sqlite3.Error as error:
-            if code_of(error) != sqlite3.SQLITE_FULL:
-                raise
-        # An exhausted AUTOINCREMENT has the code of a full disk, but occurs on every node. To tell them apart, keep
-        # all pages in memory: then only the COMMIT can find the disk full.
-        self._session.roll_back()
-        self._session.sql("PRAGMA cache_spill = OFF")
-        attempt = self._transact(entry, mark, is_in_memory=True)
-        self._session.sql("PRAGMA cache_spill = ON")
-        return attempt
-
-    def _transact(self, entry: Entry, mark: str, *, is_in_memory: bool = False) -> _Attempt:
+    def _apply_alone(self, entry: Entry, mark: str, *, is_in_memory: bool = False) -> _Attempt:
         """Commits one command, or its failure."""
         self._begin()
         attempt = self._run(entry, mark, is_in_memory=is_in_memory)
@@ -244,14 +239,17 @@ class Writer:
     def _run_migration(self, entry: Entry, mark: str) -> int:
         """Runs the migration in an entry, and returns the new version."""
         migration, known = migrations.decode(entry.data), self._program.migrations
-        if migration.number != self.version + 1:
+        if migration.number <= self.version:  # Two leaders have proposed it.
             return self.version
+        if migration.number > self.version + 1:
+            raise IncompatibleError(_cannot_follow(self.version + 1, "it has failed here"))
         tables.write_mark(self._session, mark)  # As for a command.
         try:
             migrations.run(self._session, migration.sql)
         except sqlite3.OperationalError as error:
-            if any(each in str(error) for each in _MISSING):
+            if migrations.lacks_feature(error):  # The leader has rehearsed it.
                 migrations.require_known(migration.number, known)
+                raise IncompatibleError(_cannot_follow(migration.number, str(error))) from error
             raise
         migrations.require_known(migration.number, known)  # Only now, since a rollback may have removed a failed one.
         migrations.warn_if_edited(migration.number, migration.sql, known)
@@ -297,3 +295,8 @@ class Writer:
         text = f"the database failed to {action}: {type(error).__name__}: {error}; {step}"
         logger.error("%s", text, exc_info=error)
         return StorageError(text)
+
+
+def _cannot_follow(number: int, reason: str) -> str:
+    step = "give it the leader's program and version of SQLite; if it still stops, move its disk-fsm/ away"
+    return f"this node cannot run migration {number}, unlike the leader ({reason}): {step}"

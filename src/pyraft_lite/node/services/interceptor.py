@@ -91,6 +91,7 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
         self._handlers: list[GenericHandler] = []
         self._channels: dict[str, Channel] = {}
         self._log = LimitedLog(logger)
+        self._managed = raft.managed if self.follows_leader else None
 
     async def close(self) -> None:
         """Closes the connections to other nodes."""
@@ -210,6 +211,8 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
                 if responses := self._forward(name, relay, context):
                     return await _last(responses)
                 await relay.stay()
+            if self._managed is not None and (held := self._managed.hold()):
+                await held
             try:
                 response = method(request, context)
                 if type(response) is not CoroutineType and not inspect.isawaitable(response):
@@ -235,6 +238,8 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
             if responses is None:
                 if relay is not None:
                     await relay.stay()
+                if self._managed is not None and (held := self._managed.hold()):
+                    await held
                 responses = method(request, context)
             if hasattr(responses, "__aiter__"):
                 async with aclosing(responses):
