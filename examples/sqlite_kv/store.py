@@ -22,7 +22,7 @@ class Store(SqliteFSM):
     )
 
     def execute(self, db: sqlite3.Connection, entry: Entry) -> bytes:
-        self.db = db
+        self.db = db  # For the methods below. It works only during this call.
         return self._execute(entry.data, entry.appended_at).SerializeToString()
 
     def _execute(self, data: bytes, now: int) -> Result:

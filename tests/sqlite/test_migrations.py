@@ -146,6 +146,10 @@ def test_a_script_is_split_at_the_ends_of_statements():
     assert list(split(" ; /* ; */ ; -- Nothing.")) == []
 
 
+def test_the_fingerprint_never_changes():
+    assert migrations.fingerprint("ALTER TABLE \"t\"  ADD x DEFAULT 'A'; -- Why.") == "5237643cd11e4a78"
+
+
 def test_a_comment_may_follow_a_new_column():
     with LocalDatabase(Scripts(FAMILY, "ALTER TABLE parent ADD COLUMN added -- Why.")) as database:
         assert database.query("SELECT added FROM parent") == []

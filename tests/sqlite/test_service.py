@@ -3,6 +3,7 @@
 import asyncio
 import sqlite3
 import threading
+import time
 from contextlib import AsyncExitStack, closing
 from dataclasses import replace
 
@@ -13,7 +14,7 @@ from pyraft_lite import Config, Node, NodeOptions, NotLeaderError, Settings, Sta
 from pyraft_lite.admin.entrance import Target
 from pyraft_lite.admin.status_table import ask_all
 from pyraft_lite.core.errors import ShutdownError, StorageError
-from pyraft_lite.sqlite import CommandFailedError, migrations, service
+from pyraft_lite.sqlite import CommandFailedError, migrations, upkeep
 from pyraft_lite.storage.backups import open_backup
 from pyraft_lite.testing.processes import free_ports
 from tests.node.scripted_raft import run
@@ -29,12 +30,13 @@ ENDLESS = "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT c
 class Cluster:
     def __init__(self, directory):
         self.directory = directory
+        self.config = {}
         self.addresses = dict(zip("abc", (f"127.0.0.1:{port}" for port in free_ports(3)), strict=True))
         self.nodes, self.stores, self._exits = {}, {}, {}
 
     def options(self, name, **changes):
         settings = Settings(heartbeat_timeout=2, election_timeout=2, trailing_logs=0)
-        config = Config(local_id=name, local_address=self.addresses[name], settings=settings)
+        config = Config(local_id=name, local_address=self.addresses[name], settings=settings, **self.config)
         options = NodeOptions(raft=config, directory=self.directory / name, listen=config.local_address)
         return replace(options, owns_process=False, bootstrap=name == "a" and not changes, **changes)
 
@@ -159,7 +161,9 @@ async def test_a_failed_migration_shows_until_its_fix_is_deployed(cluster):
     store = await cluster.form("a")
     await store.submit(script("INSERT INTO parent (id) VALUES (1)", "INSERT INTO child (parent) VALUES (1), (1)"))
     store = await cluster.restart("a", FAMILY, UNIQUE)
-    status = await cluster.wait_for_verdict("migration 2 keeps raising IntegrityError (UNIQUE constraint failed: child")
+    status = await cluster.wait_for_verdict(
+        "migration 2 has failed with IntegrityError (UNIQUE constraint failed: child"
+    )
     assert status.verdict.startswith("degraded") and status.only_application_trouble  # noqa: PT018
     last_index = cluster.nodes["a"].raft.last_index
     await asyncio.sleep(1.2)
@@ -168,6 +172,18 @@ async def test_a_failed_migration_shows_until_its_fix_is_deployed(cluster):
     store = await cluster.restart("a", FAMILY, f"DELETE FROM child WHERE id > 1; {UNIQUE}")
     await cluster.wait_for_verdict("healthy")
     assert (await store.query("SELECT count(*) FROM child"), store.version) == ([(1,)], 2)
+
+
+async def test_a_corrected_migration_waits_for_the_members_with_the_failed_one(cluster):
+    await cluster.form("a", FAMILY, "DROP TABLE missing")
+    await cluster.start("b", FAMILY, "DROP TABLE missing")
+    await cluster.nodes["a"].raft.add_nonvoter("b", cluster.addresses["b"])
+    store = await cluster.restart("a", FAMILY, ADDED)
+    await cluster.leader()
+    await cluster.wait_for_verdict("migration 2 waits for b to have the same script as a")
+    assert (await store.query("SELECT 1"), store.version) == ([(1,)], 1)
+    await cluster.restart("b", FAMILY, f"{ADDED}; -- A remark.")
+    await until(lambda: store.version == 2)
 
 
 @pytest.mark.parametrize(
@@ -182,7 +198,7 @@ async def test_a_failed_migration_shows_until_its_fix_is_deployed(cluster):
 )
 async def test_a_migration_that_needs_a_missing_feature_stays_out_of_the_log(cluster, sql):
     await cluster.form("a", FAMILY, sql)
-    await cluster.wait_for_verdict("migration 2 keeps raising OperationalError")
+    await cluster.wait_for_verdict("migration 2 has failed with OperationalError")
     assert not any(each.extensions for each in cluster.nodes["a"].raft.read_log(1, 100, 10_000))
 
 
@@ -255,14 +271,62 @@ async def test_a_leader_replaces_a_corrupt_snapshot_that_a_follower_needs(cluste
     assert await follower.query("SELECT id FROM parent", local=True) == [(1,)]
 
 
-async def test_deleted_data_leaves_the_snapshot_too(cluster, monkeypatch):
-    monkeypatch.setattr(service, "MIN_LOG_BYTES", 500_000)
+async def test_deleted_data_leaves_the_file_and_the_snapshot(cluster, monkeypatch):
+    monkeypatch.setattr(upkeep, "MIN_GAIN", 500_000)
     store = await cluster.form("a")
     raft = cluster.nodes["a"].raft
     await store.submit(script("INSERT INTO parent VALUES (1, zeroblob(1000000))"))
     await raft.snapshot()
+    await cluster.stop("a")  # Moves the row from the WAL to the file.
+    store, file = await cluster.form("a"), cluster.directory / "a/disk-fsm/state.db"
+    assert file.stat().st_size > 1_000_000
     await store.submit(script("DELETE FROM parent"))
-    await until(lambda: raft.latest_snapshot.size < 100_000)
+    await until(lambda: max(cluster.nodes["a"].raft.latest_snapshot.size, file.stat().st_size) < 100_000)
+
+
+async def test_overlapping_reads_do_not_keep_the_wal_growing(cluster, monkeypatch):
+    monkeypatch.setattr(upkeep, "LARGE_WAL", 500_000)
+    monkeypatch.setattr(upkeep, "MAX_HOLD", WAIT_TIMEOUT)
+    store, wal = await cluster.form("a"), cluster.directory / "a/disk-fsm/state.db-wal"
+
+    async def keep_reading():
+        while True:
+            await store.read(lambda db: db.execute("SELECT count(*) FROM parent").fetchall() and time.sleep(0.1))
+
+    readers = []
+    for _ in range(4):
+        readers.append(asyncio.create_task(keep_reading()))
+        await asyncio.sleep(0.025)
+    largest = 0
+    async with asyncio.timeout(WAIT_TIMEOUT):
+        while wal.stat().st_size >= largest:
+            largest = wal.stat().st_size
+            await store.submit(script("REPLACE INTO parent VALUES (1, zeroblob(10000))"))
+            await asyncio.sleep(0.01)
+    assert largest > 500_000
+    assert not any(each.done() for each in readers)
+    for each in readers:
+        each.cancel()
+
+
+async def test_an_outvoted_node_keeps_its_good_snapshot(cluster):
+    cluster.config = {"snapshot_interval": 0.05, "snapshot_threshold": 1}
+    store = await cluster.form("abc")
+    good, bad = cluster.nodes["b"].raft, cluster.nodes["c"].raft
+    await bad.wait_applied(cluster.nodes["a"].raft.last_index)
+    await bad.snapshot()
+    with closing(sqlite3.connect(cluster.directory / "c/disk-fsm/state.db", timeout=WAIT_TIMEOUT)) as db, db:
+        db.execute("INSERT INTO parent VALUES (1, 'by hand')")
+    assert (await run("raftadmin", cluster.addresses["a"], "verify"))[0] == 3
+    kept = bad.latest_snapshot.index
+    for _ in range(3):
+        await store.submit(script("SELECT 1", f"SELECT '{'x' * 100_000}'"))
+        await until(
+            lambda: good.latest_snapshot and good.latest_snapshot.index >= cluster.nodes["a"].raft.last_index - 1
+        )
+        await asyncio.sleep(0.2)
+    assert bad.latest_snapshot.index == kept
+    assert await bad.snapshot()
 
 
 async def test_a_plain_file_forms_a_cluster_and_a_backup_holds_one(cluster, tmp_path):

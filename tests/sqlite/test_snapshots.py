@@ -8,6 +8,7 @@ from random import Random
 import pytest
 
 from pyraft_lite.core.errors import StorageError
+from pyraft_lite.sqlite import database as database_module
 from pyraft_lite.sqlite.testing import LocalDatabase
 from pyraft_lite.testing import check_fsm
 from tests.sqlite.stores import FAMILY, Scripts, entries, opened, rows, save, script, zero_page
@@ -138,6 +139,31 @@ def test_a_plain_file_keeps_its_rowids_and_gives_space_back(tmp_path, settings):
     with LocalDatabase(store, restore=tmp_path / "exported.db") as database:  # It has had both migrations.
         assert database.query("SELECT id FROM requests") == [("é",)]
     assert file.read_bytes() == original
+
+
+def test_an_import_rejects_a_different_schema_and_warns_of_orphans(tmp_path, caplog):
+    content_of(plain_file(tmp_path / "good.db", FAMILY), Scripts())
+    assert caplog.text == ""
+    with pytest.raises(StorageError, match=r"lacks columns of migration 1, such as parent\.name:"):
+        content_of(plain_file(tmp_path / "other.db", FAMILY.replace("name TEXT", "title TEXT")), Scripts())
+    content_of(plain_file(tmp_path / "orphan.db", FAMILY + "INSERT INTO child VALUES (1, 9)"), Scripts())
+    assert "migrations will fail on the imported database: rows of child lack" in caplog.text
+
+
+def test_a_legacy_snapshot_gets_the_tables_that_were_added_after_it(tmp_path):
+    legacy = plain_file(tmp_path / "legacy.db", f"{FAMILY} CREATE TABLE raft AS SELECT 'a:1:1' AS mark")
+    store = Scripts(f"{FAMILY} CREATE TABLE IF NOT EXISTS later (x); CREATE INDEX by_x ON later (x)")
+    with LocalDatabase(store) as new:
+        assert content_of(legacy, store) == new._machine.read_content()
+
+
+def test_temporary_files_go_to_the_data_directory_if_no_other_is_writable(tmp_path, monkeypatch):
+    monkeypatch.setattr(database_module, "TEMPORARY_DIRECTORIES", [str(tmp_path / "missing")])
+    with opened(Scripts(), tmp_path / "it's a node") as machine:
+        try:
+            assert rows(machine, "PRAGMA temp_store_directory") == [(str(tmp_path / "it's a node"),)]
+        finally:
+            rows(machine, "PRAGMA temp_store_directory = ''")
 
 
 def test_a_file_with_a_wal_is_rejected_with_advice(tmp_path):

@@ -44,8 +44,8 @@ class Levels:
         self._own_level = own_level
         self._query: asyncio.Task[dict[str, int]] | None = None
 
-    async def by_member(self) -> dict[str, int]:
-        """Returns the level of every member, by id. A member that reports none has level 0.
+    async def lowest(self) -> int:
+        """Returns the lowest level of all members. A member that reports none has level 0.
 
         Concurrent callers share one query, since a member limits the status requests in flight.
 
@@ -57,7 +57,7 @@ class Levels:
                 self._query = asyncio.create_task(self._ask_all())
             levels = await asyncio.shield(self._query)
             if self._raft.state is State.LEADER and levels.keys() == {each.id for each in self._raft.configuration}:
-                return levels
+                return min(levels.values())
         raise NotLeaderError
 
     async def _ask_all(self) -> dict[str, int]:

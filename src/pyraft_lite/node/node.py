@@ -348,7 +348,7 @@ class Node:
             RuntimeError: The node has not been entered.
         """
         self._require_start("lowest_level")
-        return min((await self._levels.by_member()).values())
+        return await self._levels.lowest()
 
     def add_metrics(self, collector: Any) -> None:
         """Adds the application's own metrics to ``/metrics``. Metrics with the names of the node's own are omitted.

@@ -436,6 +436,26 @@ class NodeResponse(_message.Message):
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
     @_typing.final
+    class PendingMigrationsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.int
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.int = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
     class History(_message.Message):
         """How far back the node's history of calls reaches."""
 
@@ -583,6 +603,7 @@ class NodeResponse(_message.Message):
     HISTORY_FIELD_NUMBER: _builtins.int
     LEVEL_FIELD_NUMBER: _builtins.int
     MIGRATIONS_FIELD_NUMBER: _builtins.int
+    PENDING_MIGRATIONS_FIELD_NUMBER: _builtins.int
     role: _builtins.str
     """Follower, Candidate, Leader or Shutdown; Foreign if another member, or a node of another cluster, runs at the
     address; Separated if both clusters were one before a recovery with peers.json; New for a member that has lost its
@@ -665,6 +686,10 @@ class NodeResponse(_message.Message):
     def history(self) -> Global___NodeResponse.History:
         """Absent if the node keeps no history."""
 
+    @_builtins.property
+    def pending_migrations(self) -> _containers.ScalarMap[_builtins.int, _builtins.str]:
+        """A fingerprint of each migration that the program has, but the database has not had, by its number."""
+
     def __init__(
         self,
         *,
@@ -701,10 +726,11 @@ class NodeResponse(_message.Message):
         history: Global___NodeResponse.History | None = ...,
         level: _builtins.int = ...,
         migrations: _builtins.int = ...,
+        pending_migrations: _abc.Mapping[_builtins.int, _builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["busy", b"busy", "findings", b"findings", "history", b"history", "trouble", b"trouble"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["application", b"application", "application_version", b"application_version", "applied_index", b"applied_index", "busy", b"busy", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "commit_latency", b"commit_latency", "disk_full", b"disk_full", "disk_hangs", b"disk_hangs", "disk_id", b"disk_id", "disk_latency", b"disk_latency", "findings", b"findings", "follows", b"follows", "history", b"history", "http_address", b"http_address", "id", b"id", "last_index", b"last_index", "leader_error", b"leader_error", "level", b"level", "migrations", b"migrations", "milestones", b"milestones", "notice", b"notice", "probes", b"probes", "refused_clients", b"refused_clients", "role", b"role", "silences", b"silences", "snapshot_error", b"snapshot_error", "snapshot_time", b"snapshot_time", "snapshot_transfer_errors", b"snapshot_transfer_errors", "stalls", b"stalls", "term", b"term", "trouble", b"trouble", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["application", b"application", "application_version", b"application_version", "applied_index", b"applied_index", "busy", b"busy", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "commit_latency", b"commit_latency", "disk_full", b"disk_full", "disk_hangs", b"disk_hangs", "disk_id", b"disk_id", "disk_latency", b"disk_latency", "findings", b"findings", "follows", b"follows", "history", b"history", "http_address", b"http_address", "id", b"id", "last_index", b"last_index", "leader_error", b"leader_error", "level", b"level", "migrations", b"migrations", "milestones", b"milestones", "notice", b"notice", "pending_migrations", b"pending_migrations", "probes", b"probes", "refused_clients", b"refused_clients", "role", b"role", "silences", b"silences", "snapshot_error", b"snapshot_error", "snapshot_time", b"snapshot_time", "snapshot_transfer_errors", b"snapshot_transfer_errors", "stalls", b"stalls", "term", b"term", "trouble", b"trouble", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -26,7 +26,6 @@ from pyraft_lite.runtime.managed_fsm import ManagedFSM
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore
 from pyraft_lite.storage.files import make_directory, trying_to
 from pyraft_lite.storage.marks import DISK_FSM, format_mark, parse_mark
-from pyraft_lite.storage.snapshots import DamagedSnapshotError
 
 SAMPLES = 256
 """How many entries a start reads to estimate the size of the log that it skips."""
@@ -190,7 +189,7 @@ class DiskRunner(FsmRunner):
     def _restore_from(self, meta: SnapshotMeta) -> None:
         try:
             source = self._snapshots.open(meta.id)  # Verifies it in any case, since a follower may need it.
-        except DamagedSnapshotError as error:
+        except StorageError as error:
             if not (self.replaces_corrupt_snapshots and self.holds(meta)):
                 raise
             logger.warning("%s; taking a new one from the database", error)

@@ -122,6 +122,11 @@ class Guard:
         """Raises DivergedError if the state must not be stored."""
 
     @property
+    def postpones_snapshots(self) -> bool:
+        """Whether the node takes a snapshot only on request, or to free a full disk."""
+        return False
+
+    @property
     def snapshots_at_stop(self) -> bool:
         """Whether the node takes a snapshot when it stops cleanly."""
         return False

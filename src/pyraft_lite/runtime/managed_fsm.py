@@ -29,6 +29,10 @@ class ManagedFSM(DiskFSM):
         """The number of migrations that the database has had."""
 
     @abstractmethod
+    def pending_fingerprints(self) -> Mapping[int, str]:
+        """Returns a fingerprint of each migration that the database has not had, by its number."""
+
+    @abstractmethod
     def pending_migrations(self) -> list[Entry]:
         """Returns the entries that a leader would append, without their positions. For tests."""
 

@@ -4,11 +4,14 @@ import os
 import sqlite3
 import threading
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
+from typing import NamedTuple
 
 from pyraft_lite.core.errors import ShutdownError
-from pyraft_lite.sqlite.connection import Session
+from pyraft_lite.sqlite.connection import LOCK_TIMEOUT, Session
 from pyraft_lite.sqlite.pages import PageReader
+from pyraft_lite.sqlite.statements import quote
 from pyraft_lite.storage.files import rename, sync_directory
 
 FILE_NAME = "state.db"
@@ -23,6 +26,26 @@ _WRITER_PRAGMAS = (
     "secure_delete = FAST",  # Snapshots copy whole pages, which must not keep deleted values.
     "temp_store = MEMORY",  # Then a command writes to no file but the WAL.
 )
+
+
+TEMPORARY_DIRECTORIES = os.environ.get("SQLITE_TMPDIR"), os.environ.get("TMPDIR"), "/var/tmp", "/usr/tmp", "/tmp", "."
+"""Where SQLite puts the temporary files of migrations and of large reads."""
+
+
+def provide_temporary_directory(directory: Path) -> None:
+    """Lets SQLite use this directory if none of its own is writable, as on a container's read-only file system."""
+    if any(each and os.path.isdir(each) and os.access(each, os.W_OK | os.X_OK) for each in TEMPORARY_DIRECTORIES):
+        return
+    with closing(sqlite3.connect(":memory:")) as db:  # The setting applies to the whole process.
+        db.execute(f"PRAGMA temp_store_directory = {quote(str(directory.absolute()))}")
+
+
+class Sizes(NamedTuple):
+    """In bytes. The file is larger than its content until a checkpoint follows a deletion."""
+
+    content: int
+    file: int
+    wal: int
 
 
 class OpenFile:
@@ -70,6 +93,24 @@ class Database:
         """Closes the file. Borrowed readers continue until they are given back."""
         with self._lock:
             self._close()
+
+    def sizes(self) -> Sizes:
+        [(content,)] = self._writer().sql("SELECT page_count * page_size FROM pragma_page_count, pragma_page_size")
+        return Sizes(content, self.file.stat().st_size, os.path.getsize(f"{self.file}-wal"))
+
+    def checkpoint(self) -> None:
+        """Moves the WAL into the file, and shrinks both, as far as that is possible without waiting for a reader."""
+        writer = self._writer()
+        writer.sql("PRAGMA busy_timeout = 0")
+        try:
+            writer.sql("PRAGMA wal_checkpoint(TRUNCATE)")
+        finally:
+            writer.sql(f"PRAGMA busy_timeout = {int(LOCK_TIMEOUT * 1000)}")
+
+    def _writer(self) -> Session:
+        if self._current is None:
+            raise sqlite3.ProgrammingError("the database is closed")
+        return self._current.writer
 
     def borrow(self, *, is_fresh: bool = False) -> tuple[OpenFile, Session]:
         """Returns a reader, and its file. A fresh one has no cached pages."""

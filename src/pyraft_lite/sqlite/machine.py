@@ -14,7 +14,7 @@ from pyraft_lite.core.errors import StorageError
 from pyraft_lite.runtime.managed_fsm import ManagedFSM
 from pyraft_lite.sqlite import migrations, preparation, tables
 from pyraft_lite.sqlite.connection import Session
-from pyraft_lite.sqlite.database import FILE_NAME, Database
+from pyraft_lite.sqlite.database import FILE_NAME, Database, provide_temporary_directory
 from pyraft_lite.sqlite.errors import is_corruption
 from pyraft_lite.sqlite.snapshots import View
 from pyraft_lite.sqlite.tables import Outcome
@@ -39,6 +39,7 @@ class SqliteMachine(ManagedFSM):
         self.level = len(program.migrations)
         self.stopping = threading.Event()
         self._min_sqlite = min_sqlite
+        self._fingerprints = list(enumerate(map(migrations.fingerprint, program.migrations), 1))
         self._writer: Writer | None = None
 
     @property
@@ -49,6 +50,7 @@ class SqliteMachine(ManagedFSM):
         if sqlite3.sqlite_version_info < self._min_sqlite:
             needed = ".".join(map(str, self._min_sqlite))
             raise StorageError(f"this program needs SQLite {needed}, but its Python has {sqlite3.sqlite_version}")
+        provide_temporary_directory(directory)
         self.database = Database(directory, self.program.configure)
         with self._closing_on_error(f"open {self.database.file}"):
             for leftover in directory.glob("copy-*"):  # From a crash during a restore.
@@ -72,6 +74,9 @@ class SqliteMachine(ManagedFSM):
 
     def close(self) -> None:
         self.database.close()
+
+    def pending_fingerprints(self) -> dict[int, str]:
+        return dict(self._fingerprints[self.version :])
 
     def pending_migrations(self) -> list[Entry]:
         entries = []

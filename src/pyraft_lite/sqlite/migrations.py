@@ -1,5 +1,7 @@
 """The log entry of a migration, and how it runs."""
 
+import hashlib
+import json
 import logging
 import sqlite3
 from collections.abc import Callable, Sequence
@@ -47,17 +49,25 @@ def decode(data: bytes) -> Migration:
     return msgspec.json.decode(data, type=Migration)
 
 
+def statements_of(script: str) -> list[str]:
+    """Returns the statements of a migration that need to run."""
+    return [each for each in split(script) if not _is_implied(each)]
+
+
 def run(session: Session, script: str) -> None:
     """Runs a migration in the caller's transaction, for which foreign keys must be off. Checks them afterwards."""
-    statements = [each for each in split(script) if not _is_implied(each)]
+    statements = statements_of(script)
     if not statements:
         return
     session.call(_run_statements, statements)
+    check_foreign_keys(session)
+
+
+def check_foreign_keys(session: Session) -> None:
+    """Raises IntegrityError if any row violates a foreign key."""
     for table, _, parent, _ in session.sql("SELECT * FROM pragma_foreign_key_check LIMIT 1"):
         problem = f"rows of {table} lack their parent in {parent}"
-        raise sqlite3.IntegrityError(
-            f"{problem}: delete or repair them in this migration, where ON DELETE does not act"
-        )
+        raise sqlite3.IntegrityError(f"{problem}: delete or repair them in the migration, where ON DELETE does not act")
 
 
 def lacks_feature(error: BaseException) -> bool:
@@ -77,9 +87,9 @@ def rehearse(reader: Session, configure: Callable[[sqlite3.Connection], object],
         for (definition,) in reader.sql(sql):
             with suppress(sqlite3.OperationalError):  # SQLite creates its own tables, and those of a virtual one.
                 copy.sql(definition)
-        for statement in split(script):
+        for statement in statements_of(script):
             try:
-                copy.call(_run_statements, [] if _is_implied(statement) else [statement])
+                copy.call(_run_statements, [statement])
             except (sqlite3.Error, ValueError) as error:  # Other errors may be due to the missing rows.
                 if lacks_feature(error):
                     return Failure.of(error)
@@ -107,10 +117,12 @@ def require_known(number: int, program: Sequence[str]) -> None:
 
 def warn_if_edited(number: int, executed: str | None, program: Sequence[str]) -> None:
     """Warns if the program has other SQL for a migration than the database has had."""
-    if executed is not None and _essence(executed) != _essence(program[number - 1]):
-        text = "migration %d was edited after it had run, and does not run again: undo the edit, and add a migration"
-        logger.warning(text, number)
+    if executed is not None and fingerprint(executed) != fingerprint(program[number - 1]):
+        step = "undo the edit, and add a migration, or install the program with the script that has run"
+        logger.warning("migration %d was edited: the cluster has run different SQL, and keeps it; %s", number, step)
 
 
-def _essence(script: str) -> list[list[str]]:
-    return [tokens(statement) for statement in split(script)]
+def fingerprint(script: str) -> str:
+    """Returns a hash that ignores comments and layout. Nodes compare it, so it must be the same in all releases."""
+    essence = json.dumps([tokens(statement) for statement in split(script)])
+    return hashlib.sha256(essence.encode()).hexdigest()[:16]

@@ -3,6 +3,7 @@
 Each is built under a different name, and is complete and durable before it takes the place of ``state.db``.
 """
 
+import logging
 import shutil
 import sqlite3
 from collections.abc import Iterator
@@ -23,6 +24,8 @@ SCRATCH = "copy-new"
 """The directory for unfinished files. A start deletes all that match ``copy-*``, as legacy programs do."""
 
 AUTO_VACUUM_FULL = 1
+
+logger = logging.getLogger("node")
 
 
 @contextmanager
@@ -65,6 +68,8 @@ def receive(scratch: Path, program: Program, source: BinaryIO, mark: str) -> Pat
     with _editing(file, program) as session:
         if problem := check_integrity(session):
             raise StorageError(f"the database in the snapshot or backup is corrupt: {problem}")
+        if not tables.exist(session) and tables.legacy_mark(session) is None:
+            _check_import(scratch, program, session)
         if not tables.exist(session) or session.sql("PRAGMA auto_vacuum") != [(AUTO_VACUUM_FULL,)]:
             return convert(scratch, program, session, mark)
         migrations.require_known(len(tables.read_migrations(session)), program.migrations)
@@ -80,11 +85,40 @@ def convert(scratch: Path, program: Program, original: Session, mark: str) -> Pa
     with _editing(file, program) as session:
         session.sql("BEGIN")
         if not tables.exist(session):
+            if tables.legacy_mark(session) is not None:
+                _add_missing_tables(session, program.migrations[0])
             tables.adopt(session, program.migrations[0])
         migrations.require_known(len(tables.read_migrations(session)), program.migrations)
         tables.write_mark(session, mark)
         session.sql("COMMIT")
     return file
+
+
+def _add_missing_tables(session: Session, schema: str) -> None:
+    """Runs the schema again, as the legacy program did, since a snapshot may be older than some of its tables."""
+    for statement in migrations.statements_of(schema):
+        try:
+            session.sql(statement)
+        except sqlite3.OperationalError as error:
+            if "already exists" not in str(error):
+                raise
+
+
+def _check_import(scratch: Path, program: Program, imported: Session) -> None:
+    """Rejects a plain file on which commands would fail, and warns if later migrations would."""
+    columns = (
+        "SELECT lower(t.name || '.' || c.name) FROM pragma_table_list AS t, pragma_table_xinfo(t.name) AS c "
+        "WHERE t.type = 'table' AND t.name NOT GLOB '_raft_*' AND t.name NOT GLOB 'sqlite_*'"
+    )
+    with _editing(create(scratch, program), program) as new:
+        missing = sorted(name for (name,) in {*new.sql(columns)} - {*imported.sql(columns)})
+    if missing:
+        problem = f"the SQLite file lacks columns of migration 1, such as {', '.join(missing[:5])}"
+        raise StorageError(f"{problem}: restore a different file, or make that migration describe this one")
+    try:
+        migrations.check_foreign_keys(imported)
+    except sqlite3.DatabaseError as error:
+        logger.warning("migrations will fail on the imported database: %s", error)
 
 
 @contextmanager

@@ -7,8 +7,8 @@ the event loop go to a single thread, for which the loop waits briefly. If they 
 import asyncio
 import concurrent.futures
 from collections import deque
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
 from copy import copy
 from dataclasses import dataclass
 from functools import partial
@@ -61,7 +61,7 @@ class ReadPool:
         self._workers: list[concurrent.futures.Future[None]] = []
         self._waiting: deque[_Read] = deque()
         self._finished: deque[tuple[_Read, Outcome]] = deque()
-        self._dispatch_is_due = self._delivery_is_due = self._is_closed = False
+        self._dispatch_is_due = self._delivery_is_due = self._is_held = self._is_closed = False
         self._timer: asyncio.TimerHandle | None = None
 
     def start(self, job: Callable[[Session], T], *, local: bool) -> asyncio.Future[T]:
@@ -76,6 +76,18 @@ class ReadPool:
                 self._loop.call_soon(self._confirm)
             self._unconfirmed.append(read)
         return read.future
+
+    @asynccontextmanager
+    async def held(self, timeout: float) -> AsyncIterator[None]:
+        """Starts no reads within the context. On entering, waits at most so many seconds for the running ones."""
+        self._is_held = True
+        try:
+            if running := [asyncio.wrap_future(each) for each in self._workers]:
+                await asyncio.wait(running, timeout=timeout)
+            yield
+        finally:
+            self._is_held = False
+            self._enqueue([])
 
     async def close(self) -> None:
         """Fails all reads with ShutdownError, and waits for the threads."""
@@ -111,7 +123,7 @@ class ReadPool:
         self._dispatch_is_due = False
         if self._timer is not None:
             self._timer.cancel()
-        if not self._waiting or self._is_closed:
+        if not self._waiting or self._is_held or self._is_closed:
             return
         self._workers = [each for each in self._workers if not each.done()]
         if not self._workers:
@@ -136,7 +148,7 @@ class ReadPool:
     # -- on the threads -----------------------------------------------------------------------------------------------
 
     def _work(self) -> None:
-        while True:
+        while not self._is_held:
             try:
                 read = self._waiting.popleft()
             except IndexError:

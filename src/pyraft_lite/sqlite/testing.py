@@ -12,6 +12,7 @@ from typing import Any, Self, TypeVar
 
 from pyraft_lite.core.arguments import check_type, to_bytes
 from pyraft_lite.core.entry import Entry, EntryType
+from pyraft_lite.core.errors import CommandFailedError
 from pyraft_lite.sqlite.fsm import Parameters, SqliteFSM, checked_id, query_job, read_job, result_of
 from pyraft_lite.sqlite.migrations import rehearse
 from pyraft_lite.sqlite.reads import run_read
@@ -67,8 +68,13 @@ class LocalDatabase:
             raise ValueError(f"version is {version}, must be from {machine.version} to {machine.level}")
         for entry in machine.pending_migrations()[: version - machine.version]:
             script = machine.program.migrations[machine.version]
-            result_of(run_read(machine.database, partial(rehearse, configure=machine.program.configure, script=script)))
-            self._apply(entry.data, entry.extensions)
+            rehearsal = partial(rehearse, configure=machine.program.configure, script=script)
+            try:
+                result_of(run_read(machine.database, rehearsal))
+                self._apply(entry.data, entry.extensions)
+            except CommandFailedError as error:
+                error.add_note(f"in migration {machine.version + 1}")
+                raise
 
     def submit(self, command: bytes, request_id: bytes = b"") -> bytes | None:
         """Runs a command, like :meth:`SqliteFSM.submit`."""

@@ -7,12 +7,14 @@ from collections.abc import Awaitable
 from contextlib import suppress
 
 from pyraft_lite.core.errors import CommandTooLargeError, DiskFullError, RaftError
+from pyraft_lite.node.members import LEVEL_TIMEOUT, ask_members
 from pyraft_lite.node.node import Node
 from pyraft_lite.runtime import State
 from pyraft_lite.sqlite import migrations
 from pyraft_lite.sqlite.errors import Failure
 from pyraft_lite.sqlite.machine import SqliteMachine
 from pyraft_lite.sqlite.reads import ReadPool
+from pyraft_lite.status.migrations import has_migration
 
 POLL_INTERVAL = 0.5
 """Seconds between two attempts while a migration is pending."""
@@ -96,12 +98,22 @@ class Upgrades:
             await self._raft.read_index()  # Applies the migrations of previous leaders.
         while self._is_pending:
             number = self._machine.version + 1
-            if await self._node.lowest_level() < number:
+            if not await self._do_all_have(number):
                 return
             if failure := await self._commit(number):
                 logger.error("migration %d failed, and the next leader retries it: %s", number, failure.as_error())
                 self._failure = term, number, failure
                 return
+
+    async def _do_all_have(self, number: int) -> bool:
+        """Returns whether the program of every member has this node's script."""
+        raft, fingerprint = self._raft, self._machine.pending_fingerprints()[number]
+        while True:
+            members = raft.configuration
+            others = [each for each in members if each.id != raft.id]
+            statuses = await ask_members(raft, self._node.channel, others, LEVEL_TIMEOUT)
+            if raft.configuration == members:
+                return sum(has_migration(each, number, fingerprint) for each in statuses.values()) == len(others)
 
     async def _commit(self, number: int) -> Failure | None:
         program = self._machine.program

@@ -224,7 +224,7 @@ class Writer:
         except Exception as error:
             if is_local(error):
                 raise
-            logger.error("the migration at entry %d failed, and changed nothing: %r", entry.index, error)
+            logger.error("migration %d failed at entry %d, and changed nothing: %r", version + 1, entry.index, error)
             failure = Failure.of(error)
             session.roll_back()
             self._begin()

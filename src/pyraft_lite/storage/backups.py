@@ -83,6 +83,10 @@ def open_backup(path: Path, warn: Callable[[str], object] = logger.warning) -> I
             if path.is_fifo() or path.is_char_device():
                 reason = "it is a pipe or a device, and a backup is read more than once"
                 raise StorageError(f"cannot read {path}: {reason}; save the backup to a regular file")
+            if is_sqlite_file(path):
+                raise StorageError(
+                    f"{path} is an SQLite database, not a backup: only a SqliteFSM checks and restores it"
+                )
             if path.is_dir():
                 description = (path / "meta.json").read_bytes()
                 state: BinaryIO = opened.enter_context((path / "state.bin").open("rb"))
@@ -114,12 +118,10 @@ def is_sqlite_file(path: Path) -> bool:
 @contextlib.contextmanager
 def open_restore_source(path: Path, *, accepts_database: bool) -> Iterator[tuple[SnapshotMeta, BinaryIO]]:
     """Opens the file of ``--restore``: a backup as in :func:`open_backup`, or a plain SQLite file as its state."""
-    if not is_sqlite_file(path):
+    if not (accepts_database and is_sqlite_file(path)):
         with open_backup(path) as opened:
             yield opened
         return
-    if not accepts_database:
-        raise StorageError(f"{path} is an SQLite database, which only a SqliteFSM can restore: give a backup instead")
     with contextlib.ExitStack() as files:
         with trying_to(f"read {path}"):
             _require_complete(path.resolve())

@@ -50,6 +50,8 @@ def test_a_reason_names_few_parts_and_the_nodes():
     own, other = Answer("1", dict.fromkeys("abcdefg", b"1")), Answer("1", {})
     reason = judge(own, {"n2": other, "n3": other}, 3).reason
     assert reason == "the parts 'a', 'b', 'c', 'd', 'e' and 2 more differ from n2 and n3"
+    assert judge(own, {"n2": other, "n3": other}, 3).is_outvoted
+    assert not judge(own, {"n2": other, "n3": Answer("1", dict.fromkeys("abcdefg", b"3"))}, 3).is_outvoted
     assert judge(own, {"n2": other}, 3).reason.endswith("from n2 (only 2 of 3 members could be compared)")
     judgment = judge(Answer("2", {"a": b"1"}), {"n2": other, "n3": other}, 3)
     assert judgment.outcome is Outcome.NOT_COMPARED

@@ -69,7 +69,7 @@ class ReplicaGuard(Guard):
     # -- the hooks of the node ----------------------------------------------------------------------------------------
 
     def findings(self) -> Findings:
-        outcome, reason, _ = self._judgment
+        outcome, reason = self._judgment.outcome, self._judgment.reason
         if self._record.current is not None:
             outcome, reason = Outcome.DIFFERENT, self._record.current.text
         items = self._digest.items if self._digest is not None else 0
@@ -90,6 +90,11 @@ class ReplicaGuard(Guard):
 
     async def before_snapshot(self) -> None:
         await self._digester.wait_idle(STALL_TIMEOUT)
+
+    @property
+    def postpones_snapshots(self) -> bool:
+        """A wrong state must not replace a sole snapshot. If all nodes differ, however, their logs must not grow."""
+        return self._raft.managed is not None and self._record.is_outvoted
 
     @property
     def passive_entries(self) -> int:

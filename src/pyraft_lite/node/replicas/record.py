@@ -30,6 +30,7 @@ class _Stored(msgspec.Struct):
     first: int
     last: int
     text: str
+    is_outvoted: bool = False
 
 
 class Record:
@@ -38,6 +39,7 @@ class Record:
     Attributes:
         current: How the node differs; None if no round has found a difference since it was last equal.
         count: The number of differences since the node started.
+        is_outvoted: Since the node was last equal, a majority has agreed on a different state.
     """
 
     def __init__(self, directory: Path) -> None:
@@ -48,6 +50,7 @@ class Record:
         self._equal_at = 0
         self.current = None if self._stored is None else _as_difference(self._stored)
         self.count = 0
+        self.is_outvoted = self._stored is not None and self._stored.is_outvoted
         if self.current is not None:
             logger.error("this replica had diverged before its start: %s; %s", self.current.text, NEXT_STEP)
 
@@ -73,6 +76,7 @@ class Record:
         if previous is not None:  # The entries are labels of the alert, which would restart if they changed.
             found.time, found.first, found.last = previous.time, previous.first, previous.last
         found.text += f" after entries {found.first} to {found.last}"
+        found.is_outvoted = self.is_outvoted = self.is_outvoted or judgment.is_outvoted
         await self._store(found)
         self.current = _as_difference(found)
         if previous is None:
@@ -82,7 +86,7 @@ class Record:
 
     async def _resolve(self, index: int) -> None:
         await self._store(None)
-        self._equal_at = index
+        self._equal_at, self.is_outvoted = index, False
         difference, self.current = self.current, None
         if difference is not None:
             difference.resolution, difference.obstacle = f"it is equal again at entry {index}", ""

@@ -1,5 +1,6 @@
 """Judges a node's digests by those of the other members (G24)."""
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
@@ -17,11 +18,16 @@ class Answer(NamedTuple):
 
 
 class Judgment(NamedTuple):
-    """The outcome of a round for one node, with the reason unless it is equal, and the parts that differ."""
+    """The outcome of a round for one node, with the reason unless it is equal, and the parts that differ.
+
+    Attributes:
+        is_outvoted: A majority of the members agrees on a different digest of one of these parts.
+    """
 
     outcome: Outcome
     reason: str = ""
     parts: Sequence[str] = ()
+    is_outvoted: bool = False
 
 
 def judge(own: Answer, others: Mapping[str, Answer], members: int) -> Judgment:
@@ -44,7 +50,8 @@ def judge(own: Answer, others: Mapping[str, Answer], members: int) -> Judgment:
         reason = f"{_name_parts(wrong)} {'differs' if len(wrong) == 1 else 'differ'} from {nodes}"
         if len(peers) + 1 < members:
             reason += f" (only {len(peers) + 1} of {members} members could be compared)"
-        return Judgment(Outcome.DIFFERENT, reason, wrong)
+        votes = Counter((part, answer.parts.get(part)) for part in wrong for answer in peers.values())
+        return Judgment(Outcome.DIFFERENT, reason, wrong, 2 * max(votes.values()) > members)
     unconfirmed = [part for part in parts if not _has_majority(part, own, others, members)]
     other_versions = {name: answer for name, answer in others.items() if name not in peers}
     if strangers := _disagreeing(unconfirmed, own, other_versions):

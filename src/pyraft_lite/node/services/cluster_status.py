@@ -150,6 +150,7 @@ class StatusService(RaftStatusServicer):
             application_version=raft.application.version if raft.application else self._application_version,
             level=self._level,
             migrations=raft.managed.version if raft.managed else 0,
+            pending_migrations=raft.managed.pending_fingerprints() if raft.managed else {},
             busy=Busy(method=busy.method, seconds=busy.seconds, is_stuck=busy.is_stuck) if busy else None,
             trouble=trouble_of(raft),
             history=_history_of(raft),

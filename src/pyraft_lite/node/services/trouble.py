@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from pyraft_lite.pb.private.raft_status_pb2 import ClusterResponse, Member, NodeResponse
 from pyraft_lite.runtime import Raft
+from pyraft_lite.status.migrations import describe_pending
 from pyraft_lite.status.verdict import LONGEST_SILENCE
 
 LOAD_TIME = 30.0
@@ -45,7 +46,7 @@ def add_trouble(status: ClusterResponse) -> None:
         status.only_application_trouble = True
     elif problems:
         status.verdict += f"; {problems}"
-    if pending := _pending_migration(status.members):
+    if pending := describe_pending(status.members):
         status.verdict += f"; {pending}"
     silent = {name for member in status.members for name in member.node.trouble.silent_after_snapshot}
     for member in status.members:
@@ -54,21 +55,15 @@ def add_trouble(status: ClusterResponse) -> None:
             status.verdict += f"; {member.id} went down right after the leader sent it a snapshot: {step}"
 
 
-def _pending_migration(members: Sequence[Member]) -> str:
-    """Names the members that the next migration waits for, if any. The cluster is healthy meanwhile."""
-    applied = max((member.node.migrations for member in members), default=0)
-    if not applied or all(member.node.level <= applied for member in members):
-        return ""
-    awaited = [member.id for member in members if member.node.level <= applied]
-    return f"migration {applied + 1} waits for {' and '.join(awaited)}" if awaited else ""
-
-
 def _problems(members: Sequence[Member]) -> Iterator[str]:
     """Yields each kind of problem, followed by the next step."""
     nodes: dict[str, list[str]] = {}
     for member in members:
         for each in member.node.trouble.failing:
-            nodes.setdefault(f"{each.task} keeps raising {each.error}", []).append(member.id)
+            if member.node.migrations:
+                yield f'{each.task} has failed with {each.error}; see the runbook "Failed migration"'
+            else:
+                nodes.setdefault(f"{each.task} keeps raising {each.error}", []).append(member.id)
     if nodes:
         yield ", ".join(f"{failure} on {' and '.join(names)}" for failure, names in nodes.items())
         yield 'fix it or roll back, as in the runbook "Failing task"'

@@ -1,0 +1,75 @@
+"""Gives disk space back, and verifies a database that seems corrupt."""
+
+import asyncio
+import logging
+import sqlite3
+
+from pyraft_lite.runtime import Raft
+from pyraft_lite.runtime.snapshots import MIN_LOG_BYTES
+from pyraft_lite.sqlite.machine import SqliteMachine
+from pyraft_lite.sqlite.reads import ReadPool
+
+INTERVAL = 1.0
+"""Seconds between two looks at the files."""
+
+MIN_GAIN = MIN_LOG_BYTES
+"""Bytes that a checkpoint or a snapshot must free to be worth its cost."""
+
+LARGE_WAL = 96 * 1024 * 1024
+"""Three times the size at which SQLite checkpoints the WAL by itself, unless overlapping reads prevent that."""
+
+MAX_HOLD = 1.0
+"""Seconds for which new reads wait, so that the running ones can finish before a checkpoint."""
+
+logger = logging.getLogger("node")
+
+
+class Upkeep:
+    """The background work of one node.
+
+    Attributes:
+        seems_corrupt: Set this after SQLite has reported corruption.
+    """
+
+    def __init__(self, raft: Raft, machine: SqliteMachine, reads: ReadPool) -> None:
+        self._raft = raft
+        self._machine = machine
+        self._reads = reads
+        self._wal_limit = LARGE_WAL
+        self.seems_corrupt = False
+
+    async def run(self) -> None:
+        while True:
+            await asyncio.sleep(INTERVAL)
+            has_shrunk = False
+            try:
+                has_shrunk = await self._trim_files()
+            except (sqlite3.Error, OSError) as error:  # Commands and snapshots report a lasting failure.
+                logger.debug("could not checkpoint the database: %s", error)
+            may_snapshot = not (self._raft.snapshot_error or self._raft.guard.postpones_snapshots)
+            if may_snapshot and (has_shrunk or self.seems_corrupt):
+                await self._take_snapshot()
+
+    async def _trim_files(self) -> bool:
+        """Checkpoints the database if that frees much space. Returns whether a snapshot would, too."""
+        database, on_writer_thread = self._machine.database, self._raft.runner.between_batches
+        sizes = await on_writer_thread(database.sizes)
+        if sizes.wal > self._wal_limit:
+            async with self._reads.held(MAX_HOLD):
+                await on_writer_thread(database.checkpoint)
+            # If a long read has defeated this attempt, the next one comes much later, since each delays all reads.
+            self._wal_limit = 2 * (await on_writer_thread(database.sizes)).wal
+        elif sizes.file - sizes.content > MIN_GAIN:
+            await on_writer_thread(database.checkpoint)
+        self._wal_limit = max(LARGE_WAL, min(self._wal_limit, 2 * sizes.wal))
+        snapshot = self._raft.latest_snapshot
+        if snapshot is None or self._raft.applied_index < snapshot.index:
+            return False
+        return snapshot.size - sizes.content > max(sizes.content, MIN_GAIN)
+
+    async def _take_snapshot(self) -> None:
+        try:
+            await self._raft.snapshot()  # It verifies the database, and the status shows its failure.
+        except Exception as error:
+            logger.error("failed to take snapshot: %s", error)
+        self.seems_corrupt = False
