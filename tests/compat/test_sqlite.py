@@ -34,14 +34,14 @@ COMMANDS = [Entry(index, 1, EntryType.COMMAND, INSERT, each, 10**18) for index, 
 def test_format_1_opens_with_its_mark_migrations_and_request_ids(tmp_path, caplog):
     unpack(RECORDED, tmp_path)
     store = Scripts(*MIGRATIONS, "CREATE TABLE third (x)")
-    logged = b'{"number":3,"sql":"CREATE TABLE third (x)"}', b"\x00pyraft-lite migration 1"
+    logged = b'{"number":3,"sql":"CREATE TABLE third (x)","time":7,"after":4}', b"\x00pyraft-lite migration 1"
     with closing(store._pyraft_machine()) as machine:
         assert (machine.open(tmp_path / "a"), store.version) == ("0f3a:4:1", 2)
         outcomes = machine.apply_batch([*COMMANDS, Entry(5, 1, EntryType.COMMAND, *logged)], "later")
         assert outcomes == [b"[[(1,)]]", Failure("IntegrityError", "UNIQUE constraint failed: parent.id"), None]
         assert (store.version, rows(machine, "SELECT * FROM parent")) == (3, [(1, None, None)])
     assert "edited" not in caplog.text
-    assert migrations.Migration(3, "CREATE TABLE third (x)").encode() == logged[0]
+    assert migrations.Migration(3, "CREATE TABLE third (x)", 7, 4).encode() == logged[0]
 
 
 def test_a_later_format_is_rejected(tmp_path):

@@ -1,4 +1,7 @@
-"""Runs a node of examples/sqlite_kv with a second migration, in which each node kills itself once."""
+"""Runs a node of examples/sqlite_kv with a second migration, in which each node kills itself once.
+
+A node that does not lead at that time dies in the logged migration, and a leader in its trial.
+"""
 
 import signal
 import sys

@@ -60,8 +60,8 @@ def opened(store, directory):
     machine = store._pyraft_machine()
     machine.mark = machine.open(directory)
     try:
-        for entry in machine.pending_migrations():
-            assert machine.apply_batch([entry], "migrated") == [None]
+        while machine.version < machine.level:
+            machine.migrate("migrated")
         yield machine
     finally:
         machine.close()

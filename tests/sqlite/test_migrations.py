@@ -8,7 +8,6 @@ import pytest
 from pyraft_lite import Entry, EntryType
 from pyraft_lite.core.errors import IncompatibleError, StorageError
 from pyraft_lite.sqlite import CommandFailedError, migrations
-from pyraft_lite.sqlite.errors import Failure
 from pyraft_lite.sqlite.statements import split
 from pyraft_lite.sqlite.testing import LocalDatabase
 from tests.sqlite.stores import FAMILY, Scripts, entries, opened, rows, save, script
@@ -29,7 +28,9 @@ REBUILD = """
 
 
 def migration(number, sql, index=9):
-    return Entry(index, 1, EntryType.COMMAND, migrations.Migration(number, sql).encode(), migrations.EXTENSIONS)
+    return Entry(
+        index, 1, EntryType.COMMAND, migrations.Migration(number, sql, 0, index - 1).encode(), migrations.EXTENSIONS
+    )
 
 
 def test_a_rebuild_keeps_the_child_rows_and_their_cascade():
@@ -54,6 +55,7 @@ def test_a_rebuild_keeps_the_child_rows_and_their_cascade():
         ("CREATE TABEL x (y)", "syntax error"),
         ("ROLLBACK", "not allowed"),
         ("VACUUM", "cannot VACUUM"),
+        (f"CREATE TABLE c (id INTEGER PRIMARY KEY AUTOINCREMENT); INSERT INTO c VALUES ({2**63 - 1}), (NULL)", "full"),
         ("SELECT '\0'", "null character"),
     ],
 )
@@ -75,10 +77,10 @@ def test_a_command_sees_the_version_as_of_its_entry_and_a_replay_runs_the_logged
     machine = store._pyraft_machine()
     machine.open(tmp_path)
     logged, junk = migration(2, "CREATE TABLE logged (x)"), migration(2, "")._replace(data=b"hi")
-    batch = [*entries(b"", b""), logged, logged._replace(index=10), junk, *entries(b"")]
-    first, second, applied, repeated, rejected, last = machine.apply_batch(batch, "mark")
-    assert (first, second, applied, repeated, last) == (b"1", b"1", None, None, b"2")
-    assert isinstance(rejected, Failure)
+    void = migration(2, "DROP TABLE child")._replace(index=12)  # A different entry has followed its trial.
+    batch = [*entries(b"", b""), void, logged, migration(2, "", 10), junk, *entries(b"")]
+    assert machine.apply_batch(batch, "mark") == [b"1", b"1", None, None, None, None, b"2"]
+    assert rows(machine, "SELECT * FROM child") == []
     assert rows(machine, "SELECT * FROM logged") == []
     machine.close()
     assert caplog.text.count("migration 2 was edited") == 1
@@ -99,15 +101,13 @@ def test_a_program_without_a_migration_of_its_data_refuses_to_run(tmp_path):
             with pytest.raises(IncompatibleError, match=refusal):
                 machine.apply_batch([migration(2, sql)], "later")
         assert rows(machine, "SELECT mark FROM _raft_state") == [("",)]
-        (failure,) = machine.apply_batch([migration(2, "DROP TABLE missing")], "later")  # It failed on all nodes.
-        assert isinstance(failure, Failure)
 
 
 @pytest.mark.parametrize("entry", [migration(2, "SELECT only_on_the_leader()"), migration(3, "")])
 def test_a_node_that_cannot_follow_the_leader_stops(tmp_path, entry):
     with closing(Scripts(FAMILY, "", "")._pyraft_machine()) as machine:
         machine.open(tmp_path)
-        with pytest.raises(IncompatibleError, match="cannot run migration 2, unlike the leader"):
+        with pytest.raises(IncompatibleError, match=r"cannot run migration \d, unlike the leader"):
             machine.apply_batch([entry], "mark")
 
 
@@ -147,7 +147,7 @@ def test_a_script_is_split_at_the_ends_of_statements():
 
 
 def test_the_fingerprint_never_changes():
-    assert migrations.fingerprint("ALTER TABLE \"t\"  ADD x DEFAULT 'A'; -- Why.") == "5237643cd11e4a78"
+    assert migrations.fingerprint("ALTER TABLE \"t\"  ADD x DEFAULT 'A'; -- Why.") == "e595c71f373b4750"
 
 
 def test_a_comment_may_follow_a_new_column():

@@ -14,7 +14,8 @@ from pyraft_lite import Config, Node, NodeOptions, NotLeaderError, Settings, Sta
 from pyraft_lite.admin.entrance import Target
 from pyraft_lite.admin.status_table import ask_all
 from pyraft_lite.core.errors import ShutdownError, StorageError
-from pyraft_lite.sqlite import CommandFailedError, migrations, upkeep
+from pyraft_lite.sqlite import CommandFailedError, upkeep
+from pyraft_lite.sqlite.machine import SqliteMachine
 from pyraft_lite.storage.backups import open_backup
 from pyraft_lite.testing.processes import free_ports
 from tests.node.scripted_raft import run
@@ -130,8 +131,10 @@ async def test_a_new_leader_takes_no_call_on_an_old_schema(cluster):
 
 
 async def test_a_method_starts_only_after_the_migrations_of_a_new_leader(cluster, monkeypatch):
-    may_continue, rehearse = threading.Event(), migrations.rehearse
-    monkeypatch.setattr(migrations, "rehearse", lambda *given: may_continue.wait(WAIT_TIMEOUT) and rehearse(*given))
+    may_continue, trial = threading.Event(), SqliteMachine.try_migration
+    monkeypatch.setattr(
+        SqliteMachine, "try_migration", lambda *given: may_continue.wait(WAIT_TIMEOUT) and trial(*given)
+    )
     store = await cluster.form("a", FAMILY, ADDED)
     assert (await call(cluster.addresses["a"], timeout=0.3))["raised"] is grpc.StatusCode.DEADLINE_EXCEEDED
     may_continue.set()
@@ -180,26 +183,60 @@ async def test_a_corrected_migration_waits_for_the_members_with_the_failed_one(c
     await cluster.nodes["a"].raft.add_nonvoter("b", cluster.addresses["b"])
     store = await cluster.restart("a", FAMILY, ADDED)
     await cluster.leader()
-    await cluster.wait_for_verdict("migration 2 waits for b to have the same script as a")
+    await cluster.wait_for_verdict("migration 2 waits for b to have the same script")
     assert (await store.query("SELECT 1"), store.version) == ([(1,)], 1)
     await cluster.restart("b", FAMILY, f"{ADDED}; -- A remark.")
     await until(lambda: store.version == 2)
 
 
-@pytest.mark.parametrize(
-    "sql",
-    [
-        "UPDATE parent SET name = fold(name)",
-        "CREATE INDEX folded ON parent (name COLLATE fold)",
-        "CREATE VIRTUAL TABLE v USING fold",
-        "CREATE TABLE t (a, b DEFAULT (fold(1))); INSERT INTO t (a) SELECT id FROM parent",
-        "CREATE TABLE t (a NOT NULL); INSERT INTO t VALUES ((SELECT id FROM parent)); FOLD t",
-    ],
-)
-async def test_a_migration_that_needs_a_missing_feature_stays_out_of_the_log(cluster, sql):
-    await cluster.form("a", FAMILY, sql)
-    await cluster.wait_for_verdict("migration 2 has failed with OperationalError")
+def with_fold(db):
+    db.create_function("fold", 1, str.casefold, deterministic=True)
+
+
+async def test_a_failed_migration_stays_out_of_the_log_and_waits_for_a_missing_function(cluster, monkeypatch):
+    scripts = FAMILY, "CREATE INDEX folded ON parent (fold(name))"
+    await cluster.form("a", *scripts)
+    await cluster.wait_for_verdict("migration 2 has failed with OperationalError (no such function: fold)")
     assert not any(each.extensions for each in cluster.nodes["a"].raft.read_log(1, 100, 10_000))
+    await cluster.start("b", *scripts)
+    await cluster.nodes["a"].raft.add_nonvoter("b", cluster.addresses["b"])
+    monkeypatch.setattr(Scripts, "configure", staticmethod(with_fold))
+    await cluster.restart("a", *scripts)
+    await cluster.leader()
+    await cluster.wait_for_verdict("migration 2 waits for b to have the same script and SQL functions as a")
+    store = await cluster.restart("b", *scripts)
+    await until(lambda: store.version == 2)
+
+
+@pytest.mark.parametrize("bypasses", [False, True])
+async def test_a_command_during_the_trial_cannot_make_the_logged_migration_fail(cluster, monkeypatch, bypasses):
+    has_started, may_continue, try_migration = threading.Event(), threading.Event(), SqliteMachine.try_migration
+
+    def try_slowly(*given):
+        has_started.set()
+        assert may_continue.wait(WAIT_TIMEOUT)
+        return try_migration(*given)
+
+    await cluster.form("a")
+    await cluster.start("b")
+    await cluster.nodes["a"].raft.add_nonvoter("b", cluster.addresses["b"])
+    store = await cluster.restart("a", FAMILY, UNIQUE)
+    await cluster.leader()
+    await store.submit(script("INSERT INTO parent (id) VALUES (1)", "INSERT INTO child (parent) VALUES (1)"))
+    monkeypatch.setattr(SqliteMachine, "try_migration", try_slowly)
+    await cluster.restart("b", FAMILY, UNIQUE)
+    await until(has_started.is_set)
+    send = cluster.nodes["a"].raft.apply if bypasses else store.submit
+    duplicate = asyncio.create_task(send(script("INSERT INTO child (parent) VALUES (1)")))
+    await asyncio.sleep(0.05)
+    may_continue.set()
+    if bypasses:
+        await duplicate
+        await cluster.wait_for_verdict("migration 2 has failed with IntegrityError")
+    else:
+        with pytest.raises(CommandFailedError, match="UNIQUE"):
+            await duplicate
+    assert store.version == (1 if bypasses else 2)
 
 
 async def test_long_reads_neither_delay_short_ones_nor_outlast_their_callers(cluster):

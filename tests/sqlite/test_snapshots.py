@@ -152,7 +152,9 @@ def test_an_import_rejects_a_different_schema_and_warns_of_orphans(tmp_path, cap
 
 def test_a_legacy_snapshot_gets_the_tables_that_were_added_after_it(tmp_path):
     legacy = plain_file(tmp_path / "legacy.db", f"{FAMILY} CREATE TABLE raft AS SELECT 'a:1:1' AS mark")
-    store = Scripts(f"{FAMILY} CREATE TABLE IF NOT EXISTS later (x); CREATE INDEX by_x ON later (x)")
+    plain_file(legacy, "INSERT INTO parent (name) VALUES (NULL)")
+    later = "CREATE TABLE IF NOT EXISTS later (x); CREATE INDEX by_x ON later (x); INSERT INTO later VALUES (1)"
+    store = Scripts(f"{FAMILY} INSERT INTO parent (name) VALUES (NULL); {later}")
     with LocalDatabase(store) as new:
         assert content_of(legacy, store) == new._machine.read_content()
 

@@ -33,8 +33,8 @@ class ManagedFSM(DiskFSM):
         """Returns a fingerprint of each migration that the database has not had, by its number."""
 
     @abstractmethod
-    def pending_migrations(self) -> list[Entry]:
-        """Returns the entries that a leader would append, without their positions. For tests."""
+    def migrate(self, mark: str, time: int = 0) -> None:
+        """Runs the next migration without a cluster, or raises its CommandFailedError. For tests."""
 
     @abstractmethod
     def read_content(self) -> list[tuple[str, bytes]]:

@@ -23,7 +23,7 @@ logger = logging.getLogger("raft")
 
 
 class _Batch(NamedTuple):
-    entries: Sequence[Entry]
+    entries: Sequence[Entry] | str
     responses: Sized | None
     began: float
     thread: int
@@ -37,10 +37,11 @@ class ApplyWatch:
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._watch, name="raft-watch", daemon=True)
 
-    def begin(self, entries: Sequence[Entry], began: float, responses: Sized | None = None) -> None:
+    def begin(self, entries: Sequence[Entry] | str, began: float, responses: Sized | None = None) -> None:
         """Notes the start of a batch, on the thread that applies it.
 
         Args:
+            entries: Or the name of other work, for which entries wait.
             responses: Grows with each applied entry. None if the state machine receives all entries in one call.
         """
         self._batch = _Batch(entries, responses, began, threading.get_ident())
@@ -83,10 +84,14 @@ def _describe(batch: _Batch | None) -> Busy | None:
     if batch is None:
         return None
     seconds = system.monotonic() - batch.began
+    if seconds < SLOW:
+        return None
     running = batch.entries
+    if isinstance(running, str):
+        return Busy(running, seconds, seconds >= STUCK)
     if batch.responses is not None:
         running = running[len(batch.responses) :][:1]
-    if seconds < SLOW or not running:
+    if not running:
         return None
     first, last = running[0].index, running[-1].index
     name = f"entry {first}" if first == last else f"the batch of entries {first} to {last}"

@@ -15,7 +15,7 @@ from pyraft_lite.runtime.managed_fsm import ManagedFSM
 from pyraft_lite.sqlite import migrations, preparation, tables
 from pyraft_lite.sqlite.connection import Session
 from pyraft_lite.sqlite.database import FILE_NAME, Database, provide_temporary_directory
-from pyraft_lite.sqlite.errors import is_corruption
+from pyraft_lite.sqlite.errors import Failure, is_corruption
 from pyraft_lite.sqlite.snapshots import View
 from pyraft_lite.sqlite.tables import Outcome
 from pyraft_lite.sqlite.writer import Program, Writer
@@ -29,6 +29,7 @@ class SqliteMachine(ManagedFSM):
 
     Attributes:
         database: Available once the machine has been opened.
+        fingerprints: Those of the program's migrations, by number.
         stopping: Set this to end the wait for an outside program's lock.
     """
 
@@ -39,12 +40,17 @@ class SqliteMachine(ManagedFSM):
         self.level = len(program.migrations)
         self.stopping = threading.Event()
         self._min_sqlite = min_sqlite
-        self._fingerprints = list(enumerate(map(migrations.fingerprint, program.migrations), 1))
+        self.fingerprints: dict[int, str] = {}
         self._writer: Writer | None = None
 
     @property
     def version(self) -> int:
         return 0 if self._writer is None else self._writer.version
+
+    @property
+    def commands(self) -> int:
+        """The number of commands that were committed since the last open or restore."""
+        return 0 if self._writer is None else self._writer.commands
 
     def open(self, directory: Path) -> str:
         if sqlite3.sqlite_version_info < self._min_sqlite:
@@ -76,14 +82,21 @@ class SqliteMachine(ManagedFSM):
         self.database.close()
 
     def pending_fingerprints(self) -> dict[int, str]:
-        return dict(self._fingerprints[self.version :])
+        return {number: each for number, each in self.fingerprints.items() if number > self.version}
 
-    def pending_migrations(self) -> list[Entry]:
-        entries = []
-        for number in range(self.version + 1, self.level + 1):
-            data = migrations.Migration(number, self.program.migrations[number - 1]).encode()
-            entries.append(Entry(0, 0, EntryType.COMMAND, data, migrations.EXTENSIONS))
-        return entries
+    def try_migration(self, number: int, time: int) -> Failure | None:
+        """Runs a migration of the program, rolls it back, and returns its failure."""
+        assert self._writer is not None, "the database is not open"
+        return self._writer.try_migration(self.program.migrations[number - 1], time)
+
+    def migrate(self, mark: str, time: int = 0) -> None:
+        number = self.version + 1
+        if failure := self.try_migration(number, time):
+            error = failure.as_error()
+            error.add_note(f"in migration {number}")
+            raise error
+        data = migrations.Migration(number, self.program.migrations[number - 1], time, after=0).encode()
+        self.apply_batch([Entry(1, 1, EntryType.COMMAND, data, migrations.EXTENSIONS)], mark)
 
     def read_content(self) -> list[tuple[str, bytes]]:
         view = self.snapshot()
@@ -115,6 +128,8 @@ class SqliteMachine(ManagedFSM):
         migrations.require_known(len(executed), self.program.migrations)
         for number, sql in enumerate(executed, 1):
             migrations.warn_if_edited(number, sql, self.program.migrations)
+        additions, scripts = migrations.read_additions(session), self.program.migrations
+        self.fingerprints = {number: migrations.fingerprint(sql, additions) for number, sql in enumerate(scripts, 1)}
         self._writer = Writer(session, self.program, self.stopping)
         return tables.read_mark(session)
 

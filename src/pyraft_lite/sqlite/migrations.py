@@ -1,18 +1,21 @@
-"""The log entry of a migration, and how it runs."""
+"""The log entry of a migration, and how it runs.
+
+Whether a script succeeds can depend on the program's functions and on the version of SQLite. A logged failure might
+thus succeed in a later replay. So the leader first tries the script on its own database, and logs only a success. A
+node on which that entry fails cannot follow the cluster, and stops.
+"""
 
 import hashlib
 import json
 import logging
 import sqlite3
-from collections.abc import Callable, Sequence
-from contextlib import closing, suppress
-from pathlib import Path
+from collections.abc import Collection, Sequence
 
 import msgspec
 
+from pyraft_lite.core.entry import Entry
 from pyraft_lite.core.errors import IncompatibleError
 from pyraft_lite.sqlite.connection import Session
-from pyraft_lite.sqlite.errors import Failure
 from pyraft_lite.sqlite.statements import split, tokens
 
 EXTENSIONS = b"\x00pyraft-lite migration 1"
@@ -21,32 +24,37 @@ EXTENSIONS = b"\x00pyraft-lite migration 1"
 _IMPLIED = ["begin"], ["commit"], ["end"], ["pragma", "foreign_keys"], ["pragma", "defer_foreign_keys"]
 """The starts of statements in SQLite's own recipe for a table rebuild, whose effect a migration has anyway."""
 
-_LACKS = (
-    "no such function",
-    "no such collation",
-    "no such module",
-    "unknown function",
-    "unknown table option",
-    ": syntax error",
-)
-"""Parts of the errors that depend on ``configure`` or on the version of SQLite, and not on the data."""
+DETERMINISTIC = 0x800
+"""SQLITE_DETERMINISTIC, a flag of a function."""
 
 logger = logging.getLogger("node")
 
 
 class Migration(msgspec.Struct):
-    """The data of such an entry, as JSON. The first migration has the number 1."""
+    """The data of such an entry, as JSON.
+
+    Attributes:
+        number: The first migration has the number 1.
+        time: The log's time at the leader's trial, in nanoseconds, which CURRENT_TIMESTAMP gives again.
+        after: The index of the last entry in the state of the trial. Unless the entry follows it directly, it is void.
+    """
 
     number: int
     sql: str
+    time: int
+    after: int
 
     def encode(self) -> bytes:
         return msgspec.json.encode(self)
 
 
-def decode(data: bytes) -> Migration:
-    """Returns the migration in an entry's data. Raises msgspec.DecodeError or ValueError if there is none."""
-    return msgspec.json.decode(data, type=Migration)
+def decode(entry: Entry) -> Migration | None:
+    """Returns the migration in an entry; None if it is void or malformed."""
+    try:
+        migration = msgspec.json.decode(entry.data, type=Migration)
+    except (msgspec.DecodeError, ValueError):
+        return None
+    return migration if entry.index == migration.after + 1 else None
 
 
 def statements_of(script: str) -> list[str]:
@@ -68,32 +76,6 @@ def check_foreign_keys(session: Session) -> None:
     for table, _, parent, _ in session.sql("SELECT * FROM pragma_foreign_key_check LIMIT 1"):
         problem = f"rows of {table} lack their parent in {parent}"
         raise sqlite3.IntegrityError(f"{problem}: delete or repair them in the migration, where ON DELETE does not act")
-
-
-def lacks_feature(error: BaseException) -> bool:
-    """Returns whether a migration that has failed with this error might succeed on a different node."""
-    return isinstance(error, sqlite3.OperationalError) and any(each in str(error) for each in _LACKS)
-
-
-def rehearse(reader: Session, configure: Callable[[sqlite3.Connection], object], script: str) -> Failure | None:
-    """Runs a migration on an empty copy of the schema, and returns its failure if it :func:`lacks_feature`.
-
-    Such a migration must stay out of the log: it would succeed in a later replay, once the program has the feature.
-    """
-    sql = "SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL ORDER BY type IN ('index', 'trigger'), rowid"
-    with closing(Session(Path(":memory:"), configure, is_writer=True)) as copy:
-        assert copy.functions is not None
-        copy.functions.time = 0
-        for (definition,) in reader.sql(sql):
-            with suppress(sqlite3.OperationalError):  # SQLite creates its own tables, and those of a virtual one.
-                copy.sql(definition)
-        for statement in statements_of(script):
-            try:
-                copy.call(_run_statements, [statement])
-            except (sqlite3.Error, ValueError) as error:  # Other errors may be due to the missing rows.
-                if lacks_feature(error):
-                    return Failure.of(error)
-    return None
 
 
 def _run_statements(db: sqlite3.Connection, statements: Sequence[str]) -> None:
@@ -122,7 +104,19 @@ def warn_if_edited(number: int, executed: str | None, program: Sequence[str]) ->
         logger.warning("migration %d was edited: the cluster has run different SQL, and keeps it; %s", number, step)
 
 
-def fingerprint(script: str) -> str:
-    """Returns a hash that ignores comments and layout. Nodes compare it, so it must be the same in all releases."""
-    essence = json.dumps([tokens(statement) for statement in split(script)])
-    return hashlib.sha256(essence.encode()).hexdigest()[:16]
+def fingerprint(script: str, additions: Collection[tuple[str, int]] = ()) -> str:
+    """Returns a hash that ignores comments and layout. Nodes compare it, so it must be the same in all releases.
+
+    Args:
+        additions: The result of :func:`read_additions`. Those that the script names count as a part of it.
+    """
+    statements = [tokens(statement) for statement in split(script)]
+    words = {word for statement in statements for word in statement}
+    used = sorted(each for each in additions if each[0] in words)
+    return hashlib.sha256(json.dumps([statements, used]).encode()).hexdigest()[:16]
+
+
+def read_additions(session: Session) -> set[tuple[str, int]]:
+    """Returns the collations and the functions beyond SQLite's core, with 1 for each deterministic function."""
+    functions = f"SELECT lower(name), flags & {DETERMINISTIC} != 0 FROM pragma_function_list WHERE NOT builtin"
+    return set(session.sql(f"{functions} UNION SELECT lower(name), 0 FROM pragma_collation_list"))

@@ -16,6 +16,7 @@ from pyraft_lite.sqlite import migrations, tables
 from pyraft_lite.sqlite.connection import Session
 from pyraft_lite.sqlite.errors import is_local
 from pyraft_lite.sqlite.snapshots import check_integrity
+from pyraft_lite.sqlite.statements import tokens
 from pyraft_lite.sqlite.writer import Program
 from pyraft_lite.storage.backups import SQLITE_HEADER
 from pyraft_lite.storage.files import CHUNK_BYTES, sync_file
@@ -96,7 +97,11 @@ def convert(scratch: Path, program: Program, original: Session, mark: str) -> Pa
 
 def _add_missing_tables(session: Session, schema: str) -> None:
     """Runs the schema again, as the legacy program did, since a snapshot may be older than some of its tables."""
+    before = session.sql("PRAGMA schema_version")
     for statement in migrations.statements_of(schema):
+        has_added = session.sql("PRAGMA schema_version") != before
+        if not has_added and tokens(statement)[0] != "create":
+            continue  # Only a new table can need its first rows.
         try:
             session.sql(statement)
         except sqlite3.OperationalError as error:

@@ -31,7 +31,7 @@ class Service:
         self._home = HomeLoop()
         self._home.bind()
         self._reads = ReadPool(machine.database, node.raft)
-        self._upgrades = Upgrades(node, machine, self._reads)
+        self._upgrades = Upgrades(node, machine)
         self._upkeep = Upkeep(node.raft, machine, self._reads)
         machine.failures, machine.hold = self._upgrades.failures, self._upgrades.hold
         node.compare_replicas(self._content, interval=compare_interval)
@@ -41,8 +41,7 @@ class Service:
         """Returns the outcome of a command."""
         if self._home.is_elsewhere():
             return await self._home.submit(partial(self.submit, command, request_id))
-        if held := self._upgrades.hold():
-            await held
+        await self._upgrades.admit_command()
         return (await self._raft.apply(command, request_id)).response
 
     async def read(self, job: Callable[[Session], T], local: bool) -> T:

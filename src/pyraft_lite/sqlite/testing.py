@@ -12,9 +12,7 @@ from typing import Any, Self, TypeVar
 
 from pyraft_lite.core.arguments import check_type, to_bytes
 from pyraft_lite.core.entry import Entry, EntryType
-from pyraft_lite.core.errors import CommandFailedError
 from pyraft_lite.sqlite.fsm import Parameters, SqliteFSM, checked_id, query_job, read_job, result_of
-from pyraft_lite.sqlite.migrations import rehearse
 from pyraft_lite.sqlite.reads import run_read
 from pyraft_lite.storage.backups import open_restore_source
 
@@ -66,19 +64,16 @@ class LocalDatabase:
             version = machine.level
         if not machine.version <= version <= machine.level:
             raise ValueError(f"version is {version}, must be from {machine.version} to {machine.level}")
-        for entry in machine.pending_migrations()[: version - machine.version]:
-            script = machine.program.migrations[machine.version]
-            rehearsal = partial(rehearse, configure=machine.program.configure, script=script)
-            try:
-                result_of(run_read(machine.database, rehearsal))
-                self._apply(entry.data, entry.extensions)
-            except CommandFailedError as error:
-                error.add_note(f"in migration {machine.version + 1}")
-                raise
+        while machine.version < version:
+            machine.migrate("migrated", self.time)
 
     def submit(self, command: bytes, request_id: bytes = b"") -> bytes | None:
         """Runs a command, like :meth:`SqliteFSM.submit`."""
-        return self._apply(to_bytes("a command", command), checked_id(request_id))
+        self._index += 1
+        entry = Entry(
+            self._index, 1, EntryType.COMMAND, to_bytes("a command", command), checked_id(request_id), self.time
+        )
+        return result_of(self._machine.apply_batch([entry], str(self._index))[0])
 
     def query(self, sql: str, parameters: Parameters = ()) -> list[Any]:
         """Returns the rows of one statement, like :meth:`SqliteFSM.query`."""
@@ -87,8 +82,3 @@ class LocalDatabase:
     def read(self, function: Callable[[sqlite3.Connection], _T]) -> _T:
         """Calls ``function(db)`` in a read transaction, like :meth:`SqliteFSM.read`."""
         return run_read(self._machine.database, partial(read_job, function))
-
-    def _apply(self, data: bytes, extensions: bytes) -> bytes | None:
-        self._index += 1
-        entry = Entry(self._index, 1, EntryType.COMMAND, data, extensions, self.time)
-        return result_of(self._machine.apply_batch([entry], str(self._index))[0])

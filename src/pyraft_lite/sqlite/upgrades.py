@@ -2,9 +2,9 @@
 
 import asyncio
 import logging
-import sqlite3
 from collections.abc import Awaitable
 from contextlib import suppress
+from functools import partial
 
 from pyraft_lite.core.errors import CommandTooLargeError, DiskFullError, RaftError
 from pyraft_lite.node.members import LEVEL_TIMEOUT, ask_members
@@ -13,7 +13,6 @@ from pyraft_lite.runtime import State
 from pyraft_lite.sqlite import migrations
 from pyraft_lite.sqlite.errors import Failure
 from pyraft_lite.sqlite.machine import SqliteMachine
-from pyraft_lite.sqlite.reads import ReadPool
 from pyraft_lite.status.migrations import has_migration
 
 POLL_INTERVAL = 0.5
@@ -26,17 +25,13 @@ logger = logging.getLogger("node")
 
 
 class Upgrades:
-    """Runs on every node, and acts on the leader.
+    """Runs on every node, and acts on the leader."""
 
-    Args:
-        reads: Run the rehearsals.
-    """
-
-    def __init__(self, node: Node, machine: SqliteMachine, reads: ReadPool) -> None:
+    def __init__(self, node: Node, machine: SqliteMachine) -> None:
         self._node = node
         self._raft = node.raft
         self._machine = machine
-        self._reads = reads
+        self._is_migrating = False
         self._settled_term = 0  # The last term in which this leader has committed all that it could.
         self._failure: tuple[int, int, Failure] | None = None  # The term and the number of the migration.
         self._changed = asyncio.Event()
@@ -52,6 +47,11 @@ class Upgrades:
         """This node is a new leader that may still have a migration to commit."""
         raft = self._raft
         return self._is_pending and raft.state is State.LEADER and self._settled_term != raft.term
+
+    async def admit_command(self) -> None:
+        """Returns when a command may be proposed, which must follow without an ``await`` in between."""
+        while self._is_migrating or self._holds_calls:
+            await self._changed.wait()
 
     async def _admit(self) -> None:
         while self._holds_calls:
@@ -96,8 +96,7 @@ class Upgrades:
     async def _commit_available(self, term: int) -> None:
         if self._settled_term != term:
             await self._raft.read_index()  # Applies the migrations of previous leaders.
-        while self._is_pending:
-            number = self._machine.version + 1
+        while (number := self._machine.version + 1) <= self._machine.level:
             if not await self._do_all_have(number):
                 return
             if failure := await self._commit(number):
@@ -106,8 +105,8 @@ class Upgrades:
                 return
 
     async def _do_all_have(self, number: int) -> bool:
-        """Returns whether the program of every member has this node's script."""
-        raft, fingerprint = self._raft, self._machine.pending_fingerprints()[number]
+        """Returns whether the program of every member has this node's script, and the functions that it names."""
+        raft, fingerprint = self._raft, self._machine.fingerprints[number]
         while True:
             members = raft.configuration
             others = [each for each in members if each.id != raft.id]
@@ -116,13 +115,24 @@ class Upgrades:
                 return sum(has_migration(each, number, fingerprint) for each in statuses.values()) == len(others)
 
     async def _commit(self, number: int) -> Failure | None:
-        program = self._machine.program
-        script = program.migrations[number - 1]
+        """Tries a migration, and logs it unless it fails. Holds commands meanwhile, since they would void the trial."""
+        raft, machine = self._raft, self._machine
+        self._is_migrating = True
         try:
-            rehearsal = self._reads.start(lambda db: migrations.rehearse(db, program.configure, script), local=True)
-            if failure := await rehearsal:
+            await raft.barrier()
+            term, time, commands = raft.term, raft.log_time(), machine.commands
+            trial = partial(machine.try_migration, number, time)
+            if failure := await raft.runner.between_batches(trial, f"the trial of migration {number}"):
                 return failure
-            applied = await self._raft.apply(migrations.Migration(number, script).encode(), migrations.EXTENSIONS)
-        except (CommandTooLargeError, sqlite3.Error) as error:
+            while machine.version < number:  # A round of checks or a membership change may void the entry.
+                after = await raft.barrier()
+                if (raft.term, machine.commands) != (term, commands):
+                    raise RaftError("a command or an election has come between the trial and the migration")
+                migration = migrations.Migration(number, machine.program.migrations[number - 1], time, after)
+                await raft.apply(migration.encode(), migrations.EXTENSIONS)
+        except CommandTooLargeError as error:
             return Failure.of(error)
-        return applied.response if isinstance(applied.response, Failure) else None
+        finally:
+            self._is_migrating = False
+            self._notify()
+        return None

@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import sqlite3
+from contextlib import suppress
 
 from pyraft_lite.runtime import Raft
 from pyraft_lite.runtime.snapshots import MIN_LOG_BYTES
@@ -19,7 +20,7 @@ LARGE_WAL = 96 * 1024 * 1024
 """Three times the size at which SQLite checkpoints the WAL by itself, unless overlapping reads prevent that."""
 
 MAX_HOLD = 1.0
-"""Seconds for which new reads wait, so that the running ones can finish before a checkpoint."""
+"""Seconds for which new reads wait, so that the running ones can finish before a checkpoint, and again for that."""
 
 logger = logging.getLogger("node")
 
@@ -55,8 +56,9 @@ class Upkeep:
         database, on_writer_thread = self._machine.database, self._raft.runner.between_batches
         sizes = await on_writer_thread(database.sizes)
         if sizes.wal > self._wal_limit:
-            async with self._reads.held(MAX_HOLD):
-                await on_writer_thread(database.checkpoint)
+            with suppress(TimeoutError):  # A slow command occupies the thread.
+                async with asyncio.timeout(2 * MAX_HOLD), self._reads.held(MAX_HOLD):
+                    await on_writer_thread(database.checkpoint)
             # If a long read has defeated this attempt, the next one comes much later, since each delays all reads.
             self._wal_limit = 2 * (await on_writer_thread(database.sizes)).wal
         elif sizes.file - sizes.content > MIN_GAIN:

@@ -12,8 +12,8 @@ Such an entry runs alone. The commands before it commit first, with their own ma
 import logging
 import sqlite3
 import threading
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from itertools import takewhile
 from typing import NamedTuple
 
@@ -52,6 +52,7 @@ class Writer:
 
     Attributes:
         version: The number of migrations that the database has had.
+        commands: The number of commands that this writer has committed.
     """
 
     def __init__(self, session: Session, program: Program, stopping: threading.Event) -> None:
@@ -62,6 +63,7 @@ class Writer:
         self._stopping = stopping
         self._running: Sequence[Entry] = ()
         self._has_deferred_keys = self._find_deferred_keys()
+        self.commands = 0
         self.version = len(tables.read_migrations(session))
 
     def apply(self, entries: Sequence[Entry], mark: str, mark_after: Callable[[Entry], str] | None) -> list[Outcome]:
@@ -86,7 +88,8 @@ class Writer:
             while len(outcomes) < len(entries):
                 entry = entries[len(outcomes)]
                 if entry.extensions == migrations.EXTENSIONS:
-                    outcomes.append(self._migrate(entry, mark_of(entry)))
+                    self._migrate(entry, mark_of(entry))
+                    outcomes.append(None)
                 else:
                     outcomes += self._apply_commands(entries[len(outcomes) :], mark_of)
         except (sqlite3.Error, OSError, MemoryError) as error:
@@ -202,6 +205,7 @@ class Writer:
 
     def _report(self, entries: Sequence[Entry], attempts: Sequence[_Attempt]) -> list[Outcome]:
         """Logs the unexpected exceptions of committed commands, and returns their outcomes."""
+        self.commands += len(entries)
         for entry, (_, error) in zip(entries, attempts, strict=True):
             if error is not None and not isinstance(error, self._program.expected_errors):
                 logger.error("the command at entry %d failed, and was rolled back", entry.index, exc_info=error)
@@ -209,53 +213,55 @@ class Writer:
 
     # -- migrations ---------------------------------------------------------------------------------------------------
 
-    def _migrate(self, entry: Entry, mark: str) -> Failure | None:
-        session = self._session
+    def try_migration(self, sql: str, time: int) -> Failure | None:
+        """Runs a script, rolls it back, and returns its failure. Not even a local one stops the node."""
+        try:
+            with self._migrating(time):
+                migrations.run(self._session, sql)
+        except Exception as error:
+            return Failure.of(error)
+        return None
+
+    def _migrate(self, entry: Entry, mark: str) -> None:
         self._running = (entry,)
-        self._functions.time = entry.appended_at
+        migration = migrations.decode(entry)
+        if migration is None or migration.number <= self.version:
+            self._begin()
+            self._commit(mark)
+            return
+        migrations.require_known(migration.number, self._program.migrations)
+        if migration.number > self.version + 1:
+            raise _cannot_follow(migration.number, f"its database has had only {self.version}")
+        logger.info("applying migration %d at entry %d", migration.number, entry.index)
+        with self._migrating(migration.time):
+            try:
+                migrations.run(self._session, migration.sql)
+            except (sqlite3.Error, ValueError) as error:
+                if is_local(error):
+                    raise
+                raise _cannot_follow(migration.number, str(error)) from error
+            tables.record_migration(self._session, migration.number, migration.sql)
+            self._commit(mark)
+        self.version = migration.number
+        migrations.warn_if_edited(migration.number, migration.sql, self._program.migrations)
+
+    @contextmanager
+    def _migrating(self, time: int) -> Iterator[None]:
+        """Runs the block in a transaction without foreign keys, and rolls that back unless the block commits it."""
+        session = self._session
+        self._functions.time = time
         session.sql("PRAGMA foreign_keys = OFF")  # Otherwise DROP TABLE would delete the child rows.
         session.sql("PRAGMA temp_store = FILE")  # A new index may not fit into memory.
-        self._begin()
-        version, failure = self.version, None
         try:
-            version = self._run_migration(entry, mark)
-        except IncompatibleError:
-            raise
-        except Exception as error:
-            if is_local(error):
-                raise
-            logger.error("migration %d failed at entry %d, and changed nothing: %r", version + 1, entry.index, error)
-            failure = Failure.of(error)
-            session.roll_back()
             self._begin()
-        self._commit(mark)
-        self.version = version
-        session.sql("PRAGMA temp_store = MEMORY")
-        session.sql("PRAGMA foreign_keys = ON")
-        session.has_changed_tables = False
-        self._has_deferred_keys = self._find_deferred_keys()
-        return failure
-
-    def _run_migration(self, entry: Entry, mark: str) -> int:
-        """Runs the migration in an entry, and returns the new version."""
-        migration, known = migrations.decode(entry.data), self._program.migrations
-        if migration.number <= self.version:  # Two leaders have proposed it.
-            return self.version
-        if migration.number > self.version + 1:
-            raise IncompatibleError(_cannot_follow(self.version + 1, "it has failed here"))
-        tables.write_mark(self._session, mark)  # As for a command.
-        try:
-            migrations.run(self._session, migration.sql)
-        except sqlite3.OperationalError as error:
-            if migrations.lacks_feature(error):  # The leader has rehearsed it.
-                migrations.require_known(migration.number, known)
-                raise IncompatibleError(_cannot_follow(migration.number, str(error))) from error
-            raise
-        migrations.require_known(migration.number, known)  # Only now, since a rollback may have removed a failed one.
-        migrations.warn_if_edited(migration.number, migration.sql, known)
-        tables.record_migration(self._session, migration.number, migration.sql)
-        logger.info("applying migration %d at entry %d", migration.number, entry.index)
-        return migration.number
+            tables.write_mark(session, tables.read_mark(session))  # Hides the last rowid, as for a command.
+            yield
+        finally:
+            session.roll_back()
+            session.sql("PRAGMA temp_store = MEMORY")
+            session.sql("PRAGMA foreign_keys = ON")
+            session.has_changed_tables = False
+            self._has_deferred_keys = self._find_deferred_keys()
 
     def _find_deferred_keys(self) -> bool:
         definitions = self._session.sql("SELECT sql FROM sqlite_schema WHERE type = 'table' AND sql LIKE '%deferred%'")
@@ -297,6 +303,6 @@ class Writer:
         return StorageError(text)
 
 
-def _cannot_follow(number: int, reason: str) -> str:
-    step = "give it the leader's program and version of SQLite; if it still stops, move its disk-fsm/ away"
-    return f"this node cannot run migration {number}, unlike the leader ({reason}): {step}"
+def _cannot_follow(number: int, reason: str) -> IncompatibleError:
+    step = "give it the leader's program and version of SQLite; if it still stops, it has diverged, so replace it"
+    return IncompatibleError(f"this node cannot run migration {number}, unlike the leader ({reason}): {step}")

@@ -24,5 +24,5 @@ def describe_pending(members: Sequence[Member]) -> str:
         return ""
     text = f"migration {number} waits for {' and '.join(member.id for member in awaited)}"
     if any(member in holders for member in awaited):
-        text += f" to have the same script as {model.id}"
+        text += f" to have the same script and SQL functions as {model.id}"
     return text

@@ -42,12 +42,8 @@ class FsmDriver:
 
     def migrate(self) -> None:
         """Runs all migrations of a SqliteFSM, as a new leader does before it takes calls."""
-        if not isinstance(self.fsm, ManagedFSM):
-            return
-        for entry in self.fsm.pending_migrations():
-            (failure,) = self.fsm.apply_batch([entry], self._next_mark())
-            if failure is not None:
-                raise RuntimeError(f"migration {self.fsm.version + 1} failed: {failure}")
+        while isinstance(self.fsm, ManagedFSM) and self.fsm.version < self.fsm.level:
+            self.fsm.migrate(self._next_mark())
 
     @property
     def is_on_disk(self) -> bool:

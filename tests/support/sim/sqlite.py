@@ -118,9 +118,9 @@ class SqliteSimulation:
             db.executescript(MIGRATIONS[0])
             for _, entry in sorted(self.world.log.items()):
                 if entry.extensions == migrations.EXTENSIONS:
-                    if version == 1:
+                    if json.loads(entry.data)["after"] + 1 == entry.index:
                         db.executescript(MIGRATIONS[1])
-                    version = 2
+                        version = 2
                 elif entry.extensions not in outcomes:
                     try:
                         with db:
