@@ -160,7 +160,12 @@ class OutOfStockError(CallError):
     [
         *(kind(grpc.StatusCode.UNAVAILABLE, "text", "reason") for kind in (CallError, NotSentError, RefusedError)),
         OutOfStockError("tea"),
-        *(kind("text") for name, kind in vars(errors).items() if name.endswith("Error")),
+        *(
+            kind("text")
+            for name, kind in vars(errors).items()
+            if name.endswith("Error") and kind is not errors.CommandFailedError
+        ),
+        errors.CommandFailedError("KeyError", "text"),
         errors.with_unknown_effect(errors.NotLeaderError()),
     ],
 )

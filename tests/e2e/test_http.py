@@ -15,11 +15,18 @@ EXPIRY = datetime(2100, 1, 1, tzinfo=UTC)
 
 CONSTANT = {
     "grpc_refused_clients_total",
+    "raft_busy_index",
+    "raft_busy_seconds",
     "raft_disk_full",
     "raft_disk_hangs",
     "raft_operations_limit",
     "raft_refused_operations_total",
     "raft_snapshot_failed",
+    "raft_state_check",
+    "raft_state_difference_age_seconds",
+    "raft_state_differences_total",
+    "raft_state_rewritten",
+    "raft_task_failing",
     "tls_certificate_start_timestamp_seconds",
     "tls_certificate_expiry_timestamp_seconds",
 }
