@@ -9,6 +9,9 @@ import kv_pb2 as pb
 from kv_pb2_grpc import KeyValueStub
 from pyraft_lite import CallError, LeaderChannel, tls_from_environment
 
+# A proxy that resets an idle stream causes INTERNAL, and a node that stops may cause CANCELLED.
+INTERRUPTED = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.INTERNAL, grpc.StatusCode.CANCELLED)
+
 
 async def run(nodes: str, token: str, words: tuple[str, ...]) -> None:
     metadata = [("authorization", f"Bearer {token}")]
@@ -32,12 +35,15 @@ async def run(nodes: str, token: str, words: tuple[str, ...]) -> None:
 
 async def watch(stub: KeyValueStub, key: str, metadata: list[tuple[str, str]]) -> None:
     """Prints the values of a key forever. The channel does not retry streams, so a failover needs a new call."""
+    shown = None
     while True:
         try:
             async for item in stub.Watch(pb.GetRequest(key=key), metadata=metadata, wait_for_ready=True):
-                show(item)
+                if item != shown:  # Each call starts with the current value.
+                    show(item)
+                    shown = item
         except CallError as error:
-            if error.code() is not grpc.StatusCode.UNAVAILABLE:
+            if error.code() not in INTERRUPTED:
                 raise
         await asyncio.sleep(0.1)
 

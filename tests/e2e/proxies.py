@@ -49,7 +49,9 @@ def running(command, cluster, port):
 class Nginx:
     """One port for each node, with a short idle timeout and nginx's default size limit."""
 
-    def __init__(self, cluster, directory):
+    def __init__(self, cluster, directory, read_timeout="1s", addresses_per_node=1):
+        self._read_timeout = read_timeout
+        self._addresses_per_node = addresses_per_node
         self._cluster = cluster
         self._directory = directory
         self._ports = free_ports(len(cluster.nodes))
@@ -84,10 +86,12 @@ class Nginx:
                 "6001": f"127.0.0.1:{port}",
                 "raft1": f"raft_{node.name}",
                 "node1:50051": node.address,
-                "timeout 5s": "timeout 1s",
+                "timeout 5s": f"timeout {self._read_timeout}",
                 "size 0;": f"size 1m; {rules}",
             }
-            http.append(from_manual("nginx", changes))
+            text = from_manual("nginx", changes)
+            # nginx treats each IP address of a name as a server of its own.
+            http.append(re.sub(r"server \d.*;", r"\g<0>" * self._addresses_per_node, text))
         main = "daemon off; pid pid; error_log error.log notice; events {}"
         (self._directory / "nginx.conf").write_text(f"{main} http {{ {' '.join(http)} }}")
 

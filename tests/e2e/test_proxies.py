@@ -1,14 +1,16 @@
 """Clients behind nginx and HAProxy."""
 
 import asyncio
+import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from http.client import HTTPConnection
 
 import pytest
 
+from grpc_lite.addresses import split_address
 from pyraft_lite import CallError, LeaderChannel, LeaderStream, OutcomeUnknownError
 from pyraft_lite.clients import nodes
 from pyraft_lite.locks import Locks
@@ -185,3 +187,26 @@ def test_client_follows_the_leader_through_haproxy(shops, tmp_path, monkeypatch,
         assert next(values) == 0
         shops.operate(shops.leader(), "LeadershipTransfer")
         assert shop.increment("moved") == next(values) == 1
+
+
+def test_haproxy_waits_for_a_stalled_leader_but_not_forever(shops, tmp_path, capfd):
+    leader, log = shops.leader(), ""
+
+    def has_probed_all_nodes():
+        nonlocal log
+        log += capfd.readouterr().err
+        return "succeeded" in log and log.count("is DOWN") >= 2
+
+    with haproxy(shops, tmp_path, {"mode tcp": "mode tcp\noption log-health-checks"}) as address:
+        shops.wait_for(has_probed_all_nodes, "HAProxy uses only the leader")
+        with socket.create_connection(split_address(address), WAIT_TIMEOUT) as connection:
+            started = time.monotonic()
+            shops.pause(leader)
+            try:
+                with suppress(ConnectionResetError):
+                    while connection.recv(1024):
+                        pass
+                closed_after = time.monotonic() - started
+            finally:
+                shops.resume(leader)
+    assert closed_after > 1  # A busy machine only makes it longer.
