@@ -4,6 +4,7 @@ import re
 import subprocess
 import sys
 import threading
+import warnings
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import InitVar, dataclass, field
@@ -224,6 +225,25 @@ def test_post_init_runs_again_for_what_cannot_be_sent():
     assert [child.parent is root for child in root.children] == [True, True]
     with pytest.warns(RuntimeWarning, match=r"(value|result)\.path: its class is not the annotated one"):
         assert arrives(File, File("a")).path == Path("a")
+
+
+class Attempted(msgspec.Struct, dict=True):
+    name: str
+
+    @cached_property
+    def title(self):
+        return self.name.title()
+
+
+@pytest.mark.parametrize("count", [1, 100])
+def test_a_call_that_drops_the_other_attributes_of_a_struct_warns(count):
+    jobs = [Attempted("a") for _ in range(count)]
+    assert jobs[-1].title == "A"
+    with warnings.catch_warnings(action="error", category=RuntimeWarning):
+        assert arrives(list[Attempted], jobs) == jobs
+    jobs[-1].tries = 1
+    with pytest.warns(RuntimeWarning, match=r"Attempted\.tries is not sent"):
+        assert not hasattr(arrives(list[Attempted], jobs)[-1], "tries")
 
 
 def test_the_warning_names_the_post_init_of_attrs():

@@ -117,6 +117,8 @@ class CallEncoder:
             return self._any(value, depth)
         options = form.find(self._schema.names.get(kind, ""), self._schema.shape.layouts)
         if kind not in NAMES:
+            if kind.__dictoffset__ and isinstance(value, msgspec.Struct):
+                self._warn_of_dropped(value)
             options = [each for each in options if self._schema.classes[each.layout] is kind]
         if len(options) == 1:
             return self._option(options[0], value, depth)
@@ -334,6 +336,12 @@ class CallEncoder:
         if not self._may_narrow:
             reject_key(key)
         self.warning = f"{key!r:.100} is dropped: remove it first, or add it to the annotated class"
+
+    def _warn_of_dropped(self, struct: msgspec.Struct) -> None:
+        kind = type(struct)
+        if names := [name for name in info_of(kind).undeclared_attributes(struct) if not is_cache(kind, name)]:
+            text = f"{kind.__name__}.{names[0]} is not sent, so the receiver has only what __post_init__ computes"
+            self.warning = f"{text}: make it a field or a cached_property"
 
     def _any(self, value: Any, depth: int, *, is_key: bool = False) -> Any:
         """Encodes a value without an annotation. Only the classes of MessagePack arrive."""

@@ -32,6 +32,8 @@ class Records:
         self.height = max(1, *(each.height for each in fields.values())) + 1  # A model has at least a set.
 
     def pack(self, values: list[Any], seen: set[type]) -> Iterable[Any]:
+        if not self._info.is_fillable:  # The walker warns about the other attributes of a Struct.
+            require(not (self._info.kind.__dictoffset__ and any(map(self._info.undeclared_attributes, values))))
         rows = [*map(dict.copy, map(self._read, values))]
         explicit = self._take_explicit(rows) if self._info.given_slot else [frozenset[str]()] * len(rows)
         columns = self._columns_of(rows)
