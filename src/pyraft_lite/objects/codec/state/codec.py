@@ -23,6 +23,7 @@ from pyraft_lite.objects.codec.state.encoder import Encoder
 from pyraft_lite.objects.codec.state.field_changes import Writer
 from pyraft_lite.objects.codec.state.paths import find_unstorable
 from pyraft_lite.objects.codec.state.trial import Problem, find_problems, load_copy
+from pyraft_lite.program.logs import escape_control
 
 logger = logging.getLogger("node")
 
@@ -241,6 +242,8 @@ class StateCodec:
                 self._names.check_lost()
             raise
         self._names.check_lost()
+        for warning in notes.warnings:
+            logger.warning("%s", escape_control(warning))
         self.filled = notes.filled
         self._loaded |= notes.classes
         tuples = {kind for kind in notes.classes if issubclass(kind, tuple)}

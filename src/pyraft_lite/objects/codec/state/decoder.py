@@ -5,7 +5,7 @@ from a node or an administrator. ``data_only`` has the restricted decoder that c
 """
 
 import re
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
@@ -28,11 +28,15 @@ from pyraft_lite.objects.codec.records import (
 from pyraft_lite.objects.codec.standard import compile_pattern
 from pyraft_lite.objects.codec.state import tags
 from pyraft_lite.objects.codec.state.appendix import find_appendix
+from pyraft_lite.objects.codec.state.checkpoint import Restore
 from pyraft_lite.objects.codec.state.field_changes import StoredFields, Writer, match_fields, update_fields
-from pyraft_lite.objects.codec.state.rebuilding import initialize_exception, set_contents, set_state
+from pyraft_lite.objects.codec.state.rebuilding import correct_items, initialize_exception, set_contents, set_state
+from pyraft_lite.objects.codec.state.reduction import FROM_BASE
 from pyraft_lite.objects.codec.state.struct_hooks import StructRestorer
 
 _CONTAINERS = frozenset((list, dict))
+_BUILT_FROM_ITEMS = (Counter, set, frozenset)
+_SMALL_STATE = 100_000  # Checkpoints can visit this many values in a fraction of a second.
 _set_attribute: Callable[[Any, Any, Any], None] = object.__setattr__
 
 
@@ -44,10 +48,12 @@ class Notes:
         filled: The fields that the parts lack, and that got their defaults: ``tags`` for a field of the root, otherwise
             ``Row.points``.
         classes: The classes of the decoded objects, except for the built-in containers and enums.
+        warnings: Name the objects that may differ from the stored ones.
     """
 
     filled: set[str] = field(default_factory=set)
     classes: set[type] = field(default_factory=set)
+    warnings: list[str] = field(default_factory=list)
 
 
 class Decoder:
@@ -77,7 +83,9 @@ class Decoder:
         self._objects: list[Any] = [] if target is None else [target]
         self._empty: deque[Any] = deque()
         self._definitions: list[Any] = []
-        self._structs = StructRestorer(names.root)
+        linear_work = _SMALL_STATE + 2 * sum(map(len, parts))  # A name and its value take at least one byte.
+        self._restore = Restore(names.root, linear_work)
+        self._structs = StructRestorer(self._restore)
         self._decoders: dict[int, Callable[[list[Any]], Any]] = {
             tags.REFERENCE: self._reference,
             tags.LIST: self._list,
@@ -109,18 +117,21 @@ class Decoder:
         try:
             value = self._decode(self._part(0))
             self._set_undeclared()
+            self._notes.warnings += self._restore.describe_problems(value)
             return value
         finally:
             vars(self).clear()  # Frees the memory, which would else need a garbage collection: it refers to itself.
 
     def _set_undeclared(self) -> None:
-        for number in find_appendix(self._parts).attributes:
-            for owner, attributes in map(self._decode, self._part(number)):
-                target = self._objects[owner]
-                info = info_of(type(target))
-                for name, each in attributes:
-                    if name in info.fields or hasattr(target, "__dict__"):  # This version may lack ``dict=True``.
-                        info.assign(target, name, each)
+        numbers = find_appendix(self._parts).attributes
+        undeclared = [self._decode(each) for number in numbers for each in self._part(number)]
+        self._structs.run_deferred()  # The hooks assign these attributes, too.
+        for owner, attributes in undeclared:
+            target = self._objects[owner]
+            info = info_of(type(target))
+            for name, each in attributes:
+                if name in info.fields or hasattr(target, "__dict__"):  # This version may lack ``dict=True``.
+                    info.assign(target, name, each)
 
     def _decode(self, value: Any) -> Any:
         kind = type(value)
@@ -260,7 +271,7 @@ class Decoder:
             number = len(self._objects)
             self._objects.append(None)
             attributes = {name: each for name, each in zip(names, values, strict=True) if name is not None}
-            self._objects[number] = struct = self._struct(kind, attributes, is_complete=not defaults)
+            self._objects[number] = struct = self._struct(kind, attributes)
             return struct
         found = self._begin(kind)
         if is_simple:
@@ -273,10 +284,10 @@ class Decoder:
             object.__setattr__(found, name, info_of(kind).default_for(found, name))
         return found
 
-    def _struct(self, kind: Any, fields: dict[str, Any], *, is_complete: bool) -> Any:
+    def _struct(self, kind: Any, fields: dict[str, Any]) -> Any:
         if not hasattr(kind, "__post_init__"):
             return kind(**fields)
-        return self._structs.restore(kind, fields, is_complete=is_complete)
+        return self._structs.restore(kind, fields)
 
     def _reduced(self, value: list[Any]) -> Any:
         number = len(self._objects)
@@ -304,6 +315,8 @@ class Decoder:
         found = compile_pattern(*args) if build is re.compile else build(*args)
         if found is None and is_zone_lookup(build):
             raise StorageError(f"the snapshot needs the time zone {args[0]}: upgrade this machine's tzdata")
+        if isinstance(found, _BUILT_FROM_ITEMS) and (build is type(found) or build is FROM_BASE):
+            return correct_items(found, args)
         return found
 
     def _new(self, kind: Any, args: Sequence[Any]) -> Any:
@@ -315,13 +328,11 @@ class Decoder:
         return found
 
     def _complete(self, target: Any, state: Any, items: Any, pairs: Any, setter: Any = None) -> None:
-        if setter is not None:
-            set_contents(target, None, items or (), pairs or ())
-            self._set_state_with(setter, target, state)
-        elif items or pairs:
-            set_contents(target, state, items or (), pairs or ())
+        finish = set_state if setter is None else partial(self._set_state_with, setter)
+        if items is None and pairs is None:
+            finish(target, state)
         else:
-            set_state(target, state)
+            set_contents(self._restore, target, items or (), pairs or (), state, finish)
         if type(state) is dict and (added := update_fields(self._writer, target, state)):
             self._note_filled(type(target), added)
 

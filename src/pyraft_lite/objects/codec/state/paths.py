@@ -1,11 +1,13 @@
 """Names the place of a value in the state, such as ``Theatre.shows['Hamlet'].lock``."""
 
+from collections import deque
 from collections.abc import Iterator, Mapping
+from types import ModuleType
 from typing import Any
 
 from pyraft_lite.objects.codec.classes import Names
 from pyraft_lite.objects.codec.records import info_of
-from pyraft_lite.objects.codec.standard import SEQUENCES
+from pyraft_lite.objects.codec.standard import SCALARS, SEQUENCES
 from pyraft_lite.objects.codec.state.encoder import Encoder
 from pyraft_lite.objects.codec.state.reduction import has_known_hooks, is_stored_by_attributes
 
@@ -27,6 +29,23 @@ def find_unstorable(names: Names, root: object, attributes: Mapping[str, Any]) -
             path += step
             children = _children_of(child)
     return path
+
+
+def find_path(root: object, target: object) -> str:
+    """Returns the shortest path of an object in the state; the name of the root if it has none."""
+    waiting, seen = deque([(type(root).__name__, root)]), {id(root)}
+    while waiting:
+        path, value = waiting.popleft()
+        if value is target:
+            return path
+        children = [*_by_name(info_of(type(value)).visible_attributes(value))]
+        if isinstance(value, (dict, *SEQUENCES)):
+            children += _children_of(value)
+        for step, child in children:
+            if type(child) not in SCALARS and id(child) not in seen and not isinstance(child, type | ModuleType):
+                seen.add(id(child))
+                waiting.append(((path + step)[:LONGEST_PATH], child))
+    return type(root).__name__
 
 
 def subscript(key: object) -> str:

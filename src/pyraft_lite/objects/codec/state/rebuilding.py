@@ -3,19 +3,17 @@
 Hooks are looked up on the class, because an attribute of the instance may have the same name.
 """
 
-from collections import OrderedDict, deque
+from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
-from decimal import Decimal
-from functools import lru_cache
 from typing import Any
 
-from pyraft_lite.objects.codec.libraries import is_standard
 from pyraft_lite.objects.codec.records import attributes_of, info_of
+from pyraft_lite.objects.codec.state.checkpoint import Restore, base_of, write_items
+from pyraft_lite.objects.codec.state.filling import CHANGES_ITEMS, READERS, Filler, Setter, add_items, holds, overrides
 
-_CONTAINERS = (OrderedDict, dict, list, deque)
-_HOOKS = frozenset(("__getstate__", "__setstate__", "__reduce__", "__reduce_ex__", "__iter__", "items"))
-"""The methods that decide what is stored of a container."""
+_HOOKS = READERS | {"__getstate__", "__setstate__"}
+_REDUCERS = frozenset(("__reduce__", "__reduce_ex__", "__iter__"))
 
 
 def set_state(target: Any, state: Any) -> None:
@@ -33,41 +31,38 @@ def set_state(target: Any, state: Any) -> None:
                 assign(target, name, value)
 
 
-def set_contents(target: Any, state: Any, items: Sequence[Any], pairs: Sequence[Any]) -> None:
-    """Sets the state and the items of a container. ``pairs`` has keys and values in turn.
-
-    A class that chooses its stored form expects the order of ``pickle``, items first. For example, the items of a
-    ``MultiDict`` are only the first value of each key, and its ``__setstate__`` replaces them with all values.
-    """
-    kind: Any = type(target)
-    if base := _plain_base_of(kind):  # The subclass's own methods would convert, count or evict the items again.
-        _add(base, target, items, pairs)
-        set_state(target, state)
-        return
-    if state is None or not issubclass(kind, _CONTAINERS):
-        _add(kind, target, items, pairs)
-        set_state(target, state)
-        return
-    count, has_items = len(items) + len(pairs) // 2, False
-    with suppress(Exception):  # The second attempt reports it.
-        _add(kind, target, items, pairs)
-        has_items = len(target) >= count
-    if not has_items:  # Its methods need the state, such as the capacity of a cache.
-        _base_of(kind).clear(target)
-    derived = _nonempty_attributes(target)
-    set_state(target, state)
-    was_reset = type(state) is dict and derived - _nonempty_attributes(target) - state.keys()
-    if has_items and (was_reset or len(target) == 0):  # Its ``__setstate__`` starts over, and expects the items next.
-        _base_of(kind).clear(target)
-        has_items = False
-    if not has_items:
-        _add(kind, target, items, pairs)
+def set_contents(
+    restore: Restore, target: Any, items: Sequence[Any], pairs: Sequence[Any], state: Any, setter: Setter
+) -> None:
+    """Sets the items and the state of a container, by the rule in ``filling``."""
+    kind = type(target)
+    base = base_of(kind)
+    if base is None:
+        add_items(kind, target, items, pairs)
+        setter(target, state)
+        if not holds(target, [*items, *pairs]):
+            restore.warn(target, CHANGES_ITEMS)
+    elif overrides(kind, _HOOKS):
+        Filler(restore, target, items, pairs).complete(state, setter)
+    else:  # All that its methods maintain is stored.
+        add_items(base, target, items, pairs)
+        setter(target, state)
 
 
-def _nonempty_attributes(target: object) -> set[str]:
-    """Returns the names of the totals and indexes that a container has filled."""
-    kinds = (int, float, Decimal, list, dict, set)
-    return {name for name, each in attributes_of(target).items() if type(each) in kinds and each}
+def correct_items(built: Any, args: Sequence[Any]) -> Any:
+    """Returns a set or ``Counter`` with the stored items, which its constructor has received and may have changed."""
+    kind = type(built)
+    if kind in (Counter, set, frozenset) or not args or overrides(kind, _REDUCERS):
+        return built
+    if isinstance(built, Counter) and type(args[-1]) is dict:
+        write_items(built, [each for pair in args[-1].items() for each in pair])
+    elif isinstance(built, set) and type(args[-1]) is list:
+        write_items(built, args[-1])
+    elif type(args[-1]) is list and built != frozenset(args[-1]):
+        attributes, built = attributes_of(built), frozenset.__new__(kind, args[-1])
+        for name, value in attributes.items():
+            info_of(kind).assign(built, name, value)
+    return built
 
 
 def initialize_exception(error: BaseException, args: Sequence[Any]) -> None:
@@ -79,31 +74,3 @@ def initialize_exception(error: BaseException, args: Sequence[Any]) -> None:
 def builtin_base_of(kind: type) -> Any:
     """Returns the built-in class that has the memory layout of a class."""
     return kind if kind.__module__ == "builtins" else builtin_base_of(kind.__base__ or object)
-
-
-def _base_of(kind: type) -> Any:
-    return next((base for base in kind.__mro__ if base in _CONTAINERS), None)
-
-
-def _plain_base_of(kind: type) -> Any:
-    """Returns the standard container that a class is or extends, unless the class changes what is stored."""
-    base = _base_of(kind)
-    if base is None or _has_hooks(kind):
-        return None
-    return base
-
-
-@lru_cache(1024)
-def _has_hooks(kind: type) -> bool:
-    return any(_HOOKS & vars(base).keys() and not is_standard(base) for base in kind.__mro__)
-
-
-def _add(kind: Any, target: Any, items: Sequence[Any], pairs: Sequence[Any]) -> None:
-    if items and hasattr(kind, "extend"):
-        kind.extend(target, items)
-    else:
-        for item in items:
-            kind.append(target, item)
-    rest = iter(pairs)
-    for key, value in zip(rest, rest, strict=True):
-        kind.__setitem__(target, key, value)

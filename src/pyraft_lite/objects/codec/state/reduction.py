@@ -27,7 +27,7 @@ Reducer = Callable[[Any], Any]
 NEW_OBJECT = copyreg.__newobj__  # type: ignore[attr-defined]
 """The callable that stands for ``__new__`` of the class in its first argument."""
 
-_FROM_BASE = copyreg._reconstructor  # type: ignore[attr-defined]
+FROM_BASE = copyreg._reconstructor  # type: ignore[attr-defined]
 """Constructs an instance of a subclass with the constructor of a base."""
 
 _ONE_ARGUMENT = (Counter, defaultdict, set, frozenset, Decimal)
@@ -52,6 +52,8 @@ def reducer_for(kind: Any) -> Reducer:
     ignores_getstate = issubclass(kind, BaseException)  # As the ``__reduce__`` of a standard exception does.
     if is_standard(author) and (kind.__getstate__ is object.__getstate__ or ignores_getstate):
         return partial(_reduce_by_standard_base, author)
+    if author in (Counter, defaultdict):
+        return _reduce_with_state
     return _reduce_by_own_method
 
 
@@ -117,6 +119,12 @@ def _reduce_by_own_method(value: Any) -> Any:
     return parts
 
 
+def _reduce_with_state(value: Any) -> Any:
+    """Adds the result of a subclass's ``__getstate__``, which the ``__reduce__`` of its standard base ignores."""
+    build, args, _, items, pairs = (*_reduce_by_own_method(value), None, None, None)[:5]
+    return build, args, value.__getstate__(), items, pairs
+
+
 def _reduce_by_standard_base(base: type, value: Any) -> Any:
     """Corrects the ``__reduce__`` of a standard class, which knows nothing of a subclass."""
     kind, parts = type(value), value.__reduce_ex__(4)
@@ -133,7 +141,7 @@ def _reduce_by_standard_base(base: type, value: Any) -> Any:
     if not args:
         return NEW_OBJECT, (kind,), state, items, pairs
     if base in _ONE_ARGUMENT:
-        return _FROM_BASE, (kind, base, *args), state, items, pairs
+        return FROM_BASE, (kind, base, *args), state, items, pairs
     return kind, args, state, items, pairs
 
 

@@ -115,7 +115,7 @@ class _CopyDecoder(Decoder):
     def _factory(self, kind: type | None, name: str, depth: int) -> Any:
         return self._names.known_factory_at((kind, name, depth))
 
-    def _struct(self, kind: Any, fields: dict[str, Any], *, is_complete: bool) -> Any:
+    def _struct(self, kind: Any, fields: dict[str, Any]) -> Any:
         if kind.__dictoffset__ and hasattr(kind, "__post_init__"):
             self._incomplete.add(kind)
         if kind not in self._samples:  # The name now belongs to a different class.
