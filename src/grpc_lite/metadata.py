@@ -6,6 +6,7 @@ import math
 import re
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from datetime import timedelta
 from typing import Any, NamedTuple, TypeAlias
 
 import grpc
@@ -59,6 +60,11 @@ def parse_timeout(value: bytes) -> float:
         text = f"invalid grpc-timeout {printable(value)!r}: want up to 8 digits and one of H, M, S, m, u and n"
         raise CallError(grpc.StatusCode.INTERNAL, text)
     return int(match[1]) * _UNITS[match[2]]
+
+
+def in_seconds(timeout: float | timedelta | None) -> float | None:
+    """Returns an application's timeout as a number of seconds, or None."""
+    return timeout.total_seconds() if isinstance(timeout, timedelta) else timeout
 
 
 class RelayedTimeout(float):

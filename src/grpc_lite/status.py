@@ -2,6 +2,7 @@
 
 import copyreg
 import re
+from collections.abc import Iterable
 from functools import lru_cache
 from typing import Any, TypeAlias
 from urllib.parse import unquote_to_bytes
@@ -19,6 +20,9 @@ REASON = "error-reason"
 
 OVERLOADED = "overloaded"
 """The reason of a call that a limit rejected before its method ran."""
+
+NO_RETRY = ("grpc-retry-pushback-ms", "-1")
+"""The trailer with which a server forbids a retry (gRPC's proposal A6)."""
 
 _CODES = {b"%d" % code.value[0]: code for code in grpc.StatusCode}
 
@@ -69,6 +73,7 @@ class CallError(grpc.aio.AioRpcError):
 
     had_no_effect = False
     reason = ""
+    _had_response = False  # A response had started to arrive, so the server has executed the call.
 
     def __init__(
         self,
@@ -101,6 +106,10 @@ class BrokenStreamError(CallError):
     """The stream was reset, or closed without a status. A proxy does that after a timeout, or if its server dies."""
 
 
+class SizeLimitError(CallError):
+    """The client itself failed the call, since a response or metadata exceeds a limit. The call may have run."""
+
+
 class HttpError(CallError):
     """The response has an HTTP error instead of a gRPC status, so it probably comes from a proxy."""
 
@@ -116,6 +125,17 @@ def error_class(headers: Headers) -> type[CallError]:
     if http_status == b"200" or b"grpc-status" in by_name:
         return CallError
     return TooLargeError if http_status == b"413" else HttpError
+
+
+def forbids_retry(error: CallError) -> bool:
+    """Returns whether a retry would fail again for its size, or the server has asked the client not to retry."""
+    trailers: Iterable[object] = error.trailing_metadata()
+    return isinstance(error, SizeLimitError) or any(each == NO_RETRY for each in trailers)
+
+
+def was_answered(error: CallError) -> bool:
+    """Returns whether a response had started to arrive when a call failed."""
+    return error._had_response
 
 
 def with_unknown_effect(error: CallError) -> CallError:

@@ -29,10 +29,12 @@ class BaseCall(ABC):
         is_opened: The call has got a stream, so it may have reached the server.
         is_over: The call has ended: nothing more is sent or received.
         is_broken: Its stream was reset, or closed without a status.
+        has_response: At least part of a response has arrived.
         response_headers, trailers: Empty until they arrive.
     """
 
     is_broken = False
+    has_response = False
 
     def __init__(self) -> None:
         self.expiry: asyncio.TimerHandle | None = None
@@ -114,6 +116,8 @@ class BaseCall(ABC):
             self.progressed()
 
     def data_received(self, data: bytes, ended: bool) -> None:
+        if data:
+            self.has_response = True
         try:
             if self._reader.is_empty and (message := whole_message(data)) is not None:
                 self.message_received(message, len(data))

@@ -13,7 +13,15 @@ from grpc_lite.client.base_call import BaseCall, CallConnection
 from grpc_lite.http2 import frames
 from grpc_lite.http2.headers import Headers
 from grpc_lite.metadata import response_metadata
-from grpc_lite.status import BrokenStreamError, CallError, Status, error_class, reason_in, with_unknown_effect
+from grpc_lite.status import (
+    BrokenStreamError,
+    CallError,
+    SizeLimitError,
+    Status,
+    error_class,
+    reason_in,
+    with_unknown_effect,
+)
 
 Requests: TypeAlias = AsyncIterable[Any] | Iterable[Any]
 
@@ -129,13 +137,24 @@ class BufferedCall(BaseCall):
         if self._error is not None:
             raise self._error
         if self.status is not None and self.status[0] is not _OK:
-            kind = BrokenStreamError if self.is_broken else error_class(self.trailers)
-            raise kind(
-                *self.status,
-                reason_in(self.trailers),
-                initial_metadata=response_metadata(self.response_headers),
-                trailing_metadata=response_metadata(self.trailers),
-            )
+            raise self._error_for(self.status)
+
+    def _error_for(self, status: Status) -> CallError:
+        kind: type[CallError]
+        if status[0] is grpc.StatusCode.RESOURCE_EXHAUSTED and not self.trailers:
+            kind = SizeLimitError
+        elif self.is_broken:
+            kind = BrokenStreamError
+        else:
+            kind = error_class(self.trailers)
+        error = kind(
+            *status,
+            reason_in(self.trailers),
+            initial_metadata=response_metadata(self.response_headers),
+            trailing_metadata=response_metadata(self.trailers),
+        )
+        error._had_response = self.has_response
+        return error
 
     def cancel(self) -> None:
         if not self.is_over:

@@ -2,6 +2,7 @@
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
+from datetime import timedelta
 from typing import Any
 
 import grpc
@@ -9,7 +10,7 @@ import grpc
 from grpc_lite.client.base_call import CallConnection
 from grpc_lite.client.buffered_call import BufferedCall, Requests
 from grpc_lite.client.call import ClientCall, StreamingCall
-from grpc_lite.metadata import MetadataLike, encode_metadata
+from grpc_lite.metadata import MetadataLike, encode_metadata, in_seconds
 
 NO_CREDENTIALS = "call credentials are not supported: send the token as metadata=[('authorization', ...)]"
 
@@ -93,7 +94,7 @@ class StubChannel(ABC):
         self,
         method: str,
         request: bytes | None,
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
         metadata: MetadataLike = None,
         credentials: None = None,
         wait_for_ready: bool | None = None,
@@ -101,7 +102,7 @@ class StubChannel(ABC):
     ) -> BufferedCall:
         if credentials is not None:
             raise grpc.aio.UsageError(NO_CREDENTIALS)
-        call = BufferedCall(method, encode_metadata(metadata), timeout, request)
+        call = BufferedCall(method, encode_metadata(metadata), in_seconds(timeout), request)
         call.reconnect = self.connection
         self._open(call, wait_for_ready)
         return call

@@ -12,7 +12,7 @@ import click
 import msgspec
 from grpc import StatusCode
 
-from grpc_lite.status import CallError
+from grpc_lite.status import CallError, forbids_retry
 from pyraft_lite.admin.entrance import Target
 from pyraft_lite.admin.status_json import output_option
 from pyraft_lite.clients.compat import reason_of
@@ -164,12 +164,13 @@ class Caller:
                 except CallError as error:
                     code, details = error.status
                     is_refusal = error.had_no_effect or reason_of(error) in NO_EFFECT
-                    self.may_have_run = earlier or (code.name in _AMBIGUOUS and not is_refusal)
+                    is_final = forbids_retry(error)  # The response is too large.
+                    self.may_have_run = earlier or is_final or (code.name in _AMBIGUOUS and not is_refusal)
                     if code is StatusCode.UNIMPLEMENTED:
                         raise RaftError(f"cannot call {self._target.nodes}: {_NO_SERVICE}") from None
                     if code is StatusCode.RESOURCE_EXHAUSTED and "idempotency keys" in details:
                         raise RaftError(f"{details}, or call it with --no_idempotency_key") from None
-                    if self.may_have_run and not is_repeatable:
+                    if is_final or (self.may_have_run and not is_repeatable):
                         raise RaftError(details) from None
                     # FAILED_PRECONDITION passes when the last member of a new cluster has started.
                     if code not in (*RETRIED, StatusCode.DEADLINE_EXCEEDED, StatusCode.FAILED_PRECONDITION):

@@ -14,6 +14,7 @@ from typing import Any, Literal, overload
 import grpc
 
 from grpc_lite.addresses import split_address
+from grpc_lite.http2.headers import MAX_HEADERS
 from grpc_lite.messages import MAX_MESSAGE_BYTES
 from grpc_lite.tls import Tls
 from grpc_lite.tls_secret import Secret
@@ -37,6 +38,9 @@ _OPTIONS = {
     "grpc.keepalive_time_ms": 1000,
     "grpc.http2.ping_timeout_ms": 1000,
     "grpc.http2.max_pings_without_data": 0,
+    # By default, grpcio fails a call at random if its response has over 8 KiB of metadata, and then retries it.
+    "grpc.max_metadata_size": MAX_HEADERS,
+    "grpc.absolute_max_metadata_size": MAX_HEADERS,
     # Room for the largest request and its metadata. By default, a call above 256 KiB is not retried.
     "grpc.per_rpc_retry_buffer_size": MAX_MESSAGE_BYTES + 64 * 1024,
 }

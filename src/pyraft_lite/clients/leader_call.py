@@ -1,6 +1,7 @@
 """A unary call to the leader, through all its attempts. It is both a coroutine and a call of ``grpc.aio``."""
 
 import asyncio
+import inspect
 from collections.abc import Callable, Coroutine, Generator
 from functools import partial
 from operator import attrgetter
@@ -11,6 +12,7 @@ import grpc
 
 from grpc_lite.client.buffered_call import BufferedCall
 from grpc_lite.client.call import CallOutcome
+from grpc_lite.metadata import in_seconds
 
 
 class Attempts:
@@ -50,7 +52,12 @@ class LeaderMethod(partial[Any]):
 
     def __call__(self, /, request: Any, **options: Any) -> "LeaderCall":
         attempts = Attempts()
-        return LeaderCall(self.func(attempts, request, **options), attempts, options.get("timeout"))
+        return LeaderCall(self.func(attempts, request, **options), attempts, in_seconds(options.get("timeout")))
+
+    @property
+    def __signature__(self) -> inspect.Signature:
+        """The signature that callers use, without the :class:`Attempts`."""
+        return inspect.signature(partial(self.func, None))
 
 
 class LeaderCall(CallOutcome, Coroutine[Any, Any, Any]):

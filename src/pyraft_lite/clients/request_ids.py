@@ -19,10 +19,15 @@ DEFAULT_TIMEOUT = 60.0
 """Seconds for a call that has an id but no timeout. State machines expire ids, so a call must not retry forever."""
 
 
+def has_request_id(metadata: Metadata) -> bool:
+    """Returns whether the metadata of a call lets the service deduplicate its attempts."""
+    return any(name.lower() == REQUEST_ID for name, _ in metadata)
+
+
 def with_request_id(metadata: MetadataLike) -> Metadata:
     """Returns the metadata with a random request id, unless it already has one."""
     pairs = metadata_pairs(metadata)
-    if any(name.lower() == REQUEST_ID for name, _ in pairs):
+    if has_request_id(pairs):
         return pairs
     return (*pairs, (REQUEST_ID, system.token_hex(16)))
 
