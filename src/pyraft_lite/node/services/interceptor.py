@@ -35,14 +35,16 @@ from grpc_lite.server.interceptors import (
     single_response,
 )
 from grpc_lite.server.interface import CallContext, GenericHandler, MethodHandler
-from grpc_lite.status import CallError, reason_metadata
+from grpc_lite.status import NO_RETRY, CallError, forbids_retry, reason_metadata
 from pyraft_lite.core import State
-from pyraft_lite.core.errors import NotLeaderError, RaftError
+from pyraft_lite.core.errors import DiskFullError, NotLeaderError, OverloadedError, RaftError
+from pyraft_lite.node.services.failures import ErrorKinds, deciding_error, leading_error, may_take_effect
 from pyraft_lite.node.services.origin import FORWARDED as FORWARDED
 from pyraft_lite.node.services.origin import has_peer_name, identify, origin_of
 from pyraft_lite.node.services.relay import Relay
 from pyraft_lite.program.security import Security
 from pyraft_lite.runtime import Raft
+from pyraft_lite.runtime.proposal_count import ProposalCount, current_count
 from pyraft_lite.transport.error_codes import abort_with
 
 MAX_WRAPPED = 1024
@@ -87,7 +89,7 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
         self._reason_for = reason_for
         self._wrapped: dict[str, tuple[MethodHandler, MethodHandler]] = {}
         self._interceptors = interceptors
-        self._method_errors: tuple[type[Exception], ...] = (RaftError, CallError) if interceptors else _ERRORS
+        self._method_errors: ErrorKinds = (RaftError, CallError) if interceptors else _ERRORS
         self._handlers: list[GenericHandler] = []
         self._channels: dict[str, Channel] = {}
         self._log = LimitedLog(logger)
@@ -168,12 +170,13 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
                 answer: Behaviour = chosen.unary_unary
                 response = await answer(await single_request(chosen, request, context), context)
                 return single_response(chosen, response, context)
-            except NotLeaderError:  # An interceptor needs the leader, for example to look up a token.
-                if self._may_have_led(before) or not (responses := self._forward(name, relay, context)):
+            except Exception as raised:  # An interceptor may need the leader, for example to look up a token.
+                if not self._needs_leader(raised, before) or not (responses := self._forward(name, relay, context)):
                     raise
                 await _last(responses)
                 return None
-        except _ERRORS as error:
+        except Exception as raised:
+            error = deciding_error(raised, _ERRORS)
             had_no_effect = isinstance(error, RaftError) and not self._may_have_led(before)
             await self._abort(name, error, context, retriable=had_no_effect or name not in self._unrepeatable)
 
@@ -206,6 +209,8 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
     ) -> Any:
         """Answers a call with one response. This node's method runs first, unless it would read a stream."""
         before = self._raft.state, self._raft.term
+        if name in self._unrepeatable:
+            current_count.set(ProposalCount())
         try:
             if relay is not None and (is_stream or not self.follows_leader):
                 if responses := self._forward(name, relay, context):
@@ -218,11 +223,12 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
                 if type(response) is not CoroutineType and not inspect.isawaitable(response):
                     raise not_async(name, response)
                 return await response
-            except NotLeaderError:
-                if self._may_have_led(before) or not (responses := self._forward(name, relay, context)):
+            except Exception as raised:
+                if not self._needs_leader(raised, before) or not (responses := self._forward(name, relay, context)):
                     raise
             return await _last(responses)
-        except self._method_errors as error:
+        except Exception as raised:
+            error = deciding_error(raised, self._method_errors)
             had_no_effect = isinstance(error, RaftError) and not self._may_have_led(before)
             retriable = had_no_effect or name not in self._unrepeatable
             if not retriable and isinstance(self._unrepeatable, Mapping) and isinstance(error, RaftError | CallError):
@@ -233,6 +239,8 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
         self, name: str, method: Behaviour, relay: Relay | None, request: Any, context: CallContext
     ) -> AsyncGenerator[Any, None]:
         """Answers a call with a stream of responses. It is always the leader's, if this node may forward the call."""
+        if name in self._unrepeatable:
+            current_count.set(ProposalCount())
         try:
             responses: Any = self._forward(name, relay, context)
             if responses is None:
@@ -249,7 +257,8 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
                 await responses  # The method writes to the context.
             else:
                 raise not_async(name, responses)
-        except self._method_errors as error:
+        except Exception as raised:
+            error = deciding_error(raised, self._method_errors)
             await self._abort(name, error, context, retriable=name not in self._unrepeatable)
 
     async def _answer_by_writing(
@@ -259,6 +268,10 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
             async for response in responses:
                 await context.write(response)
 
+    def _needs_leader(self, raised: Exception, before: tuple[State, int]) -> bool:
+        """Returns whether a call needs the leader, and none of its commands can have had an effect here."""
+        return isinstance(leading_error(raised, _ERRORS), NotLeaderError) and not self._may_have_led(before)
+
     def _may_have_led(self, before: tuple[State, int]) -> bool:
         """Returns False if this node has not led since it had this state and term: it has proposed no commands then."""
         return before != (State.FOLLOWER, self._raft.term)
@@ -266,10 +279,14 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
     async def _abort(self, name: str, error: Exception, context: CallContext, *, retriable: bool) -> NoReturn:
         if self._reason_for is not None:
             context.set_trailing_metadata(reason_metadata(self._reason_for(error)))
+        if isinstance(error, OverloadedError | DiskFullError) and not retriable and may_take_effect(error):
+            await context.abort(grpc.StatusCode.UNKNOWN, str(error))  # Clients would retry RESOURCE_EXHAUSTED.
         if isinstance(error, RaftError):
             await abort_with(context, error, retriable=retriable)
         if isinstance(error, CallError):
             code, details = error.status
+            if forbids_retry(error):  # For example, the leader's response is too large to relay.
+                context.set_trailing_metadata((*(context.trailing_metadata() or ()), NO_RETRY))
             is_ambiguous = code in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED) and not retriable
             await context.abort(grpc.StatusCode.UNKNOWN if is_ambiguous else code, details)
         # The error may come from a library, and mean a fault of the service instead of the request.

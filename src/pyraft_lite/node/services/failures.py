@@ -1,0 +1,49 @@
+"""Finds the error that decides a call's status, and whether a client may retry the call."""
+
+from collections.abc import Iterator
+
+import grpc
+
+from pyraft_lite.core.errors import RaftError
+from pyraft_lite.runtime.proposal_count import current_count
+
+ErrorKinds = tuple[type[Exception], ...]
+
+
+def deciding_error(raised: Exception, kinds: ErrorKinds) -> Exception:
+    """Returns the :func:`leading_error` if it is of one of these kinds, and otherwise raises it."""
+    error = leading_error(raised, kinds)
+    if not isinstance(error, kinds):
+        raise error
+    return error
+
+
+def leading_error(raised: Exception, kinds: ErrorKinds) -> Exception:
+    """Returns the error that stands for an exception group, or ``raised`` itself if it is not a group.
+
+    A group of errors of these kinds counts as its first error, as under ``asyncio.gather``. An error that had no effect
+    decides only if all others had none. A group with any other exception stays a group, so that the server logs it.
+    """
+    if not isinstance(raised, ExceptionGroup):
+        return raised
+    errors = list(_leaves(raised))
+    if not all(isinstance(each, (*kinds, grpc.aio.AbortError)) for each in errors):
+        return raised
+    for error in errors:
+        if not (isinstance(error, RaftError) and error.had_no_effect):
+            return error
+    return errors[0]
+
+
+def may_take_effect(error: RaftError) -> bool:
+    """Returns whether the failed operation, or a different command of the current call, is known to be accepted."""
+    count = current_count.get()
+    return not error.had_no_effect or (count is not None and count.commands > 0)
+
+
+def _leaves(group: ExceptionGroup[Exception]) -> Iterator[Exception]:
+    for each in group.exceptions:
+        if isinstance(each, ExceptionGroup):
+            yield from _leaves(each)
+        else:
+            yield each
