@@ -1,19 +1,21 @@
 """What ``Node.add_service`` adds to ``grpc.aio``, and how it treats mistakes. ``tests/parity`` has the common part."""
 
 import asyncio
+from datetime import timedelta
 from types import SimpleNamespace
 
 import grpc
 import pytest
 from google.protobuf.wrappers_pb2 import StringValue
 from grpc import StatusCode
+from grpc_health.v1 import health
 from grpc_health.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
-from grpc_health.v1.health_pb2_grpc import HealthStub
+from grpc_health.v1.health_pb2_grpc import HealthStub, add_HealthServicer_to_server
 from grpc_interceptor import AsyncServerInterceptor, ExceptionToStatusInterceptor
 
 from grpc_lite.client.channel import Channel
 from grpc_lite.server.engines import ENGINES
-from pyraft_lite import CallError, LeaderChannel, Security, tls_from_environment
+from pyraft_lite import CallError, LeaderChannel, Security, node_program, tls_from_environment
 from raftexample.pb.example_pb2_grpc import ExampleServicer, add_ExampleServicer_to_server
 from tests.parity.servers import KINDS, NAME, Stub, call, new_node, register, start, two_nodes
 from tests.parity.servicers import Generators, Token
@@ -270,3 +272,46 @@ async def test_a_stream_of_single_commands_names_the_form_of_a_batch(tmp_path):
 
     async with two_nodes(tmp_path, adding(Servicer)) as cluster:
         assert "yield lists of bytes" in (await call(cluster.leader, "Chat"))["status"][1]
+
+
+async def test_replacing_a_built_in_service_gets_a_warning(tmp_path, caplog):
+    async with new_node(tmp_path / "a") as node:
+        adding()(node)
+        assert "built-in" not in caplog.text
+        node.add_service("health", health.aio.HealthServicer(), add_HealthServicer_to_server)
+    assert "replaces the built-in service grpc.health.v1.Health, so clients, which find the leader" in caplog.text
+
+
+@on_both_engines
+@pytest.mark.parametrize(("grace", "expected"), [(timedelta(minutes=1), StatusCode.OK), (0, StatusCode.UNAVAILABLE)])
+async def test_a_call_has_the_grace_period_and_then_time_to_clean_up(tmp_path, engine, grace, expected):
+    steps = []
+
+    class Slow:
+        async def Call(self, request, context):
+            steps.append("started")
+            try:
+                await asyncio.sleep(1.5)
+            finally:
+                await asyncio.sleep(0.05)
+                steps.append("cleaned up")
+            return request
+
+    async with new_node(tmp_path / "a", bootstrap=True, grpc_engine=engine, stop_grace=grace) as node:
+        node.add_service(NAME, Slow(), register)
+        running = asyncio.create_task(node.run())
+        await node.is_serving.wait()
+        async with Channel(node.raft.me.address) as channel:
+            started = start(channel, "Call", "")
+            await until(lambda: steps)
+            node.stop()
+            await running
+            assert (await started.code(), steps) == (expected, ["started", "cleaned up"])
+
+
+@pytest.mark.parametrize(("grace", "error"), [(-1, ValueError), (float("nan"), ValueError), ("5s", TypeError)])
+def test_an_invalid_grace_period_is_rejected(tmp_path, grace, error):
+    with pytest.raises(error, match=f"stop_grace is {grace!r}, must be"):
+        new_node(tmp_path / "a", stop_grace=grace)
+    with pytest.raises(error, match="stop_grace"):
+        node_program(stop_grace=grace)

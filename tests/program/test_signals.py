@@ -71,3 +71,31 @@ def test_a_hangup_stops_a_node_unless_it_was_ignored_at_the_start(tmp_path: Path
         assert process is not None
         process.send_signal(signal.SIGHUP)
         assert process.wait(WAIT_TIMEOUT) == 0
+
+
+FORKING = """
+import multiprocessing, os, signal, threading, time
+from pyraft_lite.program.signals import on_stop_signals, stop_signals
+
+def exit_codes():
+    for number in stop_signals() * 10:
+        child = multiprocessing.get_context("fork").Process(target=time.sleep, args=(20,))
+        child.start()
+        os.kill(child.pid, number)  # The child may not have run yet.
+        child.join()
+        assert child.exitcode == -number, (number, child.exitcode)
+    assert not signal.pthread_sigmask(signal.SIG_BLOCK, [])
+    print("terminated")
+
+with on_stop_signals(lambda: print("stopping")):
+    exit_codes()
+    thread = threading.Thread(target=exit_codes)
+    thread.start()
+    thread.join()
+    signal.raise_signal(signal.SIGTERM)
+"""
+
+
+def test_signals_terminate_the_forked_children_of_a_node_and_still_stop_the_node() -> None:
+    done = subprocess.run([sys.executable, "-u", "-c", FORKING], capture_output=True, text=True, timeout=120)
+    assert done.stdout.split() == ["terminated", "terminated", "stopping"], done.stderr

@@ -18,6 +18,7 @@ from grpc_lite.logs import LimitedLog
 from grpc_lite.server.admission import LoadShedding, Refusal, refuse
 from grpc_lite.server.call import ServerCall
 from grpc_lite.server.connections import Connections, Places, connection_limit
+from grpc_lite.server.interface import CANCELLATION_TIMEOUT
 from grpc_lite.server.listener import Listener
 from grpc_lite.server.methods import Methods, RequestHeaders, ServerMethod, parse_headers
 from grpc_lite.server.peer import Certificate
@@ -52,9 +53,6 @@ _CHECK_INTERVAL = 0.1
 
 _MAX_CHECKED = 256
 """Connections that one check looks at. If there are more, the following checks look at the rest."""
-
-_CANCELLATION = 1.0
-"""Seconds that cancelled calls have to end before the server stops without them."""
 
 IDENTIFY_TIMEOUT = 0.5
 """Seconds after which a newcomer with a watch counts as a client. Administrators, too, first watch which node leads."""
@@ -113,7 +111,7 @@ class AsyncioServer(Methods):
             connection.flush_soon()
         for call in list(self.calls):
             call.interrupt(_STOPPING)
-        await self._wait_closed(_CANCELLATION)
+        await self._wait_closed(CANCELLATION_TIMEOUT)
         for connection in self.connections.all:
             if connection.tasks:
                 logger.warning("stopping while %d cancelled calls are still running", connection.tasks)

@@ -19,7 +19,7 @@ from pyraft_lite.clients.targets import parse_target
 from pyraft_lite.core import Settings
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.core.settings import MAX_APPEND_ENTRIES, TRAILING_LOGS
-from pyraft_lite.node.options import NodeOptions, check_level
+from pyraft_lite.node.options import STOP_GRACE, NodeOptions, check_level, checked_grace
 from pyraft_lite.program.addresses import check_address
 from pyraft_lite.program.flags import (
     Address,
@@ -161,6 +161,9 @@ TUNING_FLAGS = (
     ),
 )
 
+_WITHOUT_FLAG = ("level", "stop_grace")
+"""Options that the program sets. It may have its own flags of these names."""
+
 _STARTS = ("bootstrap", "peers", "join")
 """The ways to start a new node. It needs one of them at most."""
 
@@ -208,7 +211,7 @@ def options_flags(use: Callable[..., Any], *, apply_on_loop: bool) -> Callable[.
 
 def _pop_fields(flags: dict[str, Any], kind: type[Settings | NodeOptions]) -> dict[str, Any]:
     """Removes the flags that are named like fields of a dataclass, and returns them."""
-    names = [each.name for each in fields(kind) if each.name != "level"]  # A program may have its own --level.
+    names = [each.name for each in fields(kind) if each.name not in _WITHOUT_FLAG]
     return {name: flags.pop(name) for name in names if name in flags}
 
 
@@ -244,7 +247,7 @@ def _if_given(flag: str, value: str) -> str | None:
 
 
 def node_program(
-    *, apply_on_loop: bool = False, version: str = "", level: int = 0
+    *, apply_on_loop: bool = False, version: str = "", level: int = 0, stop_grace: float | timedelta = STOP_GRACE
 ) -> Callable[[Callable[..., Coroutine[Any, Any, None]]], Callable[..., None]]:
     """Returns a decorator that turns a coroutine function into the main function of a node.
 
@@ -256,13 +259,15 @@ def node_program(
         apply_on_loop: Whether to apply commands on the event loop; see :class:`~pyraft_lite.runtime.Config`.
         version: The release of the program, for ``NodeOptions.version``.
         level: The level of the program, for ``NodeOptions.level``.
+        stop_grace: The grace period for calls in flight at a stop, for ``NodeOptions.stop_grace``.
     """
     check_level(level)
+    grace = checked_grace(stop_grace)
 
     def decorate(run: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
         @wraps(run)
         def run_version(options: NodeOptions, /, **others: Any) -> Coroutine[Any, Any, None]:
-            return run(replace(options, version=options.version or version, level=level), **others)
+            return run(replace(options, version=options.version or version, level=level, stop_grace=grace), **others)
 
         program = node_flags(run_version, apply_on_loop=apply_on_loop)
 

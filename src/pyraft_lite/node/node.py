@@ -34,14 +34,14 @@ from pyraft_lite.core.errors import DamagedError, RaftError, StorageError
 from pyraft_lite.core.messages import IntroduceRequest, Peer
 from pyraft_lite.history.recorder import Recorder
 from pyraft_lite.node.members import Levels
-from pyraft_lite.node.options import NodeOptions, warn_of_options
+from pyraft_lite.node.options import STOP_GRACE, NodeOptions, warn_of_options
 from pyraft_lite.node.replicas.guard import ReplicaGuard
 from pyraft_lite.node.services.admin import AdminService
 from pyraft_lite.node.services.backup import BackupService
 from pyraft_lite.node.services.cluster_status import StatusService
 from pyraft_lite.node.services.health import LeaderHealth
 from pyraft_lite.node.services.interceptor import Interceptor
-from pyraft_lite.node.services.reflection import add_reflection
+from pyraft_lite.node.services.reflection import REFLECTION, add_reflection
 from pyraft_lite.node.services.registration import Registration, as_names, checked_interceptors, checked_stub
 from pyraft_lite.node.services.router import Router
 from pyraft_lite.node.start import can_be_spared, choose_start, find_id, introduce, recover, report_membership
@@ -68,12 +68,10 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("node")
 
-GRACE = 1.0
-"""Seconds that calls in flight have to end when the node stops."""
-
 STOP_TIMEOUT = 8.0
 """Seconds, besides an election timeout for the transfer of leadership, after which a signal ends the process even if
-the disk or the state machine hangs. Docker would kill it after 10 seconds, and no log line would name the cause."""
+the disk or the state machine hangs. Docker would kill it after 10 seconds, and no log line would name the cause.
+A ``stop_grace`` above the default extends it."""
 
 COMMIT_GRACE = 0.25
 """Seconds that a stopping follower waits for the commit of its log."""
@@ -152,7 +150,7 @@ class Node:
         else:
             report_open_files()
         self._server = new_server(
-            options.grpc_engine, GRACE, self._security.tls, plaintext=not self._security.is_required
+            options.grpc_engine, options.stop_grace, self._security.tls, plaintext=not self._security.is_required
         )
         self._services: list[str] = []
         self._admin_services: list[str] = []
@@ -169,7 +167,7 @@ class Node:
         loop = asyncio.get_running_loop()
         self._home.bind()
         config = self._options.raft
-        timeout = STOP_TIMEOUT + config.settings.election_timeout
+        timeout = STOP_TIMEOUT + config.settings.election_timeout + max(self._options.stop_grace - STOP_GRACE, 0)
         warn_of_stray_text("data directory", self._options.directory)
         warn_of_stray_text("node id", config.local_id)
         warn_of_stray_text("--restore", self._options.restore)
@@ -281,6 +279,7 @@ class Node:
         registration.check_methods("unrepeatable", unrepeatable, is_fatal=False)
         registration.check_methods("peers_only", peers_only, is_fatal=self._security.is_required)
         names = registration.names([name, *as_names(aliases)])
+        registration.warn_of_replacing((*LIMITS, REFLECTION))
 
         self._services += names
         limits = ServiceLimits(calls, streams)

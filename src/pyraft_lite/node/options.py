@@ -3,8 +3,10 @@
 import logging
 from collections.abc import Collection
 from dataclasses import dataclass, fields
+from datetime import timedelta
 from pathlib import Path
 
+from grpc_lite.metadata import in_seconds
 from grpc_lite.server.engines import ENGINES
 from pyraft_lite.core.arguments import check_type, spells_false
 from pyraft_lite.program.security import PLAINTEXT, Security
@@ -15,6 +17,10 @@ logger = logging.getLogger("node")
 STATE_CHECKS = "repair", "report", "off"
 
 MAX_LEVEL = 2**32 - 1
+
+STOP_GRACE = 1.0
+
+MAX_STOP_GRACE = 24 * 3600.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,6 +53,8 @@ class NodeOptions:
         version: The release of the application, which the cluster status shows.
         history: How far back the history of a replicated class reaches, in seconds. 0 keeps none.
         level: A number that a service raises with each release that adds commands. See :meth:`Node.lowest_level`.
+        stop_grace: How long calls in flight may continue when the node stops, in seconds. A leader has transferred
+            leadership by then, so work that needs Raft belongs in ``Node.before_stop``.
     """
 
     raft: Config
@@ -67,6 +75,7 @@ class NodeOptions:
     version: str = ""
     history: float = 0.0
     level: int = 0
+    stop_grace: float = STOP_GRACE
 
     def __post_init__(self) -> None:
         check_type("raft", self.raft, Config)
@@ -74,6 +83,7 @@ class NodeOptions:
         check_type("listen (host:port)", self.listen, str)
         check_type("http_address (host:port)", self.http_address or "", str)
         check_level(self.level)
+        object.__setattr__(self, "stop_grace", checked_grace(self.stop_grace))
         if not self.directory:
             raise ValueError(f"directory is {self.directory!r}, must be the path of the node's data directory")
         for name in ("directory", "restore"):
@@ -92,6 +102,16 @@ def check_level(level: int) -> None:
     check_type("level", level, int)
     if not 0 <= level <= MAX_LEVEL:
         raise ValueError(f"level is {level}, must be an integer from 0 to {MAX_LEVEL}")
+
+
+def checked_grace(grace: float | timedelta) -> float:
+    """Returns a grace period in seconds, or raises TypeError or ValueError."""
+    seconds = in_seconds(grace)
+    if not isinstance(seconds, int | float):
+        raise TypeError(f"stop_grace is {grace!r}, must be a number of seconds or a timedelta")
+    if not 0 <= seconds <= MAX_STOP_GRACE:
+        raise ValueError(f"stop_grace is {grace!r}, must be from 0 to {MAX_STOP_GRACE:.0f} seconds")
+    return seconds
 
 
 def _addresses(name: str, given: Collection[str] | None) -> Collection[str]:

@@ -45,3 +45,38 @@ def on_stop_signals(handler: Callable[[], object]) -> Iterator[None]:
 
 def _handle(*_: object) -> None:
     _handlers[-1]()
+
+
+# -- forked children ---------------------------------------------------------------------------------------------------
+
+_forking = threading.local()
+"""``blocked`` holds the signals that the forking thread has blocked for the fork."""
+
+
+def _node_signals() -> set[signal.Signals]:
+    """Returns the signals that would run a node's handler."""
+    if len(_handlers) == 1:
+        return set()
+    return {number for number in stop_signals() if signal.getsignal(number) is _handle}
+
+
+def _before_fork() -> None:
+    """Holds these signals back until the child has reset them. Python discards those that reach it earlier."""
+    numbers = _node_signals()
+    _forking.blocked = numbers and numbers - signal.pthread_sigmask(signal.SIG_BLOCK, numbers)
+
+
+def _after_fork() -> None:
+    if _forking.blocked:
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, _forking.blocked)
+
+
+def _reset_in_child() -> None:
+    """Lets these signals terminate the child, which has no node to stop. ``multiprocessing`` relies on that."""
+    for number in _node_signals():
+        signal.signal(number, signal.SIG_DFL)
+    _after_fork()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(before=_before_fork, after_in_parent=_after_fork, after_in_child=_reset_in_child)

@@ -10,10 +10,12 @@ from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
 from grpc_lite.server.interface import HandlerRegistry
 from pyraft_lite.pb.pools import PRIVATE
 
+REFLECTION = reflection.SERVICE_NAME
+
 
 def add_reflection(engine: HandlerRegistry, services: Iterable[str]) -> None:
     """Lets a server list itself and those of ``services`` that it can describe: tools fail at one without a .proto."""
-    names = [*filter(_has_descriptor, services), reflection.SERVICE_NAME]
+    names = [*filter(_has_descriptor, services), REFLECTION]
     servicer = reflection.aio.ReflectionServicer(names, _BothPools())  # type: ignore[attr-defined]
     reflection_pb2_grpc.add_ServerReflectionServicer_to_server(servicer, engine)
 

@@ -14,6 +14,9 @@ from grpc_lite.server.interface import GenericHandler, MethodHandler
 
 logger = logging.getLogger("node")
 
+_HEALTH = "grpc.health.v1.Health"
+_HEALTH_HIDDEN = "clients, which find the leader by health checks, may find none"
+
 
 class Registration:
     """Collects the handlers of one servicer, in place of a server.
@@ -47,6 +50,13 @@ class Registration:
         text = "add_service got the name %s, but the servicer is registered as %s: pass the name with its package"
         logger.warning(text, given[0], ", ".join(self.services))
         return [*given, *self.services]
+
+    def warn_of_replacing(self, built_in: Collection[str]) -> None:
+        """Warns if the servicer takes the place of one of the node's own services. That may be deliberate."""
+        for name in self.services:
+            if name in built_in:
+                consequence = _HEALTH_HIDDEN if name == _HEALTH else "calls no longer reach the node's implementation"
+                logger.warning("the application replaces the built-in service %s, so %s: remove it", name, consequence)
 
     def check_methods(self, keyword: str, methods: Iterable[str], *, is_fatal: bool) -> None:
         """Reports the names in an argument that are not methods, with a ValueError or a warning."""
