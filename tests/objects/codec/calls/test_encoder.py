@@ -246,6 +246,39 @@ def test_a_call_that_drops_the_other_attributes_of_a_struct_warns(count):
         assert not hasattr(arrives(list[Attempted], jobs)[-1], "tries")
 
 
+class Slugged(msgspec.Struct, dict=True):
+    name: str
+
+    def __post_init__(self):
+        self.slug = self.name.lower()
+
+
+@pytest.mark.parametrize("count", [1, 100])
+def test_a_call_warns_only_if_the_hook_of_a_struct_does_not_recompute_its_attributes(count):
+    pages = [Slugged("A") for _ in range(count)]
+    with warnings.catch_warnings(action="error", category=RuntimeWarning):
+        assert arrives(list[Slugged], pages)[-1].slug == "a"
+    pages[-1].slug = "b"
+    with pytest.warns(RuntimeWarning, match=r"Slugged\.slug is not sent"):
+        arrives(list[Slugged], pages)
+
+
+REGISTERED = {}
+
+
+class Registered(msgspec.Struct, dict=True):
+    name: str
+
+    def __post_init__(self):
+        self.slug = self.name.lower()
+        REGISTERED[self.name] = self
+
+
+def test_a_call_warns_instead_of_repeating_a_struct_hook_that_has_effects():
+    with pytest.warns(RuntimeWarning, match=r"Registered\.slug is not sent"):
+        assert arrives(Registered, Registered("A")).slug == "a"
+
+
 def test_the_warning_names_the_post_init_of_attrs():
     @attrs.define(slots=False)
     class Guarded:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from datetime import UTC
 from enum import Enum, Flag
-from functools import partial
+from functools import lru_cache, partial
 from itertools import chain, repeat
 from operator import contains
 from typing import Any, cast
@@ -30,6 +30,7 @@ from pyraft_lite.objects.codec.calls.json_hints import outline_of
 from pyraft_lite.objects.codec.calls.large import MANY, without_collections
 from pyraft_lite.objects.codec.records import info_of, is_cache, post_init_of
 from pyraft_lite.objects.codec.standard import CLASSES, FACTORIES, LEAVES, MAPPINGS, NAMES, SCALARS, SEQUENCES
+from pyraft_lite.objects.codec.state.effects import may_have_effects
 from pyraft_lite.objects.codec.state.encoder import are_scalars, can_pack
 from pyraft_lite.objects.codec.state.ordering import in_order
 
@@ -338,9 +339,11 @@ class CallEncoder:
         self.warning = f"{key!r:.100} is dropped: remove it first, or add it to the annotated class"
 
     def _warn_of_dropped(self, struct: msgspec.Struct) -> None:
-        kind = type(struct)
-        if names := [name for name in info_of(kind).undeclared_attributes(struct) if not is_cache(kind, name)]:
-            text = f"{kind.__name__}.{names[0]} is not sent, so the receiver has only what __post_init__ computes"
+        if self.warning:  # One is enough, and the check is slow.
+            return
+        name = _find_dropped(struct)
+        if name is not None:
+            text = f"{type(struct).__name__}.{name} is not sent, so the receiver has only what __post_init__ computes"
             self.warning = f"{text}: make it a field or a cached_property"
 
     def _any(self, value: Any, depth: int, *, is_key: bool = False) -> Any:
@@ -405,3 +408,20 @@ def _annotation_for(value: Any, levels: int = 5) -> str:
     columns = (value, value.values()) if isinstance(value, dict) else (value,)
     unions = [" | ".join(sorted({_annotation_for(each, levels - 1) for each in column})) for column in columns]
     return f"{name}[{', '.join(unions[:1] if name == 'Counter' else unions)}{', ...' if name == 'tuple' else ''}]"
+
+
+def _find_dropped(struct: msgspec.Struct) -> str | None:
+    """Returns the name of an attribute that is not a field, and that the receiver may not compute again."""
+    kind = type(struct)
+    info = info_of(kind)
+    dropped = {name: each for name, each in info.undeclared_attributes(struct).items() if not is_cache(kind, name)}
+    if dropped and _can_repeat_hook(kind):
+        with suppress(Exception):  # The hook may raise, and arrays cannot be compared.
+            computed = info.undeclared_attributes(info.build(info.attributes(struct)))
+            dropped = {name: each for name, each in dropped.items() if name not in computed or computed[name] != each}
+    return next(iter(dropped), None)
+
+
+@lru_cache(1024)
+def _can_repeat_hook(kind: Any) -> bool:
+    return hasattr(kind, "__post_init__") and not may_have_effects(kind.__post_init__, kind, kind)
