@@ -2,6 +2,7 @@
 
 import threading
 from collections import Counter, OrderedDict, defaultdict, deque
+from copy import copy
 from dataclasses import dataclass
 from decimal import Decimal
 from random import Random
@@ -225,9 +226,16 @@ class Doubling:
         return Doubling, (), None, iter(self.values)
 
 
-class Resetting(Hooks, dict):
+class Reconverting(dict):
+    def __setitem__(self, key, euros):
+        super().__setitem__(key, euros * 100)
+
+    def __getstate__(self):
+        return dict(self)
+
     def __setstate__(self, state):
-        self["visits"] = 0
+        for key, cents in state.items():
+            self[key] = cents
 
 
 def test_a_node_warns_if_the_items_cannot_be_put_back(caplog):
@@ -240,6 +248,103 @@ def test_a_node_warns_if_the_items_cannot_be_put_back(caplog):
     ]
 
 
-def test_the_stored_items_replace_those_of_a_state_hook(caplog):
-    assert restart(Resetting({"visits": 5})) == {"visits": 5}
-    assert "the Resetting at Box.value: its __setstate__ changes the items" in caplog.text
+def test_a_state_hook_does_not_convert_the_items_again(caplog):
+    assert restart(Reconverting({"tea": 250})) == {"tea": 250}
+    assert "the Reconverting at Box.value: its __setstate__ changes the stored items" in caplog.text
+
+
+class Prices(dict):
+    """Migrates its items from euros to cents."""
+
+    def __setstate__(self, state):
+        if state["unit"] == "euros":
+            self.update({name: 100 * price for name, price in self.items()})
+        self.unit = "cents"
+
+
+def test_a_state_hook_can_migrate_the_items(caplog):
+    prices = Prices(tea=2)
+    prices.unit = "euros"
+    found = restart(prices)
+    assert (found, found.unit) == ({"tea": 200}, "cents")
+    assert "the Prices at Box.value: its __setstate__ changes the stored items" in caplog.text
+
+
+class Quota(Hooks, dict):
+    """Rejects its own items once it has its stored total."""
+
+    used = 0
+
+    def __setitem__(self, key, amount):
+        with self.lock:
+            if self.used + amount > 10:
+                raise ValueError("over quota")
+            self.used += amount
+            super().__setitem__(key, amount)
+
+    def __getstate__(self):
+        return {"unit": self.unit, "used": self.used}
+
+    def __setstate__(self, state):
+        vars(self).update(state, lock=threading.Lock())
+
+
+def test_a_container_that_stores_all_its_data_can_reject_its_items(caplog):
+    quota = Quota()
+    quota["a"] = 7
+    found = restart(quota)
+    assert (found, found.used, caplog.messages) == ({"a": 7}, 7, [])
+
+
+class IndexedQuota(Quota):
+    def __setstate__(self, state):
+        super().__setstate__(state)
+        self.index = {}
+
+
+def test_a_container_that_rejects_its_items_warns_about_data_that_it_omits(caplog):
+    quota = IndexedQuota()
+    quota["a"] = 7
+    assert restart(quota) == {"a": 7}
+    assert "its methods change or reject the stored items" in caplog.text
+
+
+class Defensive(dict):
+    def items(self):
+        return [(key, copy(each)) for key, each in super().items()]
+
+
+class Note:
+    text = ""
+
+
+def test_a_container_can_return_copies_of_items_that_have_no_equality(caplog):
+    note = Note()
+    note.text = "hello"
+    assert (restart(Defensive(a=note))["a"].text, caplog.messages) == ("hello", [])
+
+
+@pytest.mark.parametrize(
+    ("base", "items", "pack"),
+    [
+        (dict, {"tea": 2}, dict),
+        (OrderedDict, {"tea": 2}, lambda x: [*x.items()]),
+        *((base, [2, 3], list) for base in (list, deque, set)),
+    ],
+)
+@pytest.mark.parametrize("factor", [1, 100])
+def test_a_constructor_that_a_reducer_names_does_not_convert_the_items_again(
+    monkeypatch, caplog, base, items, pack, factor
+):
+    def initialize(self, items, labels):
+        self.labels = labels
+        if issubclass(base, dict):
+            base.__init__(self, {key: factor * each for key, each in dict(items).items()})
+        else:
+            base.__init__(self, [factor * each for each in items])
+
+    members = {"__init__": initialize, "__reduce__": lambda x: (type(x), (pack(x), x.labels))}
+    value = define(monkeypatch, (base,), members)(items, ["new"])
+    found = restart(value)
+    assert (found, found.labels) == (value, ["new"])
+    assert ("the Generated at Box.value: its constructor changes" in caplog.text) == (factor != 1)

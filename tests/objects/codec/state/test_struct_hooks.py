@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from datetime import date
 from decimal import Decimal
 from http import HTTPStatus
+from operator import attrgetter
 from pathlib import Path
 from random import Random
 from types import SimpleNamespace
@@ -18,11 +19,11 @@ import msgspec
 import numpy
 import pydantic
 import pytest
-from sortedcontainers import SortedDict, SortedList
+from sortedcontainers import SortedDict, SortedKeyList, SortedList
 
 from pyraft_lite import Replicated
-from pyraft_lite.objects.codec.state import decoder
-from pyraft_lite.objects.codec.state.checkpoint import Restore
+from pyraft_lite.objects.codec.state import checkpoint, decoder, struct_hooks
+from pyraft_lite.objects.codec.state.checkpoint import Checkpoint, Restore
 from pyraft_lite.objects.codec.state.codec import StateCodec
 from tests.support.sizes import size
 
@@ -197,7 +198,8 @@ def restart(value):
 @pytest.mark.parametrize("seed", range(size(10, 200)))
 def test_each_hook_runs_once_and_leaves_the_stored_values(monkeypatch, caplog, seed, is_deferred):
     if is_deferred:
-        monkeypatch.setattr(decoder, "_SMALL_STATE", -(10**9))
+        monkeypatch.setattr(decoder, "Restore", lambda root, _: Restore(root, linear_work=1))
+        monkeypatch.setattr(checkpoint, "_MAX_CHECKS", 10**9)
     random = Random(seed)
     wallets, payments = [Wallet(), SlottedWallet(), PlainWallet()], []
     for amount in range(12):
@@ -221,6 +223,30 @@ def test_structs_that_share_a_large_object_take_linear_work(monkeypatch):
     payments = restart([Payment(wallet, 1) for _ in range(3000)])
     assert (len(RUNS), payments[-1].route.balance) == (3000, wallet.balance)
     assert restores[0].work < 3000 * 3000 / 20
+
+
+def test_structs_that_share_a_large_array_take_linear_work(monkeypatch):
+    checkpoints = []
+    monkeypatch.setattr(struct_hooks, "Checkpoint", lambda *a, **k: checkpoints.append(1) or Checkpoint(*a, **k))
+    monkeypatch.setitem(globals(), "HOOKS", [])
+    weights = numpy.ones(100_000)
+    restart([Box(weights) for _ in range(200)])
+    assert len(checkpoints) < 20
+
+
+class Task(msgspec.Struct, dict=True):
+    project: list
+    number: int
+
+    def __post_init__(self):
+        self.rank = -self.number
+
+
+def test_a_container_can_sort_many_structs_by_what_their_hooks_compute(caplog):
+    project = [0] * 1000
+    tasks = [Task(project, number) for number in range(1000)]
+    _, ranking = restart((tasks, SortedKeyList(tasks, key=attrgetter("rank"))))
+    assert (ranking[0].number, caplog.messages) == (999, [])
 
 
 def test_a_hook_can_register_with_an_object_that_does_not_store_that(restore):

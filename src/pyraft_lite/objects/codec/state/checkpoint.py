@@ -29,6 +29,9 @@ _NAMED = (type, Enum, FunctionType, ModuleType)
 _REDUCED_WORK = 40
 """An object with pickle hooks takes about as long to save as this many plain values."""
 
+_MAX_CHECKS = 8
+"""Multiples of ``Restore.linear_work``. Only checkpoints that share many objects need more."""
+
 
 @dataclass
 class Restore:
@@ -45,7 +48,7 @@ class Restore:
     linear_work: int
     work: int = 0
     problems: dict[type, tuple[object, str]] = field(default_factory=dict)
-    shared: dict[int, object] = field(default_factory=dict)  # See ``skips_shared``.
+    shared: dict[int, object] = field(default_factory=dict)  # Saved since the work has passed ``_MAX_CHECKS``.
     is_plain: dict[type, bool] = field(default_factory=dict)  # Caches ``is_transparent``.
 
     def describe_problems(self, state: object) -> list[str]:
@@ -73,10 +76,10 @@ def base_of(kind: type) -> Any:
 
 def read_items(value: Any) -> list[Any]:
     """Returns the items of a container, bypassing its own methods. Those of a mapping are keys and values in turn."""
-    if type(value) is list:
-        return value.copy()
     base = base_of(type(value))
-    return [*chain.from_iterable(base.items(value))] if isinstance(value, dict) else [*base.__iter__(value)]
+    if isinstance(value, dict):
+        return [*chain.from_iterable(base.items(value))]
+    return [*base.__iter__(value)]
 
 
 def write_items(target: Any, items: Iterable[Any]) -> None:
@@ -108,7 +111,10 @@ def _attributes_of(value: Any) -> dict[str, Any]:
     if isinstance(value, msgspec.Struct):  # The decoder assigns its other attributes after all hooks.
         return msgspec.structs.asdict(value)
     state: Any = object.__getstate__(value)
-    return {**(state[0] or {}), **state[1]} if type(state) is tuple else state or {}
+    if type(state) is tuple:
+        attributes, slots = state
+        return {**(attributes or {}), **slots}
+    return state or {}
 
 
 class SavedItems:
@@ -188,18 +194,19 @@ class _Reduced:
 
 
 class Checkpoint:
-    """Saves the attributes and items of all objects that ``values`` lead to, except by way of ``skipped``.
+    """Saves the attributes and items of all objects that ``values`` lead to, except by way of ``owner``.
 
-    Args:
-        skips_shared: Omit the objects that a previous checkpoint with this option has saved.
+    After too much work, a checkpoint omits the objects that a previous one has saved, and warns about its owner.
     """
 
-    def __init__(
-        self, restore: Restore, values: Iterable[Any], skipped: object = None, *, skips_shared: bool = False
-    ) -> None:
+    def __init__(self, restore: Restore, values: Iterable[Any], owner: object = None) -> None:
         self._restore = restore
-        self._seen = restore.shared if skips_shared else {}
-        self._seen[id(skipped)] = skipped
+        self._seen: dict[int, object] = {}
+        if owner is not None and restore.work > _MAX_CHECKS * restore.linear_work:
+            text = "it shares too many objects to check that its methods change none of them: refer to them by key"
+            restore.warn(owner, text)
+            self._seen = restore.shared
+        self._seen[id(owner)] = owner
         self._reduced: list[_Reduced] = []
         found: list[Any] = []
         self._stored = self._save(values, found)
@@ -217,11 +224,11 @@ class Checkpoint:
             each.others = [_SavedAttributes(each.value), *self._save(_attributes_of(each.value).values(), None)]
         for each in self._reduced:
             each.form = self._form_of(each.value)
-        self._restore.work += _REDUCED_WORK * len(found)
+            self._restore.work += _REDUCED_WORK + len(each.form or b"") // 4  # An array is one value, but large.
 
     def roll_back(self) -> None:
         """Reverts all stored changes. An object with pickle hooks keeps the others only if it has no stored ones."""
-        changed = [*filter(self._has_changed, reversed(self._reduced))] if self._reduced else ()
+        changed = [each for each in reversed(self._reduced) if self._has_changed(each)]
         for each in changed:
             _revert(each.stored + each.others)
         _revert(self._stored)
@@ -239,14 +246,14 @@ class Checkpoint:
         return reduced.form != self._form_of(reduced.value)
 
     def save_attributes(self, target: object) -> dict[str, list[SavedItems]]:
-        """Saves each attribute of the skipped object, with the plain objects that only it leads to."""
+        """Saves each attribute of the owner, with the plain objects that only it leads to."""
         saved = {}
         for name, value in _attributes_of(target).items():
             saved[name] = [_SavedAttributes(target, name), *self._save([value], None)]
         return saved
 
     def revert_attributes(self, target: object, saved: dict[str, list[SavedItems]]) -> dict[str, list[SavedItems]]:
-        """Reverts the attributes of the skipped object. Returns the changes that do not affect its stored form."""
+        """Reverts the attributes of the owner. Returns the changes that do not affect its stored form."""
         for name in _attributes_of(target):
             if name not in saved:
                 saved[name] = [_SavedAttributes(target, name)]
@@ -258,12 +265,15 @@ class Checkpoint:
                 attribute.swap()
                 changes[name] = [attribute, *changed]
         form = self._form_of(target) if changes else None
-        for name, changed in [*changes.items()] if form else ():
+        if form is None:
+            return changes
+        unstored = {}
+        for name, changed in changes.items():
             swap_all(changed)
-            if self._form_of(target) != form:
-                del changes[name]
+            if self._form_of(target) == form:
+                unstored[name] = changed
             swap_all(changed)
-        return changes
+        return unstored
 
     def _form_of(self, value: object) -> bytes | None:
         """Returns what a snapshot would store of an object, apart from the saved objects; None if it cannot tell."""

@@ -30,7 +30,13 @@ from pyraft_lite.objects.codec.state import tags
 from pyraft_lite.objects.codec.state.appendix import find_appendix
 from pyraft_lite.objects.codec.state.checkpoint import Restore
 from pyraft_lite.objects.codec.state.field_changes import StoredFields, Writer, match_fields, update_fields
-from pyraft_lite.objects.codec.state.rebuilding import correct_items, initialize_exception, set_contents, set_state
+from pyraft_lite.objects.codec.state.rebuilding import (
+    check_arguments,
+    correct_items,
+    initialize_exception,
+    set_contents,
+    set_state,
+)
 from pyraft_lite.objects.codec.state.reduction import FROM_BASE
 from pyraft_lite.objects.codec.state.struct_hooks import StructRestorer
 
@@ -293,6 +299,7 @@ class Decoder:
         number = len(self._objects)
         self._objects.append(None)
         build, args = self._decode(value[1]), self._decode(value[2])
+        self._structs.prepare_for(build)
         try:
             found = self._call(build, args) if value[0] == tags.CALL else self._new(build, args)
         except Exception as error:
@@ -305,6 +312,7 @@ class Decoder:
         if value[3] is value[4] is value[5] is None:  # Complete, as a ``datetime`` is.
             return found
         parts = [*map(self._decode, value[3:])]  # A generator would need one more frame per level.
+        self._structs.prepare_for(kind)
         try:
             self._complete(found, *parts)
         except Exception as error:
@@ -315,6 +323,8 @@ class Decoder:
         found = compile_pattern(*args) if build is re.compile else build(*args)
         if found is None and is_zone_lookup(build):
             raise StorageError(f"the snapshot needs the time zone {args[0]}: upgrade this machine's tzdata")
+        if isinstance(found, dict | list | deque | set):
+            check_arguments(self._restore, found, args)
         if isinstance(found, _BUILT_FROM_ITEMS) and (build is type(found) or build is FROM_BASE):
             return correct_items(found, args)
         return found

@@ -2,15 +2,17 @@
 
 The container holds the stored items, and filling it changes no attribute that was stored. Its own methods fill it, so
 that they can maintain a total or an index that the snapshot lacks. If they change the items, those of its built-in base
-class fill it instead.
+class fill it instead. A ``__setstate__`` that changes the items causes a warning.
 """
 
-from collections.abc import Callable, Sequence
-from functools import lru_cache, partial
+from collections.abc import Callable, Container, Sequence, Sized
+from functools import lru_cache
 from itertools import chain
+from numbers import Number
 from typing import Any
 
 from pyraft_lite.objects.codec.libraries import is_standard
+from pyraft_lite.objects.codec.records import attributes_of
 from pyraft_lite.objects.codec.state.checkpoint import (
     Checkpoint,
     Restore,
@@ -33,9 +35,6 @@ CHANGES_ITEMS = "its methods change the stored items: make them accept the items
 
 _WRITERS = frozenset(("__setitem__", "append", "extend"))
 
-_MAX_CHECKS = 30
-"""Multiples of ``Restore.linear_work``. Only containers that share many objects need more."""
-
 
 def overrides(kind: type, methods: frozenset[str]) -> bool:
     """Returns whether a class outside the standard library defines one of these methods of ``kind``."""
@@ -55,8 +54,6 @@ def add_items(kind: Any, target: Any, items: Sequence[Any], pairs: Sequence[Any]
         for item in items:
             kind.append(target, item)
     rest = iter(pairs)
-    if pairs and kind.__setitem__ is dict.__setitem__:  # Faster.
-        dict.update(target, zip(rest, rest, strict=True))
     for key, value in zip(rest, rest, strict=True):
         kind.__setitem__(target, key, value)
 
@@ -75,31 +72,39 @@ class Filler:
 
     def complete(self, state: Any, setter: Setter) -> None:
         """Adds the items and then the state, as ``pickle`` does. Fills the container again if that is not enough."""
-        target, warn = self._target, partial(self._restore.warn, self._target)
-        had_items = self._fill()
+        target = self._target
+        is_intact = self._fill()
         if self._error is not None:  # Its methods need the state, such as a lock.
             write_items(target, ())
-        elif not had_items or (self._has_writers and not self._derived):  # An index refers to what they have added.
-            had_items = self._use_base()
+        elif not is_intact or (self._has_writers and not self._derived):  # An index refers to what they have added.
+            self._use_base()
+        before = read_items(target)
         setter(target, state)
-        has_items = holds(target, self._stored)
-        if has_items and self._derived.issubset(state if type(state) is dict else ()):
-            return
-        if had_items and not has_items and read_items(target):
-            warn("its __setstate__ changes the items, so the restore resets them: change them in a command")
-        is_intact = self._fill()  # The state may have reset the derived attributes, or they may depend on it.
-        if is_intact and self._derived:
-            return
-        has_items = self._use_base()
+        stored_names = state if type(state) is dict else {}
+        if holds(target, self._stored):
+            if self._derived.issubset(stored_names):
+                return
+        elif self._error is None:
+            after = read_items(target)
+            if after and not _are_equal(before, after):
+                self._restore.warn(target, "its __setstate__ changes the stored items: change them in a command")
+                if is_intact:  # The hook may have migrated them.
+                    return
+        self._fill_again(stored_names)
+
+    def _fill_again(self, stored_names: Container[str]) -> None:
+        """Fills a container that has its state, which its methods may need, or which may have reset an index."""
+        is_intact = self._fill()
         if is_intact:
-            return
-        if not has_items and self._error is not None:
-            raise self._error
-        if not has_items:
-            warn(CHANGES_ITEMS)
-        elif self._derived or self._error is not None:
+            if not self._derived:
+                self._use_base()
+        elif not self._use_base():
+            if self._error is not None:
+                raise self._error
+            self._restore.warn(self._target, CHANGES_ITEMS)
+        elif self._derived or (self._error is not None and _omits_data(self._target, stored_names)):
             text = "its methods change or reject the stored items, so attributes that they maintain may be wrong"
-            warn(f"{text}: store these attributes in __getstate__")
+            self._restore.warn(self._target, f"{text}: store these attributes in __getstate__")
 
     def _fill(self) -> bool:
         """Fills the container from the start. Returns whether its own methods have kept the items as they are."""
@@ -108,11 +113,7 @@ class Filler:
             write_items(target, self._initial)
             add_items(kind, target, self._items, self._pairs)
             return not self._initial or holds(target, self._stored)
-        is_costly = restore.work > _MAX_CHECKS * restore.linear_work
-        if is_costly:
-            text = "it shares too many objects to check that filling it changes none of them: refer to them by key"
-            restore.warn(target, text)
-        checkpoint = Checkpoint(restore, [reduce(target)[:3], self._stored], target, skips_shared=is_costly)
+        checkpoint = Checkpoint(restore, [reduce(target)[:3], self._stored], target)
         attributes = checkpoint.save_attributes(target)
         swap_all(self._undo)
         write_items(target, self._initial)
@@ -134,13 +135,19 @@ class Filler:
     def _use_base(self) -> bool:
         """Puts in the stored objects with the methods of the base class. Returns False if that is not their form."""
         previous = read_items(self._target)
-        if are_identical(previous, self._stored) and not overrides(type(self._target), READERS):
-            return True
         write_items(self._target, self._stored)
         if holds(self._target, self._stored):
             return True
         write_items(self._target, previous)
         return False
+
+
+def _omits_data(container: Any, stored_names: Container[str]) -> bool:
+    """Returns whether a container has a number or a collection, such as a total or an index, that is not stored."""
+    for name, value in attributes_of(container).items():
+        if name not in stored_names and isinstance(value, Number | Sized):
+            return True
+    return False
 
 
 def holds(container: Any, stored: list[Any]) -> bool:

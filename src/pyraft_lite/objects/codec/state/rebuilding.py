@@ -6,10 +6,11 @@ Hooks are looked up on the class, because an attribute of the instance may have 
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
+from itertools import chain
 from typing import Any
 
 from pyraft_lite.objects.codec.records import attributes_of, info_of
-from pyraft_lite.objects.codec.state.checkpoint import Restore, base_of, write_items
+from pyraft_lite.objects.codec.state.checkpoint import Restore, base_of, read_items, reduce, write_items
 from pyraft_lite.objects.codec.state.filling import CHANGES_ITEMS, READERS, Filler, Setter, add_items, holds, overrides
 
 _HOOKS = READERS | {"__getstate__", "__setstate__"}
@@ -47,6 +48,29 @@ def set_contents(
     else:  # All that its methods maintain is stored.
         add_items(base, target, items, pairs)
         setter(target, state)
+
+
+def check_arguments(restore: Restore, built: Any, args: Sequence[Any]) -> None:
+    """Puts the stored items back if a container's own reducer passes them to a constructor that changes them."""
+    if not overrides(type(built), _REDUCERS):
+        return
+    convert: Any = list
+    if isinstance(built, dict | set):
+        convert = dict if isinstance(built, dict) else set
+
+    def is_stored_again(position: int) -> bool:
+        _, new_args, *_ = reduce(built)
+        return bool(convert(new_args[position]) == convert(args[position]))
+
+    for position, argument in enumerate(args):
+        with suppress(Exception):  # The argument may not be the items, and the reducer may need the state.
+            if type(argument) not in (dict, list, tuple, set) or is_stored_again(position):
+                continue
+            restore.warn(built, "its constructor changes the stored items: return them as the items of __reduce__")
+            previous = read_items(built)
+            write_items(built, chain(*dict(argument).items()) if convert is dict else argument)
+            if not is_stored_again(position):
+                write_items(built, previous)
 
 
 def correct_items(built: Any, args: Sequence[Any]) -> Any:

@@ -2,12 +2,13 @@
 
 The hook runs once, on the stored objects. Afterwards, those that it can reach have their stored attributes and items
 again. If many Structs reach the same objects, a checkpoint for each would take quadratic time, so the remaining hooks
-run at the end of the restore, and share one.
+run later, and share one: at the end of the restore, or before a pickle hook that may need the attributes they compute.
 """
 
 from typing import Any
 
 from pyraft_lite.objects.codec.adapters.struct import build_without_hook, copy_with, set_fields
+from pyraft_lite.objects.codec.libraries import is_standard
 from pyraft_lite.objects.codec.records import info_of
 from pyraft_lite.objects.codec.state.checkpoint import Checkpoint, Restore, are_immutable
 
@@ -19,6 +20,7 @@ class StructRestorer:
         self._restore = restore
         self._samples: dict[type, Any] = {}  # Copying one makes a Struct without running its hook.
         self._deferred: list[tuple[Any, dict[str, Any]]] = []
+        self._incomplete: Any = None  # A deferred Struct whose hook may compute attributes or new fields.
 
     def restore(self, kind: Any, fields: dict[str, Any]) -> Any:
         """Returns a Struct with these fields. Its hook may not run until :meth:`run_deferred`."""
@@ -32,10 +34,17 @@ class StructRestorer:
         checkpoint.roll_back()
         return new
 
-    def run_deferred(self) -> None:
+    def prepare_for(self, hook: Any) -> None:
+        """Completes the Structs before a function, or a class outside the standard library, can read them."""
+        if self._incomplete is None or (isinstance(hook, type) and is_standard(hook)):
+            return
+        self.run_deferred(self._incomplete)
+
+    def run_deferred(self, cause: object = None) -> None:
+        """Runs the deferred hooks. If that happens too often, the warning names ``cause``."""
         if not self._deferred:
             return
-        checkpoint = Checkpoint(self._restore, [fields for _, fields in self._deferred])
+        checkpoint = Checkpoint(self._restore, [fields for _, fields in self._deferred], cause)
         results = []
         for struct, fields in self._deferred:
             try:
@@ -47,6 +56,7 @@ class StructRestorer:
         for struct, fields in results:  # A hook may compute a field that the snapshot lacks.
             set_fields(struct, fields)
         self._deferred.clear()
+        self._incomplete = None
 
     def _construct(self, kind: Any, fields: dict[str, Any]) -> Any:
         try:
@@ -58,8 +68,11 @@ class StructRestorer:
 
     def _defer(self, kind: Any, fields: dict[str, Any]) -> Any:
         new, info = copy_with(self._samples[kind], fields), info_of(kind)
-        for name in info.fields.keys() - fields.keys():
+        new_fields = info.fields.keys() - fields.keys()
+        for name in new_fields:
             info.assign(new, name, info.default_for(new, name))
+        if new_fields or kind.__dictoffset__:
+            self._incomplete = new
         self._deferred.append((new, fields))
         return new
 
