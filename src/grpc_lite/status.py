@@ -127,10 +127,15 @@ def error_class(headers: Headers) -> type[CallError]:
     return TooLargeError if http_status == b"413" else HttpError
 
 
-def forbids_retry(error: CallError) -> bool:
+def forbids_retry(error: grpc.aio.AioRpcError) -> bool:
     """Returns whether a retry would fail again for its size, or the server has asked the client not to retry."""
-    trailers: Iterable[object] = error.trailing_metadata()
-    return isinstance(error, SizeLimitError) or any(each == NO_RETRY for each in trailers)
+    if isinstance(error, SizeLimitError):
+        return True
+    # Only this text tells a large message from an overload. grpcio, grpc-go and our server all use it.
+    if error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED and "message larger than max" in str(error.details()):
+        return True
+    trailers: Iterable[object] = error.trailing_metadata() or ()
+    return any(each == NO_RETRY for each in trailers)
 
 
 def was_answered(error: CallError) -> bool:

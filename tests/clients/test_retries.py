@@ -166,6 +166,9 @@ async def test_a_large_response_runs_its_method_once_with_every_client_and_route
                 with pytest.raises(grpc.RpcError) as failed:
                     await send(address)
                 assert (send, failed.value.code(), services[0].runs) == (send, StatusCode.RESOURCE_EXHAUSTED, 1)
+        async with LeaderChannel(cluster.leader) as channel, LeaderStream(channel, Stub(channel).Chat) as stream:
+            with pytest.raises(CallError, match="larger than max"):  # Nor is a large request sent forever.
+                await asyncio.wait_for(stream.send(StringValue(value="x" * (MAX_MESSAGE_BYTES + 1))), WAIT_TIMEOUT)
 
 
 async def test_grpcio_sends_a_call_once_whose_error_has_the_largest_metadata(tmp_path):

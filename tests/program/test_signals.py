@@ -74,16 +74,16 @@ def test_a_hangup_stops_a_node_unless_it_was_ignored_at_the_start(tmp_path: Path
 
 
 FORKING = """
-import multiprocessing, os, signal, threading, time
-from pyraft_lite.program.signals import on_stop_signals, stop_signals
+import multiprocessing, signal, threading, time
+from pyraft_lite.program.signals import on_stop_signals
 
 def exit_codes():
-    for number in stop_signals() * 10:
+    for _ in range(20):
         child = multiprocessing.get_context("fork").Process(target=time.sleep, args=(20,))
         child.start()
-        os.kill(child.pid, number)  # The child may not have run yet.
+        child.terminate()  # The child may not have run yet.
         child.join()
-        assert child.exitcode == -number, (number, child.exitcode)
+        assert child.exitcode == -signal.SIGTERM, child.exitcode
     assert not signal.pthread_sigmask(signal.SIG_BLOCK, [])
     print("terminated")
 
@@ -96,6 +96,21 @@ with on_stop_signals(lambda: print("stopping")):
 """
 
 
-def test_signals_terminate_the_forked_children_of_a_node_and_still_stop_the_node() -> None:
+def test_sigterm_terminates_the_forked_children_of_a_node_and_still_stops_the_node() -> None:
     done = subprocess.run([sys.executable, "-u", "-c", FORKING], capture_output=True, text=True, timeout=120)
     assert done.stdout.split() == ["terminated", "terminated", "stopping"], done.stderr
+
+
+POOL = """
+import multiprocessing, os, signal
+from pyraft_lite.program.signals import on_stop_signals
+
+with on_stop_signals(lambda: None), multiprocessing.get_context("fork").Pool(1) as pool:
+    worker = pool.apply(os.getpid)
+    os.killpg(0, signal.SIGINT)
+    assert pool.apply_async(os.getpid).get(30) == worker
+"""
+
+
+def test_ctrl_c_leaves_the_workers_of_a_pool_to_the_node() -> None:
+    subprocess.run([sys.executable, "-c", POOL], start_new_session=True, check=True, timeout=WAIT_TIMEOUT)

@@ -19,7 +19,7 @@ from grpc_lite.server.engines import ENGINES
 from grpc_lite.server.engines import new_server as new_engine
 from grpc_lite.server.interface import CallContext, GenericHandler, HandlerRegistry, MethodHandler
 from grpc_lite.server.interface import GrpcServer as ServerEngine
-from grpc_lite.status import CallError, SizeLimitError
+from grpc_lite.status import CallError, forbids_retry
 from pyraft_lite.clients.backoff import Backoff
 from pyraft_lite.clients.grpcio_channel import resolve_target
 from pyraft_lite.clients.leader_channel import ATTEMPTS, FIRST_PAUSE, RAFT_LEADER, RETRIED, LeaderChannel
@@ -127,16 +127,11 @@ async def call_leader(method: Any, request: Any, *, timeout: float, attempts: in
         try:
             return await method(request, timeout=deadline - clock(), wait_for_ready=True)
         except grpc.aio.AioRpcError as error:
-            is_final = error.code() not in RETRIED or _is_too_large(error)
+            is_final = error.code() not in RETRIED or forbids_retry(error)
             if is_final or attempt == attempts or clock() + pause >= deadline:
                 raise
         await asyncio.sleep(pause)
     raise AssertionError
-
-
-def _is_too_large(error: grpc.aio.AioRpcError) -> bool:
-    """Returns whether a message exceeded a size limit. grpcio tells that from an overload only in its text."""
-    return error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED and "larger than max" in (error.details() or "")
 
 
 async def stream_to_leader(
@@ -224,8 +219,7 @@ class _GrpcioCall:
             if code is grpc.StatusCode.INTERNAL and details == "Internal error from Core":
                 self._is_status_hidden.set()
                 code = grpc.StatusCode.UNAVAILABLE
-            kind = SizeLimitError if _is_too_large(error) else CallError
-            raise kind(code, details) from error
+            raise CallError(code, details) from error
         self._is_status_hidden.clear()
         self._may_write.set()
         return response

@@ -50,31 +50,32 @@ def _handle(*_: object) -> None:
 # -- forked children ---------------------------------------------------------------------------------------------------
 
 _forking = threading.local()
-"""``blocked`` holds the signals that the forking thread has blocked for the fork."""
+"""``has_blocked`` says whether the forking thread has blocked SIGTERM for the fork."""
 
 
-def _node_signals() -> set[signal.Signals]:
-    """Returns the signals that would run a node's handler."""
-    if len(_handlers) == 1:
-        return set()
-    return {number for number in stop_signals() if signal.getsignal(number) is _handle}
+def _has_node_handler() -> bool:
+    return len(_handlers) > 1 and signal.getsignal(signal.SIGTERM) is _handle
 
 
 def _before_fork() -> None:
-    """Holds these signals back until the child has reset them. Python discards those that reach it earlier."""
-    numbers = _node_signals()
-    _forking.blocked = numbers and numbers - signal.pthread_sigmask(signal.SIG_BLOCK, numbers)
+    """Holds SIGTERM back until the child has reset it. Python discards a signal that reaches the child earlier."""
+    _forking.has_blocked = False
+    if _has_node_handler():
+        _forking.has_blocked = signal.SIGTERM not in signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
 
 
 def _after_fork() -> None:
-    if _forking.blocked:
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, _forking.blocked)
+    if _forking.has_blocked:
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])
 
 
 def _reset_in_child() -> None:
-    """Lets these signals terminate the child, which has no node to stop. ``multiprocessing`` relies on that."""
-    for number in _node_signals():
-        signal.signal(number, signal.SIG_DFL)
+    """Lets SIGTERM terminate the child, as ``multiprocessing`` expects.
+
+    A terminal sends the other signals to the whole process group. A pool whose workers died of them would hang at exit.
+    """
+    if _has_node_handler():
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
     _after_fork()
 
 

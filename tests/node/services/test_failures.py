@@ -7,11 +7,13 @@ import pytest
 from google.protobuf.wrappers_pb2 import StringValue
 from grpc import StatusCode
 
+from grpc_lite.client.channel import Channel
 from pyraft_lite import CallError
+from pyraft_lite.clients.leader_channel import is_retried
 from pyraft_lite.core.errors import DiskFullError, LeadershipLostError, NotLeaderError, OverloadedError
-from pyraft_lite.node.services.failures import leading_error
+from pyraft_lite.node.services.failures import unwrap_group
 from raftexample.application import encode_word
-from tests.parity.servers import NAME, Stub, call, register, two_nodes
+from tests.parity.servers import NAME, Stub, call, new_node, register, start, two_nodes
 
 WORD = encode_word("word")
 
@@ -90,7 +92,7 @@ async def test_a_task_group_behaves_like_gather(tmp_path, caplog, interceptor, f
 @pytest.mark.parametrize("other", [LeadershipLostError(), CallError(StatusCode.UNAVAILABLE, "")])
 def test_an_unknown_outcome_outweighs_a_rejection(other):
     group = ExceptionGroup("", [NotLeaderError(), ExceptionGroup("", [other])])
-    assert leading_error(group, (NotLeaderError, type(other))) is other
+    assert unwrap_group(group, (NotLeaderError, type(other))) is other
 
 
 async def test_a_bug_beside_a_rejection_is_logged_and_not_forwarded(tmp_path, caplog):
@@ -122,23 +124,44 @@ class Overloading:
             await asyncio.to_thread(asyncio.run, self.raft.apply(WORD))
         elif request.value == "group":
             await in_group(self.raft.apply(WORD), fail(DiskFullError("a")))
+        elif request.value == "downstream":
+            await self.raft.apply(WORD)
+            raise CallError(StatusCode.RESOURCE_EXHAUSTED, "a different service is overloaded")
         elif request.value == "rejected":
             await asyncio.gather(self.raft.apply(bytes(5 << 20)), return_exceptions=True)
         raise OverloadedError("overloaded: too many commands")
 
-    async def List(self, request, context):
-        yield await self.Call(request, context)
 
-
-@pytest.mark.parametrize("unrepeatable", [["Call", "List"], []])
+@pytest.mark.parametrize("unrepeatable", [["Call"], []])
 async def test_an_overload_after_a_command_is_not_retried_if_the_method_is_unrepeatable(tmp_path, unrepeatable):
     def add(node):
         node.add_service(NAME, Overloading(node.raft), register, unrepeatable=unrepeatable)
 
     after_command = StatusCode.UNKNOWN if unrepeatable else StatusCode.RESOURCE_EXHAUSTED
     async with two_nodes(tmp_path, add) as cluster:
-        for method in ("Call", "List"):
-            for text in ("apply", "batch", "thread", "group"):
-                assert (await call(cluster.leader, method, text))["raised"] is after_command
-            for text in ("nothing", "rejected"):
-                assert (await call(cluster.leader, method, text))["raised"] is StatusCode.RESOURCE_EXHAUSTED
+        for text in ("apply", "batch", "thread", "group"):
+            assert (await call(cluster.leader, text=text))["raised"] is after_command
+        for text in ("nothing", "rejected"):
+            assert (await call(cluster.leader, text=text))["raised"] is StatusCode.RESOURCE_EXHAUSTED
+        async with Channel(cluster.leader) as channel:
+            with pytest.raises(CallError, match="RESOURCE_EXHAUSTED") as failed:
+                await start(channel, "Call", "downstream")
+        assert is_retried(failed.value) == (not unrepeatable)
+
+
+@pytest.mark.parametrize("unrepeatable", [["Call"], {"Call": lambda request, error: True}, []])
+async def test_an_unrepeatable_call_that_a_stop_interrupts_is_not_retried(tmp_path, unrepeatable):
+    class Stopping:
+        async def Call(self, request, context):
+            node.stop()
+            await asyncio.Event().wait()
+
+    async with new_node(tmp_path / "a", bootstrap=True, stop_grace=0) as node:
+        node.add_service(NAME, Stopping(), register, unrepeatable=unrepeatable)
+        running = asyncio.create_task(node.run())
+        await node.is_serving.wait()
+        async with Channel(node.raft.me.address) as channel:
+            with pytest.raises(CallError, match="the server is stopping") as failed:
+                await start(channel, "Call", "")
+        await running
+    assert is_retried(failed.value) == (not unrepeatable)

@@ -4,6 +4,8 @@ from collections.abc import Iterator
 
 import grpc
 
+from grpc_lite.server.interface import CallContext
+from grpc_lite.status import NO_RETRY
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.runtime.proposal_count import current_count
 
@@ -11,14 +13,14 @@ ErrorKinds = tuple[type[Exception], ...]
 
 
 def deciding_error(raised: Exception, kinds: ErrorKinds) -> Exception:
-    """Returns the :func:`leading_error` if it is of one of these kinds, and otherwise raises it."""
-    error = leading_error(raised, kinds)
+    """Returns the result of :func:`unwrap_group` if it is of one of these kinds, and otherwise raises it."""
+    error = unwrap_group(raised, kinds)
     if not isinstance(error, kinds):
         raise error
     return error
 
 
-def leading_error(raised: Exception, kinds: ErrorKinds) -> Exception:
+def unwrap_group(raised: Exception, kinds: ErrorKinds) -> Exception:
     """Returns the error that stands for an exception group, or ``raised`` itself if it is not a group.
 
     A group of errors of these kinds counts as its first error, as under ``asyncio.gather``. An error that had no effect
@@ -35,10 +37,15 @@ def leading_error(raised: Exception, kinds: ErrorKinds) -> Exception:
     return errors[0]
 
 
-def may_take_effect(error: RaftError) -> bool:
-    """Returns whether the failed operation, or a different command of the current call, is known to be accepted."""
+def has_commands() -> bool:
+    """Returns whether the current call is known to have proposed a command that may take effect."""
     count = current_count.get()
-    return not error.had_no_effect or (count is not None and count.commands > 0)
+    return count is not None and count.commands > 0
+
+
+def forbid_retry(context: CallContext) -> None:
+    """Tells the client not to retry a call, whatever its status."""
+    context.set_trailing_metadata((*(context.trailing_metadata() or ()), NO_RETRY))
 
 
 def _leaves(group: ExceptionGroup[Exception]) -> Iterator[Exception]:

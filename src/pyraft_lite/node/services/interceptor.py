@@ -10,6 +10,7 @@ Layer 3 turns the errors of Raft into statuses, so that no interceptor can hide 
 application's own exceptions pass through its interceptors first, as under ``grpc.aio``.
 """
 
+import asyncio
 import inspect
 import logging
 import traceback
@@ -35,10 +36,10 @@ from grpc_lite.server.interceptors import (
     single_response,
 )
 from grpc_lite.server.interface import CallContext, GenericHandler, MethodHandler
-from grpc_lite.status import NO_RETRY, CallError, forbids_retry, reason_metadata
+from grpc_lite.status import CallError, forbids_retry, reason_metadata
 from pyraft_lite.core import State
-from pyraft_lite.core.errors import DiskFullError, NotLeaderError, OverloadedError, RaftError
-from pyraft_lite.node.services.failures import ErrorKinds, deciding_error, leading_error, may_take_effect
+from pyraft_lite.core.errors import DiskFullError, NotLeaderError, OverloadedError, RaftError, ShutdownError
+from pyraft_lite.node.services.failures import ErrorKinds, deciding_error, forbid_retry, has_commands, unwrap_group
 from pyraft_lite.node.services.origin import FORWARDED as FORWARDED
 from pyraft_lite.node.services.origin import has_peer_name, identify, origin_of
 from pyraft_lite.node.services.relay import Relay
@@ -227,20 +228,20 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
                 if not self._needs_leader(raised, before) or not (responses := self._forward(name, relay, context)):
                     raise
             return await _last(responses)
+        except asyncio.CancelledError:  # If the node is stopping, the status will be UNAVAILABLE.
+            if self._is_unrepeatable(name, request, ShutdownError()):
+                forbid_retry(context)
+            raise
         except Exception as raised:
             error = deciding_error(raised, self._method_errors)
             had_no_effect = isinstance(error, RaftError) and not self._may_have_led(before)
-            retriable = had_no_effect or name not in self._unrepeatable
-            if not retriable and isinstance(self._unrepeatable, Mapping) and isinstance(error, RaftError | CallError):
-                retriable = not self._unrepeatable[name](request, error)
+            retriable = had_no_effect or not self._is_unrepeatable(name, request, error)
             await self._abort(name, error, context, retriable=retriable)
 
     async def answer_all(
         self, name: str, method: Behaviour, relay: Relay | None, request: Any, context: CallContext
     ) -> AsyncGenerator[Any, None]:
         """Answers a call with a stream of responses. It is always the leader's, if this node may forward the call."""
-        if name in self._unrepeatable:
-            current_count.set(ProposalCount())
         try:
             responses: Any = self._forward(name, relay, context)
             if responses is None:
@@ -268,9 +269,16 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
             async for response in responses:
                 await context.write(response)
 
+    def _is_unrepeatable(self, name: str, request: Any, error: Exception) -> bool:
+        if name not in self._unrepeatable:
+            return False
+        if isinstance(self._unrepeatable, Mapping) and isinstance(error, RaftError | CallError):
+            return bool(self._unrepeatable[name](request, error))
+        return True
+
     def _needs_leader(self, raised: Exception, before: tuple[State, int]) -> bool:
         """Returns whether a call needs the leader, and none of its commands can have had an effect here."""
-        return isinstance(leading_error(raised, _ERRORS), NotLeaderError) and not self._may_have_led(before)
+        return isinstance(unwrap_group(raised, _ERRORS), NotLeaderError) and not self._may_have_led(before)
 
     def _may_have_led(self, before: tuple[State, int]) -> bool:
         """Returns False if this node has not led since it had this state and term: it has proposed no commands then."""
@@ -279,14 +287,16 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
     async def _abort(self, name: str, error: Exception, context: CallContext, *, retriable: bool) -> NoReturn:
         if self._reason_for is not None:
             context.set_trailing_metadata(reason_metadata(self._reason_for(error)))
-        if isinstance(error, OverloadedError | DiskFullError) and not retriable and may_take_effect(error):
-            await context.abort(grpc.StatusCode.UNKNOWN, str(error))  # Clients would retry RESOURCE_EXHAUSTED.
         if isinstance(error, RaftError):
+            may_take_effect = has_commands() or not error.had_no_effect
+            if isinstance(error, OverloadedError | DiskFullError) and may_take_effect and not retriable:
+                await context.abort(grpc.StatusCode.UNKNOWN, str(error))  # Clients would retry RESOURCE_EXHAUSTED.
             await abort_with(context, error, retriable=retriable)
         if isinstance(error, CallError):
             code, details = error.status
-            if forbids_retry(error):  # For example, the leader's response is too large to relay.
-                context.set_trailing_metadata((*(context.trailing_metadata() or ()), NO_RETRY))
+            would_repeat = code is grpc.StatusCode.RESOURCE_EXHAUSTED and has_commands() and not retriable
+            if would_repeat or forbids_retry(error):  # The latter if the leader's response is too large to relay.
+                forbid_retry(context)
             is_ambiguous = code in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED) and not retriable
             await context.abort(grpc.StatusCode.UNKNOWN if is_ambiguous else code, details)
         # The error may come from a library, and mean a fault of the service instead of the request.

@@ -15,7 +15,7 @@ from grpc_lite.server.interface import GenericHandler, MethodHandler
 logger = logging.getLogger("node")
 
 _HEALTH = "grpc.health.v1.Health"
-_HEALTH_HIDDEN = "clients, which find the leader by health checks, may find none"
+_HEALTH_HIDDEN = "clients, which find the leader by health checks, may find none: remove it"
 
 
 class Registration:
@@ -56,7 +56,7 @@ class Registration:
         for name in self.services:
             if name in built_in:
                 consequence = _HEALTH_HIDDEN if name == _HEALTH else "calls no longer reach the node's implementation"
-                logger.warning("the application replaces the built-in service %s, so %s: remove it", name, consequence)
+                logger.warning("the application replaces the built-in service %s, so %s", name, consequence)
 
     def check_methods(self, keyword: str, methods: Iterable[str], *, is_fatal: bool) -> None:
         """Reports the names in an argument that are not methods, with a ValueError or a warning."""
