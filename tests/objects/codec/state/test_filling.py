@@ -163,8 +163,15 @@ class Copying(Hooks, dict):
         super().__setitem__(key, [*value])
 
 
-def test_an_item_that_is_also_elsewhere_stays_one_object():
-    value = Copying()
+class LockedCopying(Copying):
+    def __setitem__(self, key, value):
+        with self.lock:
+            super().__setitem__(key, value)
+
+
+@pytest.mark.parametrize("kind", [Copying, LockedCopying])
+def test_an_item_that_is_also_elsewhere_stays_one_object(kind):
+    value = kind()
     value["a"] = [1]
     found, item = restart((value, value["a"]))
     assert found["a"] is item

@@ -249,6 +249,23 @@ def test_a_container_can_sort_many_structs_by_what_their_hooks_compute(caplog):
     assert (ranking[0].number, caplog.messages) == (999, [])
 
 
+def test_deferred_hooks_of_nested_structs_compute_a_new_field(monkeypatch):
+    def define(fields, **members):
+        kind = msgspec.defstruct("Part", fields, module=__name__, namespace=members)
+        monkeypatch.setitem(globals(), "Part", kind)
+        return kind
+
+    def count(part):
+        part.count = len(part.parts)
+
+    old = define(["parts"])
+    parts = StateCodec(Shelf()).encode(Shelf([old([old([1, 2])]) for _ in range(3)]))
+    define(["parts", ("count", int, 0)], __post_init__=count)
+    monkeypatch.setattr(decoder, "Restore", lambda root, _: Restore(root, linear_work=0))
+    found = StateCodec(Shelf()).decode(parts).box
+    assert [(each.count, each.parts[0].count) for each in found] == [(1, 2)] * 3
+
+
 def test_a_hook_can_register_with_an_object_that_does_not_store_that(restore):
     assert restore(Wallet(), lambda x: x.listeners.append("box")).listeners == ["box"]
 
