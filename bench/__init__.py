@@ -1,1 +1,1 @@
-"""The benchmark behind ``scripts/bench``; docs/benchmarks.md explains its workloads and results."""
+"""The benchmark behind ``scripts/bench``; docs/reference/performance.md explains its workloads and results."""

@@ -1,4 +1,4 @@
-# Three nodes of raft-example on one machine. See docs/deployment.md.
+# Three nodes of raft-example on one machine. See docs/operations/deployment.md.
 
 x-node: &node
   image: raft-example

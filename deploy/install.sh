@@ -1,6 +1,6 @@
 #!/bin/sh
 # Installs, upgrades or rolls back pyraft-lite in /opt/pyraft-lite: "sh install.sh VERSION" installs the wheel of that
-# version from this directory. The version is optional if the directory has one wheel. See docs/deployment.md.
+# version from this directory. The version is optional if the directory has one wheel. See docs/operations/deployment.md.
 set -eu
 cd -- "$(dirname -- "$0")"
 venv=/opt/pyraft-lite

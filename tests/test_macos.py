@@ -111,7 +111,7 @@ async def test_certificates_from_libressl_work_during_a_rotation(tmp_path):
 
 
 async def test_the_recipe_of_the_security_guide_works_with_libressl(tmp_path):
-    (recipe,) = re.findall(r"```text\n(openssl .*?)```", (ROOT / "docs/security.md").read_text(), re.DOTALL)
+    (recipe,) = re.findall(r"```text\n(openssl .*?)```", (ROOT / "docs/operations/security.md").read_text(), re.DOTALL)
     run("sh", "-ec", recipe, cwd=tmp_path)
     ca, key, certificate = tmp_path / "ca.pem", tmp_path / "nodeA.key", tmp_path / "nodeA.pem"
     await check_handshake(Tls(certificate, key, ca), "nodeA", ca, key, certificate)

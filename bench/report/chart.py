@@ -1,4 +1,4 @@
-"""The chart in docs/benchmarks.md: writes per second by number of callers."""
+"""The chart in docs/reference/performance.md: writes per second by number of callers."""
 
 import json
 import re

@@ -17,8 +17,8 @@ from bench.report.results import Cases, is_tie, markdown, shown, table
 from bench.systems.clusters import ROOT
 
 REFERENCE = Path("bench/results/reference")
-FULL_TABLES = "docs/benchmarks.md"
-PAGES = ("README.md", "docs/pysyncobj.md", "docs/performance.md", FULL_TABLES)
+FULL_TABLES = "docs/reference/performance.md"
+PAGES = ("README.md", "docs/reference/pysyncobj.md", "docs/reference/performance.md", FULL_TABLES)
 
 TABLE = re.compile(r"^(<!-- bench: (.+) -->\n)(?:\n(?:\|.*\n)+)?", re.MULTILINE)
 

@@ -1,4 +1,4 @@
-"""Expands the names that ``docs/api.md`` lists into their signatures and docstrings.
+"""Expands the names that ``docs/reference/api.md`` lists into their signatures and docstrings.
 
 An entry is a list item that starts with a qualified name. It may go on to name members that are not public, among
 them the constructor::
@@ -58,7 +58,7 @@ def expand(entry: re.Match[str]) -> str:
 
 def expand_entries(_app: Sphinx, docname: str, source: list[str]) -> None:
     """Replaces the entries of the API reference."""
-    if docname == "docs/api":
+    if docname == "docs/reference/api":
         source[0] = ENTRY.sub(expand, SECTION.sub(r"\1", source[0]))
 
 
@@ -94,7 +94,7 @@ def resolve_short_name(
         link["reftype"] == "class" and domain.objects[found[0]].objtype not in ("class", "exception")
     ):
         return None
-    return domain.resolve_xref(env, link.get("refdoc", "docs/api"), app.builder, "obj", found[0], link, text)
+    return domain.resolve_xref(env, link.get("refdoc", "docs/reference/api"), app.builder, "obj", found[0], link, text)
 
 
 def setup(app: Sphinx) -> None:

@@ -1,4 +1,4 @@
-"""The signatures in docs/api.md.
+"""The signatures in docs/reference/api.md.
 
 They come from the source text, since ``inspect.signature`` prints annotations differently in each Python version.
 """
@@ -18,7 +18,7 @@ from pyraft_lite.core.settings import Default
 ENTRY = re.compile(r"^- `([\w.]+)`(?:, except (.+(?:\n  .+)*))?$", re.MULTILINE)
 """A public name, and its members that are not public; see docs/extensions/api_list.py."""
 
-PAGE = Path(__file__).parents[2] / "docs/api.md"
+PAGE = Path(__file__).parents[2] / "docs/reference/api.md"
 PUBLIC = {resolve_name(name) for name, _ in ENTRY.findall(PAGE.read_text("utf-8"))}
 LIBRARIES = ("pyraft_lite.", "grpc_lite.")
 DECORATORS = ("classmethod", "command", "contextmanager", "asynccontextmanager", "dataclass", "query")

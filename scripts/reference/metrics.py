@@ -1,4 +1,4 @@
-"""The tables of docs/metrics.md."""
+"""The tables of docs/operations/monitoring.md."""
 
 from collections.abc import Sequence
 from typing import Any

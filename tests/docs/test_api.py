@@ -18,13 +18,13 @@ MODULES = [
     "pyraft_lite.sqlite.testing",
     "pyraft_lite.testing",
 ]
-REFERENCE = (ROOT / "docs/api.md").read_text()
+REFERENCE = (ROOT / "docs/reference/api.md").read_text()
 ENTRIES = {
     name: set(re.findall(r"`(\w+)`", hidden))
     for name, hidden in re.findall(r"^- `([\w.]+)`(?:, except (.+(?:\n  .+)*))?$", REFERENCE, re.MULTILINE)
 }
 """Each documented name, and its members that are not public."""
-DEPRECATIONS = (ROOT / "docs/compatibility.md").read_text().partition("## Deprecated names")[2]
+DEPRECATIONS = (ROOT / "docs/reference/compatibility.md").read_text().partition("## Deprecated names")[2]
 DEPRECATED = set(re.findall(r"^\| `(pyraft_lite\.[\w.]+)` \|", DEPRECATIONS, re.MULTILINE))
 IGNORED = {
     "GrpcConnection",  # Only the library uses the result of LeaderChannel.wait_ready.

@@ -12,13 +12,13 @@ from tests.docs.walk_through import ROOT, blocks
 from tests.parity.servers import NAME, Stub, call, new_node, register
 from tests.support.timing import until
 
-GUIDE = "docs/grpc-services.md"
+GUIDE = "docs/services/writing.md"
 NOT_EXCERPTS = ("asyncio.run", "PagedTheatre", "Carts", "run_beside")
 
 
 @pytest.mark.parametrize(
     ("guide", "files"),
-    [("docs/replicated-class.md", ["jobs.py", "back_office.py"]), (GUIDE, ["sqlite_kv/*.py"])],
+    [("docs/classes/writing.md", ["jobs.py", "back_office.py"]), (GUIDE, ["sqlite_kv/*.py"])],
 )
 def test_excerpts_are_in_the_examples_as_they_are_shown(guide: str, files: list[str]) -> None:
     example = "".join(file.read_text() for pattern in files for file in (ROOT / "examples").glob(pattern))
@@ -28,7 +28,7 @@ def test_excerpts_are_in_the_examples_as_they_are_shown(guide: str, files: list[
 
 
 async def test_the_gate_opens_once_every_member_has_the_level(tmp_path):
-    (code,) = [block for block in blocks("docs/service-status.md", "python") if "require_level" in block]
+    (code,) = [block for block in blocks("docs/services/status.md", "python") if "require_level" in block]
     guide = {"grpc": grpc, "json": json, "Node": Node, "Store": object, "ServicerContext": object}
     exec(code, guide)
     store = SimpleNamespace(level=0)
@@ -51,7 +51,7 @@ async def test_the_gate_opens_once_every_member_has_the_level(tmp_path):
 
 
 async def test_a_server_beside_a_node_finishes_its_calls_before_the_node_stops(tmp_path):
-    (code,) = [block for block in blocks(GUIDE, "python") if "run_beside" in block]
+    (code,) = [block for block in blocks("docs/services/server.md", "python") if "run_beside" in block]
     guide = {"grpc": grpc, "Node": Node}
     exec(code, guide)
 

@@ -1,4 +1,4 @@
-"""The manifest and the update script of docs/kubernetes.md never stop a node that the quorum needs."""
+"""The manifest and the update script of docs/operations/kubernetes.md never stop a node that the quorum needs."""
 
 import json
 import re
@@ -9,7 +9,7 @@ import pytest
 from pyraft_lite.testing.processes import WAIT_TIMEOUT
 from tests.docs.walk_through import ROOT, blocks, run
 
-PAGE = "docs/kubernetes.md"
+PAGE = "docs/operations/kubernetes.md"
 
 KUBECTL = """
 sleep() { :; }

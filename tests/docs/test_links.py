@@ -10,11 +10,8 @@ from tests.compat.golden import RELEASES
 from tests.docs.walk_through import ROOT
 
 DOCUMENTS = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")]
+EXAMPLES = sorted(ROOT.glob("examples/*.md")) + sorted(ROOT.glob("examples/*/*.md"))
 GUIDE = sorted(ROOT.glob("docs/contributing/*.md"))
-# Pages that have moved. No release prints their paths, and its docstrings are read beside its own docs.
-NAMED_ONLY_IN_DOCSTRINGS = {
-    f"docs/{name}.md" for name in ("architecture", "grpc", "grpc-internals", "rules", "simulation", "your-application")
-}
 CODE = re.compile(r"^```.*?^```$", re.MULTILINE | re.DOTALL)
 
 
@@ -24,7 +21,7 @@ def anchors(text: str) -> set[str]:
     return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
-@pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: path.name)
+@pytest.mark.parametrize("document", DOCUMENTS + EXAMPLES, ids=lambda path: str(path.relative_to(ROOT)))
 def test_links_lead_to_files_and_headings(document: Path) -> None:
     broken = []
     for link in re.findall(r"\]\((?!https?:)(.+?)\)", CODE.sub("", document.read_text())):
@@ -63,16 +60,22 @@ def test_contributing_lists_each_page_of_the_guide_once() -> None:
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_links_in_errors_and_alerts_of_a_release_lead_to_the_installed_manual(release: str) -> None:
-    folders = ["src", "deploy", "docs/monitoring"]
-    command = ["git", "grep", "-ohE", r"(docs/[a-z-]+|runbooks)\.md(#[a-z0-9-]+)?", release, "--", *folders]
+def test_alerts_of_a_release_lead_to_their_runbooks(release: str) -> None:
+    """Operators keep their alert rules across upgrades. A release's code, in contrast, comes with its own manual."""
+    command = ["git", "grep", "-ohE", r"runbooks\.md#[a-z0-9-]+", release, "--", "src", "deploy", "docs/monitoring"]
     found = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
     if found.returncode > 1:
         pytest.skip("a shallow clone lacks the release")
+    linked = {link.partition("#")[2] for link in found.stdout.split()}
+    assert linked - anchors((ROOT / "docs/runbooks.md").read_text()) == set()
+
+
+def test_pages_that_the_code_names_exist() -> None:
+    files = [*ROOT.glob("src/**/*.py"), *ROOT.glob("deploy/*"), *ROOT.glob("examples/**/*.py")]
     broken = []
-    for link in set(found.stdout.split()) - NAMED_ONLY_IN_DOCSTRINGS:
-        name, _, anchor = link.removeprefix("docs/").partition("#")
-        page = ROOT / "docs" / name
-        if not page.exists() or (anchor and anchor not in anchors(page.read_text())):
-            broken.append(link)
+    for file in files:
+        for path, anchor in re.findall(r"\b(docs/[a-z/-]+\.md)(?:#([a-z0-9-]+))?", file.read_text()):
+            page = ROOT / path
+            if not page.exists() or (anchor and anchor not in anchors(page.read_text())):
+                broken.append(f"{file.name}: {path}#{anchor}")
     assert broken == []

@@ -1,4 +1,4 @@
-"""docs/logging.md names every logger, since operators configure and filter by these names."""
+"""docs/operations/monitoring.md names every logger, since operators configure and filter by these names."""
 
 import re
 
@@ -15,6 +15,6 @@ def logger_names() -> set[str]:
 
 
 def test_every_logger_is_documented() -> None:
-    names, page = logger_names(), (ROOT / "docs/logging.md").read_text()
+    names, page = logger_names(), (ROOT / "docs/operations/monitoring.md").read_text()
     assert {"raft", "node", "pyraft_lite.locks"} <= names
     assert {name for name in names if f"`{name}`" not in page} == set()

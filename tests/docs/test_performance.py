@@ -52,7 +52,7 @@ def test_the_chart_names_the_versions_and_the_shared_cores(tmp_path):
 @pytest.fixture
 def repository(tmp_path):
     root = tmp_path / "repository"
-    (root / "docs").mkdir(parents=True)
+    (root / "docs/reference").mkdir(parents=True)
     shutil.copytree(ROOT / REFERENCE, root / REFERENCE)
     for name in PAGES:
         shutil.copyfile(ROOT / name, root / name)
@@ -84,8 +84,8 @@ def test_adopting_a_run_replaces_the_figures_and_keeps_the_text(tmp_path, reposi
 
     pages = {name: (repository / name).read_text() for name in PAGES}
     assert "| get, 1 worker | 120 | 2 | 3 | 46,000 |" in pages["README.md"]
-    assert "| get, 1 worker | 123 | 2 | 3 | 45,678 |" in pages["docs/performance.md"]
-    assert "| --- | --- | --- |\n| in both | 11 | 22 |\n\n" in pages["docs/pysyncobj.md"]
+    assert "| get, 1 worker | 123 | 2 | 3 | 45,678 |" in pages["docs/reference/performance.md"]
+    assert "| --- | --- | --- |\n| in both | 11 | 22 |\n\n" in pages["docs/reference/pysyncobj.md"]
     assert "| kill -9 | Replicated | -1,234 |\n\n" in pages[FULL_TABLES]
     assert f"-->\n\n{table(classes)}\n\n" in pages[FULL_TABLES]
     assert json.loads((repository / REFERENCE / "results.json").read_text()) == results

@@ -5,13 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.walk_through import ROOT
+from tests.docs.walk_through import MANUAL, ROOT
 
-USER_PAGES = [
-    page
-    for page in [ROOT / "README.md", *sorted(ROOT.glob("docs/*.md"))]
-    if page.stem not in {"compatibility", "older-releases"}
-]
+USER_PAGES = [page for page in [ROOT / "README.md", *MANUAL] if page.stem not in {"compatibility", "older-releases"}]
 # A number with two parts is usually a measurement, so it counts only beside a word that marks a release.
 RELEASE = re.compile(
     r"""
@@ -39,6 +35,6 @@ def test_user_page_names_no_release(page: Path) -> None:
 
 
 def test_only_the_page_of_older_releases_names_commits() -> None:
-    pages = [ROOT / "README.md", ROOT / "CHANGELOG.md", *ROOT.glob("docs/*.md")]
+    pages = [ROOT / "README.md", ROOT / "CHANGELOG.md", *MANUAL]
     naming = [page.name for page in pages if re.search(r"\bcommit\s+`?[0-9a-f]{7,40}\b", page.read_text())]
     assert naming == ["older-releases.md"]

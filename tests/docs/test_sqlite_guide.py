@@ -1,4 +1,4 @@
-"""The code in docs/sqlite.md runs as it is printed."""
+"""The code in docs/services/sqlite.md runs as it is printed."""
 
 import asyncio
 import gc
@@ -21,7 +21,7 @@ from tests.node.test_service_status import leading, options_for
 @pytest.fixture(scope="module")
 def guide():
     names = {}
-    exec("\n".join(blocks("docs/sqlite.md", "python")), names)
+    exec("\n".join(blocks("docs/services/sqlite.md", "python")), names)
     return names
 
 
@@ -65,7 +65,7 @@ async def test_its_calls_work_on_a_node_and_a_backup_holds_a_plain_file(guide, t
         assert [await guide["pay_and_check"](bank, b"id") for _ in range(2)] == [(1, 750)] * 2
         assert await guide["totals"](bank) == [750, 250]
         assert (await run("raftadmin", options.listen, "backup", str(tmp_path / "bank.backup")))[0] == 0
-    (extract,) = re.findall(r"^tar .*", (ROOT / "docs/sqlite.md").read_text(), re.MULTILINE)
+    (extract,) = re.findall(r"^tar .*", (ROOT / "docs/services/sqlite.md").read_text(), re.MULTILINE)
     if sys.platform == "darwin":
         extract = extract.replace("--wildcards", "")
     await asyncio.to_thread(subprocess.run, extract, shell=True, cwd=tmp_path, check=True)

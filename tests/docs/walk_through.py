@@ -15,6 +15,8 @@ from tests.support.platforms import process_ids
 
 ROOT = Path(__file__).resolve().parents[2]
 
+MANUAL = sorted({*ROOT.glob("docs/**/*.md")} - {*ROOT.glob("docs/contributing/*.md")})
+
 BLOCK = re.compile(r"^```(bash|console|python)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 COMMAND = re.compile(r"^\$ (.+)$", re.MULTILINE)
 

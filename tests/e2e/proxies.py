@@ -24,7 +24,7 @@ def find_program(name):
 
 
 def from_manual(language, replacements):
-    (text,) = re.findall(f"```{language}\n(.*?)```", (ROOT / "docs/proxies.md").read_text(), re.DOTALL)
+    (text,) = re.findall(f"```{language}\n(.*?)```", (ROOT / "docs/operations/proxies.md").read_text(), re.DOTALL)
     for old, new in replacements.items():
         assert old in text
         text = text.replace(old, new)

@@ -33,7 +33,7 @@ while not is_enabled(store, "new"):  # The node may still be replaying its log.
 
 
 def test_writes_get_503_and_flags_stay_readable(tmp_path):
-    section = (ROOT / "docs/embedding.md").read_text().partition("### Without a quorum")[2].partition("\n##")[0]
+    section = (ROOT / "docs/classes/embedding.md").read_text().partition("### Without a quorum")[2].partition("\n##")[0]
     recipes = "".join(re.findall(r"```python\n(.*?)```", section, re.DOTALL))
     with LocalCluster(Store, tmp_path, size=2) as cluster, Store.connect(cluster.addresses, WAIT_TIMEOUT) as store:
         store.set("flags/new", True)

@@ -96,7 +96,7 @@ async def test_the_guide_rotates_the_secret_without_a_restart(tmp_path, monkeypa
     def shell(script: str) -> None:
         subprocess.run(["sh", "-ec", script], cwd=tmp_path, check=True)
 
-    create, prepare, steps = blocks("docs/security.md", "bash")
+    create, prepare, steps = blocks("docs/operations/security.md", "bash")
     shell(f"{create}{prepare}cp raft.secret behind")
     ahead, behind = Secret(tmp_path / "raft.secret"), Secret(tmp_path / "behind")
     servers = [AsyncioServer(tls=tls, plaintext=False) for tls in (ahead, behind)]

@@ -43,7 +43,7 @@ def test_the_documented_commands_print_what_the_page_shows(tmp_path: Path, monke
     save_files("docs/tutorial.md", tmp_path)
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setenv("PATH", f"{BUILD / 'bin'}:{Path(sys.executable).parent}:{os.environ['PATH']}")
-    _, *sessions = re.split(r"^\$ ", "".join(blocks("docs/other-languages.md", "console")), flags=re.MULTILINE)
+    _, *sessions = re.split(r"^\$ ", "".join(blocks("docs/classes/json.md", "console")), flags=re.MULTILINE)
     assert sum(each.startswith("grpcurl") for each in sessions) == 4
     with LocalCluster(import_module("theatre").Theatre, tmp_path, size=1) as cluster:
         for session in sessions:

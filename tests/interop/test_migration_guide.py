@@ -1,4 +1,4 @@
-"""Every command of docs/migrating-from-go.md is run here, in order, on a Go cluster that is being written to."""
+"""Every command of docs/services/from-go.md is run here, in order, on a Go cluster that is being written to."""
 
 import subprocess
 from pathlib import Path
@@ -34,7 +34,7 @@ def test_the_runbook_works_as_it_is_written(tmp_path: Path) -> None:
         cluster.nodes[name] = LocalNode(name, f"localhost:{port}", tmp_path / f"{name}.log")
     script = tmp_path / "walk-through"
     # Between the start of the Go cluster and the first command it waits for the go-ahead. Job control is for %1.
-    script.write_text("\n".join(["set -me", *go_nodes(), "read -r", *commands("docs/migrating-from-go.md")]))
+    script.write_text("\n".join(["set -me", *go_nodes(), "read -r", *commands("docs/services/from-go.md")]))
     shell = subprocess.Popen(
         ["bash", script],
         cwd=tmp_path,

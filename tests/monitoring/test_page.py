@@ -1,6 +1,6 @@
 """The page of a node, in a real browser.
 
-``SCREENSHOT=docs/page.png scripts/monitoring -k page`` also updates the picture in docs/metrics.md.
+``SCREENSHOT=docs/page.png scripts/monitoring -k page`` also updates the picture in docs/operations/monitoring.md.
 """
 
 import asyncio

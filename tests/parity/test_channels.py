@@ -19,7 +19,7 @@ from pyraft_lite.testing.processes import free_ports
 WAIT_TIMEOUT = 20
 KINDS = UNARY, DOWNLOAD, UPLOAD, CHAT = "unary_unary", "unary_stream", "stream_unary", "stream_stream"
 PAIRS = (("id", "one"), ("id", "two"), ("raw-bin", b"\x00\xff,"), ("empty", ""), ("grpc-own", "shown"))
-MANUAL = Path(__file__).parents[2] / "docs/grpc-clients.md"
+MANUAL = Path(__file__).parents[2] / "docs/services/clients.md"
 
 RICH = status_pb2.Status(code=StatusCode.NOT_FOUND.value[0], message="no such café")
 RICH.details.add().Pack(error_details_pb2.ErrorInfo(reason="GONE"))

@@ -10,7 +10,7 @@ from tests.test_layout import ROOT, imported_names
 
 @pytest.mark.parametrize("file", ["raft_example.py", "application.py", "start.py"])
 def test_the_node_imports_only_names_of_the_api_reference(file: str) -> None:
-    reference = (ROOT / "docs/api.md").read_text()
+    reference = (ROOT / "docs/reference/api.md").read_text()
     names = imported_names(ROOT / "src/raftexample" / file)
     ours = [name for name in names if name.startswith(("pyraft_lite", "grpc_lite"))]
     assert ours

@@ -122,7 +122,7 @@ def test_sqlite_commands_are_transactions_and_the_seed_repeats():
 
 def test_each_guarantee_has_a_known_bug() -> None:
     guarantees = re.findall(
-        r"^## (G\d+):", (Path(__file__).parents[2] / "docs/guarantees.md").read_text(), re.MULTILINE
+        r"^## (G\d+):", (Path(__file__).parents[2] / "docs/reference/guarantees.md").read_text(), re.MULTILINE
     )
     assert guarantees
     assert {rule for mutant in MUTANTS.values() for rule in mutant.rules} >= {*guarantees}

@@ -1,4 +1,4 @@
-"""The version gate of docs/class-upgrades.md behaves as that page says (G22). The tests run the page's own code."""
+"""The version gate of docs/classes/upgrades.md behaves as that page says (G22). The tests run the page's own code."""
 
 import ast
 import asyncio
@@ -22,7 +22,7 @@ from tests.support.sim.releases import edit, releases
 
 pytestmark = pytest.mark.usefixtures("quick_formation")
 
-RECIPE, OPENING_CALL = (each for each in blocks("docs/class-upgrades.md", "python") if "start_new_price" in each)
+RECIPE, OPENING_CALL = (each for each in blocks("docs/classes/upgrades.md", "python") if "start_new_price" in each)
 TIMED = f"from dataclasses import dataclass, field\nfrom pyraft_lite import Replicated, command\n{RECIPE}"
 FIELD = "    has_new_price: bool = False\n"
 COMMAND = TIMED[TIMED.index("    @command(every") : TIMED.index("    @command\n")]

@@ -16,7 +16,7 @@ from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from tests.docs.walk_through import ROOT, run
 from tests.program.test_deployment import start
 
-GUIDE = "docs/deployment.md"
+GUIDE = "docs/operations/deployment.md"
 PRINTED, OLDER, NEWER = "0.12.0", "0.9.0", "0.13.0"
 SERVICE_ID = 54321
 """The user and group id that stands in for ``pyraft-lite``."""

@@ -7,7 +7,7 @@ import pytest
 from tests.docs.walk_through import ROOT, commands, kept_ports, run
 from tests.support.platforms import in_each_shell
 
-GUIDE = "docs/grpc-services.md"
+GUIDE = "docs/services/writing.md"
 
 
 @in_each_shell

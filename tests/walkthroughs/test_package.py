@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from markdown_it import MarkdownIt
 
-from tests.docs.walk_through import ROOT
+from tests.docs.walk_through import MANUAL, ROOT
 from tests.walkthroughs.distributions import UV, Distributions, build, copy_project, set_repository_url
 
 pytestmark = [pytest.mark.timeout(400), pytest.mark.xdist_group("package")]
@@ -74,7 +74,7 @@ def test_manual_lists_what_the_wheel_installs(distributions: Distributions) -> N
         "commands": {*info.entry_points.names, *re.findall(r"\.data/scripts/(.+?),", record)},
         "files": {"share/pyraft-lite/", *re.findall(r"/share/pyraft-lite/(\w+/)", record)},
     }
-    rows = re.findall(r"(?m)^\| (packages|commands|files) \|(.+)", (ROOT / "docs/command-line.md").read_text())
+    rows = re.findall(r"(?m)^\| (packages|commands|files) \|(.+)", (ROOT / "docs/install.md").read_text())
     assert {kind: set(re.findall(r"`(.+?)`", names)) for kind, names in rows} == installed
 
 
@@ -88,7 +88,7 @@ def unpack_manual(wheel: Path, directory: Path) -> Path:
 @pytest.mark.parametrize("built", ["distributions", "with_url"])
 def test_installed_manual_has_no_broken_links(built: str, request: pytest.FixtureRequest, tmp_path: Path) -> None:
     share = unpack_manual(request.getfixturevalue(built).wheel, tmp_path)
-    assert {page.name for page in share.glob("docs/*.md")} == {page.name for page in ROOT.glob("docs/*.md")}
+    assert {page.relative_to(share) for page in share.glob("docs/**/*.md")} == {x.relative_to(ROOT) for x in MANUAL}
     assert not (share / "docs/contributing").exists()
     broken = []
     for page in share.rglob("*.md"):

@@ -21,7 +21,7 @@ from tests.walkthroughs.machines import NAMES, Machines, can_run
 pytestmark = pytest.mark.skipif(not can_run(), reason="needs Linux with user namespaces")
 
 RUNBOOKS = ROOT / "docs/runbooks.md"
-BACKUPS = ROOT / "docs/backup-and-restore.md"
+BACKUPS = ROOT / "docs/operations/backup.md"
 ALERTS = ROOT / "docs/monitoring/alerts.yml"
 
 WORD = "x" * 64

@@ -49,7 +49,7 @@ then exit 9; fi
 def test_the_guide_sets_up_tls_and_rotates_the_ca_under_load(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", f"{ROOT}/.venv/bin:{ROOT}/scripts", prepend=":")
     script = []
-    for command in commands("docs/security.md"):
+    for command in commands("docs/operations/security.md"):
         script.append(command)
         if command.startswith("hammer"):
             script.append(START_LOAD)
@@ -70,7 +70,9 @@ def test_the_guide_sets_up_tls_and_rotates_the_ca_under_load(tmp_path: Path, mon
 def test_the_guide_works_in_zsh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", f"{ROOT}/scripts:{ROOT}/.venv/bin", prepend=":")
     with kept_ports((50051, 50052, 50053)):
-        output, _ = run([*commands("docs/security.md"), "kill %1 %2 %3", "wait"], tmp_path, timeout=240, shell="zsh")
+        output, _ = run(
+            [*commands("docs/operations/security.md"), "kill %1 %2 %3", "wait"], tmp_path, timeout=240, shell="zsh"
+        )
     assert "best_words" in output
 
 

@@ -1,4 +1,4 @@
-"""The tests in docs/testing.md pass as they are written."""
+"""The tests in docs/classes/testing.md pass as they are written."""
 
 import shutil
 import subprocess
@@ -21,7 +21,7 @@ def test_the_tests_of_the_guide_pass(tmp_path: Path) -> None:
     shutil.copy(grpc_kv_store.__file__, tmp_path)
     (tmp_path / "conftest.py").write_text(SHORT)
     # test_tutorial.py runs the test of the web application, since it installs packages.
-    tests = "\n".join(block for block in blocks("docs/testing.md", "python") if "TestClient" not in block)
+    tests = "\n".join(block for block in blocks("docs/classes/testing.md", "python") if "TestClient" not in block)
     (tmp_path / "test_theatre.py").write_text(tests.replace('"seed", range(20)', '"seed", [2]'))
     command = [sys.executable, "-m", "pytest", "-q", "--rootdir", str(tmp_path)]
     result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)

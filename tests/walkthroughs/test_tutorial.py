@@ -44,7 +44,7 @@ def follow_tutorial(directory: Path, python: str, pip: str, url: str, shell: str
 @pytest.mark.parametrize("python", interpreters())
 def test_tutorial_works_with_a_wheel_from_the_sdist(tmp_path: Path, distributions: Distributions, python: str) -> None:
     follow_tutorial(tmp_path, python, QUICK_PIP, distributions.wheel.as_uri())
-    (web_test,) = (block for block in blocks("docs/testing.md", "python") if "TestClient" in block)
+    (web_test,) = (block for block in blocks("docs/classes/testing.md", "python") if "TestClient" in block)
     (tmp_path / "test_app.py").write_text(web_test)
     script = [QUICK_PIP, "source .venv/bin/activate", "pip install pytest httpx2", "python -m pytest test_app.py"]
     output, _ = run(script, tmp_path, timeout=90)

@@ -1,7 +1,7 @@
 """The generator-based service API, deprecated since 0.12.0.
 
 A method yields a command and receives its outcome, or yields :data:`READ` before a linearizable read. New programs
-write coroutine methods that await ``Raft.apply`` and ``Raft.read_index``; see ``docs/grpc-services.md``.
+write coroutine methods that await ``Raft.apply`` and ``Raft.read_index``; see ``docs/services/writing.md``.
 
 The names warn when they are used, not when they are imported, since ``from pyraft_lite import *`` still provides them.
 """

@@ -68,7 +68,7 @@ _tuning_option = option_group("Timeouts and snapshots")
 _list_option = partial(_cluster_option, default=(), metavar="HOST:PORT,…")
 _duration_option = partial(_tuning_option, type=Duration())
 
-# The flags of all nodes. Each group is a table in docs/command-line.md.
+# The flags of all nodes. Each group is a table in docs/reference/command-line.md.
 CLUSTER_FLAGS = (
     _list_option("--peers", type=Addresses(_parse_peers), help="The comma-separated addresses of all nodes."),
     _list_option(

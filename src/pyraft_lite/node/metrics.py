@@ -1,4 +1,4 @@
-"""The metrics of a node for Prometheus. ``scripts/generate`` copies their definitions to ``docs/metrics.md``."""
+"""The metrics of a node for Prometheus. ``scripts/generate`` copies their definitions to the manual."""
 
 import asyncio
 from collections.abc import Callable, Iterable, Iterator, Sequence

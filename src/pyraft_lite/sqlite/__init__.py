@@ -1,4 +1,4 @@
-"""A state machine on SQLite, for a service with its own ``.proto`` file. ``docs/sqlite.md`` is the guide.
+"""A state machine on SQLite, for a service with its own ``.proto`` file. ``docs/services/sqlite.md`` is the guide.
 
 ``fsm.py`` has the class that applications extend. The node runs the ``DiskFSM`` in ``machine.py`` on its behalf.
 """

@@ -1,4 +1,4 @@
-"""Tools for testing replicated classes and state machines. ``docs/testing.md`` is the guide."""
+"""Tools for testing replicated classes and state machines. ``docs/classes/testing.md`` is the guide."""
 
 from pyraft_lite.sim import Profile as Profile
 from pyraft_lite.sim import Read as Read

@@ -1,4 +1,4 @@
-"""Pairs of releases of a correct class: one for each row of "Compatible changes" in docs/class-upgrades.md."""
+"""Pairs of releases of a correct class: one for each row of "Compatible changes" in docs/classes/upgrades.md."""
 
 import sys
 from collections.abc import Iterator, Mapping

@@ -109,14 +109,14 @@ class Record:
         acknowledged: The facts that clients were told.
         surviving, served: Those that some node has in the end, and those that the leader has.
         exposed: Those that only nodes with an interrupted command had after a migration. G19 does not cover them:
-            see the limits in docs/divergence.md.
+            see the limits in docs/operations/divergence.md.
         unchecked: Those of the last ROUND before a leader crashed.
         pause: The longest call, in seconds.
         hold: The longest time for which leaders without a backlog admitted no command.
         planned, elections: The changes of leader that the steps have asked for, and all of them.
         rejections: Why transfers and removals failed.
         excusable: The number of rejections that named only nodes with a field that the leader's release lacks. The
-            limits in docs/divergence.md allow such rejections while a rollback has left two copies of the field.
+            limits in the manual allow such rejections while a rollback has left two copies of the field.
         is_rewritten: A node has reported that its replay changed acknowledged data.
         is_degraded: The status has shown that report.
         has_chosen_copy: The status has asked the operator to choose between two copies of a field.
