@@ -18,7 +18,7 @@ class StoreCluster(ProcessCluster):
 
 
 def test_the_guide_works_and_keys_survive_a_crash_until_they_expire(tmp_path: Path) -> None:
-    guide = (ROOT / "docs/classes/coordination.md").read_text()
+    guide = (ROOT / "docs/classes/coordination.md").read_text().partition("## The key-value store")[2]
     with StoreCluster(tmp_path, "a") as cluster:
         address = cluster.addresses
         begin_cluster(tmp_path / "a", address, address)

@@ -20,7 +20,7 @@ CANARY = [Step("stop", 0, "new"), Step("stop", 1, "new"), Step("lead", 1), Step(
 
 
 def test_the_seeds_cover_each_compatible_change():
-    table = (ROOT / "docs/classes/upgrades.md").read_text().partition("### Compatible changes")[2].partition("###")[0]
+    table = (ROOT / "docs/classes/upgrades.md").read_text().partition("## Compatible changes")[2].partition("##")[0]
     rows = {*re.findall(r"^\| (.+?) \|", table, re.MULTILINE)} - {"change"}
     assert {CHANGES[draw_plan(seed).change].row for seed in range(30)} == rows
 
