@@ -32,7 +32,8 @@ async def call_until_success(call: Callable[[], Awaitable[object]]) -> None:
 
 async def test_no_call_waits_for_a_leader_that_hangs(tmp_path: Path) -> None:
     documented: dict[str, Any] = {}
-    exec(blocks("docs/services/clients.md", "python")[0], documented)
+    (code,) = [block for block in blocks("docs/services/clients.md", "python") if "OPTIONS" in block]
+    exec(code, documented)
     word = AddWordRequest(word="word")
     with ExampleCluster(tmp_path, flags=["--forward_to_leader"]) as cluster:
         await asyncio.to_thread(cluster.form)

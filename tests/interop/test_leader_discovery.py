@@ -54,7 +54,8 @@ def run_client(*words: str) -> str:
 
 def test_the_documented_service_config_leads_grpc_go_to_the_leader(tmp_path: Path) -> None:
     documented: dict[str, Any] = {}
-    exec(blocks("docs/services/clients.md", "python")[0], documented)
+    (code,) = [block for block in blocks("docs/services/clients.md", "python") if "OPTIONS" in block]
+    exec(code, documented)
     config = dict(documented["OPTIONS"])["grpc.service_config"]
     with ExampleCluster(tmp_path) as cluster:
         cluster.form()

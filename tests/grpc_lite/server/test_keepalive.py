@@ -16,7 +16,8 @@ async def slow_echo(request, context):
 
 async def call_with_keepalive(engine: str) -> bytes:
     documented = {}
-    exec(blocks("docs/services/clients.md", "python")[0], documented)
+    (code,) = [block for block in blocks("docs/services/clients.md", "python") if "OPTIONS" in block]
+    exec(code, documented)
     options = dict(documented["OPTIONS"])
     del options["grpc.service_config"]  # The server has no health service.
     del options["grpc.http2.ping_timeout_ms"]  # A busy machine answers late.
