@@ -8,7 +8,6 @@ import json
 import re
 import shutil
 from collections.abc import Callable, Sequence
-from functools import partial
 from pathlib import Path
 
 import click
@@ -18,7 +17,7 @@ from bench.systems.clusters import ROOT
 
 REFERENCE = Path("bench/results/reference")
 FULL_TABLES = "docs/reference/performance.md"
-PAGES = ("README.md", "docs/reference/pysyncobj.md", "docs/reference/performance.md", FULL_TABLES)
+PAGES = ("README.md", FULL_TABLES)
 
 TABLE = re.compile(r"^(<!-- bench: (.+) -->\n)(?:\n(?:\|.*\n)+)?", re.MULTILINE)
 
@@ -41,15 +40,6 @@ def _rewritten_pages(root: Path, results: dict[str, Cases]) -> dict[str, str]:
     except KeyError as missing:
         advice = "run scripts/bench with all workloads and systems"
         raise click.ClickException(f"the run has no results for {missing}; {advice}") from None
-
-
-def _beside_pysyncobj(results: dict[str, Cases]) -> str:
-    rows = [
-        [case, *(shown(systems[system]["calls/s"][0]) for system in ("Replicated", "PySyncObj"))]
-        for case, systems in results["classes"].items()
-        if "PySyncObj" in systems
-    ]
-    return markdown(["calls/s", "pyraft-lite", "PySyncObj"], rows)
 
 
 def _beside_other_stores(results: dict[str, Cases]) -> str:
@@ -77,17 +67,6 @@ def _beside_hashicorp(results: dict[str, Cases]) -> str:
     return markdown(["", *systems], rows)
 
 
-def _one_metric(workload: str, metric: str, results: dict[str, Cases]) -> str:
-    """Returns a table of one metric, with a row for each case and a column for each system."""
-    cases = results[workload]
-    columns = dict.fromkeys(system for systems in cases.values() for system in systems)
-    rows = [
-        [case, *(shown(systems[system][metric][0]) if system in systems else "" for system in columns)]
-        for case, systems in cases.items()
-    ]
-    return markdown([metric, *columns], rows)
-
-
 def _compared(figures: Sequence[Sequence[float]]) -> list[str]:
     """Returns the median of each system, and marks the systems that tie with the first."""
     ours, *peers = figures
@@ -103,10 +82,6 @@ def _rounded(value: float) -> str:
 
 
 SUMMARIES: dict[str, Callable[[dict[str, Cases]], str]] = {
-    "web, requests/s": partial(_one_metric, "web", "requests/s"),
-    "workers, calls/s": partial(_one_metric, "workers", "calls/s"),
-    "failover, ms without a write": partial(_one_metric, "failover", "ms without a write"),
-    "beside PySyncObj": _beside_pysyncobj,
     "beside other stores": _beside_other_stores,
     "beside hashicorp/raft": _beside_hashicorp,
 }

@@ -1,6 +1,7 @@
 """The benchmark's figures in the docs are those of the reference run, and `bench.report.reference` updates them."""
 
 import json
+import re
 import shutil
 
 import click
@@ -27,9 +28,18 @@ def test_each_table_names_its_client(name):
     assert [table for table, caption in captions.items() if not caption.startswith("*Client: ")] == []
 
 
-def test_every_workload_of_the_reference_run_has_a_table():
+def test_every_workload_of_the_reference_run_has_one_table():
     page = (ROOT / FULL_TABLES).read_text()
-    assert [name for name in KEPT if name != "run" and table(KEPT[name]) not in page] == []
+    assert sorted(each[2] for each in TABLE.finditer(page) if each[0] != each[1]) == sorted(KEPT.keys() - {"run"})
+
+
+def test_the_method_gives_the_rounds_of_each_workload():
+    rows = re.findall(r"(?m)^\| (`[^|]+`|all others) \| (\d+) \|$", (ROOT / FULL_TABLES).read_text())
+    stated = {name.strip("`"): int(rounds) for names, rounds in rows for name in names.split(", ")}
+    for name in KEPT.keys() - {"run"}:
+        figures = [each for case in KEPT[name].values() for system in case.values() for each in system.values()]
+        rounds = min(len(each) - 3 for each in figures)  # The median and the range precede the rounds.
+        assert stated.get(name, stated["all others"]) == rounds, name
 
 
 def test_the_chart_names_the_versions_and_the_shared_cores(tmp_path):
@@ -84,8 +94,7 @@ def test_adopting_a_run_replaces_the_figures_and_keeps_the_text(tmp_path, reposi
 
     pages = {name: (repository / name).read_text() for name in PAGES}
     assert "| get, 1 worker | 120 | 2 | 3 | 46,000 |" in pages["README.md"]
-    assert "| get, 1 worker | 123 | 2 | 3 | 45,678 |" in pages["docs/reference/performance.md"]
-    assert "| --- | --- | --- |\n| in both | 11 | 22 |\n\n" in pages["docs/reference/pysyncobj.md"]
+    assert "| get, 1 worker | Redis | 45,678 |" in pages[FULL_TABLES]
     assert "| kill -9 | Replicated | -1,234 |\n\n" in pages[FULL_TABLES]
     assert f"-->\n\n{table(classes)}\n\n" in pages[FULL_TABLES]
     assert json.loads((repository / REFERENCE / "results.json").read_text()) == results

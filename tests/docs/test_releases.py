@@ -1,4 +1,4 @@
-"""User pages describe the current release. Only the pages for upgraders name releases, and only one names commits."""
+"""User pages describe the current release. Only the pages for upgraders name releases or commits."""
 
 import re
 from pathlib import Path
@@ -7,7 +7,7 @@ import pytest
 
 from tests.docs.walk_through import MANUAL, ROOT
 
-USER_PAGES = [page for page in [ROOT / "README.md", *MANUAL] if page.stem not in {"compatibility", "older-releases"}]
+USER_PAGES = [page for page in [ROOT / "README.md", *MANUAL] if page.stem != "compatibility"]
 # A number with two parts is usually a measurement, so it counts only beside a word that marks a release.
 RELEASE = re.compile(
     r"""
@@ -31,10 +31,12 @@ def test_pattern_ignores_other_numbers(text: str) -> None:
 
 @pytest.mark.parametrize("page", USER_PAGES, ids=lambda path: path.name)
 def test_user_page_names_no_release(page: Path) -> None:
-    assert RELEASE.findall(page.read_text()) == [], "move the passage to docs/older-releases.md"
+    assert RELEASE.findall(page.read_text()) == [], (
+        "move the passage to CHANGELOG.md or docs/reference/compatibility.md"
+    )
 
 
-def test_only_the_page_of_older_releases_names_commits() -> None:
+def test_only_the_changelog_names_commits() -> None:
     pages = [ROOT / "README.md", ROOT / "CHANGELOG.md", *MANUAL]
     naming = [page.name for page in pages if re.search(r"\bcommit\s+`?[0-9a-f]{7,40}\b", page.read_text())]
-    assert naming == ["older-releases.md"]
+    assert naming == ["CHANGELOG.md"]
