@@ -5,6 +5,7 @@ import os
 import re
 import secrets
 import shlex
+import shutil
 import signal
 import socket
 import subprocess
@@ -64,6 +65,21 @@ def test_systemd_learns_when_a_node_serves_and_when_it_stops(program, systemd: s
         finally:
             node.kill()
     assert (tmp_path / "pyraft-lite/node1/data.mdb").exists()
+
+
+@needs_linux("the sockets of systemd")
+def test_a_service_takes_its_id_and_directory_from_the_unit(systemd: socket.socket, tmp_path: Path):
+    (command,) = re.findall(r"`(@click\.command\(.+?\))`", (ROOT / "docs/operations/deployment.md").read_text())
+    server = shutil.copytree(ROOT / "examples/sqlite_kv", tmp_path / "my-service") / "server.py"
+    server.write_text(server.read_text().replace("@click.command()", f"from pyraft_lite import Program\n{command}"))
+    address = f"localhost:{free_ports(1)[0]}"
+    settings = {"PROGRAM": str(server), "KV_TOKEN": "token", "RAFT_ADDRESS": address, "RAFT_PEERS": address}
+    with start("node1", settings, tmp_path) as node:
+        try:
+            assert systemd.recv(100) == b"READY=1"
+        finally:
+            node.kill()
+    assert (tmp_path / "pyraft-lite/node1/disk-fsm").exists()
 
 
 def test_the_health_check_of_the_containers_needs_a_node_that_is_ready(tmp_path: Path, monkeypatch):
