@@ -98,7 +98,7 @@ def test_a_repair_does_not_erase_a_field_that_the_leader_lacks(change):
         await asyncio.sleep(3)
         for follower in world.followers:
             assert not operator.lacking(follower)
-            assert "the leader's release lacks" in follower.differences[0].obstacle
+            assert "the leader's version lacks" in follower.differences[0].obstacle
             assert findings(follower).is_ready
         assert (await status(world)).health == ClusterResponse.HEALTHY
         await operator.install("old", canary)

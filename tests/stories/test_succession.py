@@ -365,5 +365,5 @@ async def test_a_difference_between_releases_is_shown_but_healthy(world, depot):
         await world.wait_for(lambda: upgraded.differences and upgraded.differences[0].obstacle)
         found = await status(world)
         assert found.health == ClusterResponse.HEALTHY
-        assert "different releases" in str(found)
+        assert "different versions" in str(found)
         assert findings(upgraded).is_ready

@@ -115,7 +115,7 @@ class Record:
         hold: The longest time for which leaders without a backlog admitted no command.
         planned, elections: The changes of leader that the steps have asked for, and all of them.
         rejections: Why transfers and removals failed.
-        excusable: The number of rejections that named only nodes with a field that the leader's release lacks. The
+        excusable: The number of rejections that named only nodes with a field that the leader's version lacks. The
             limits in the manual allow such rejections while a rollback has left two copies of the field.
         is_rewritten: A node has reported that its replay changed acknowledged data.
         is_degraded: The status has shown that report.
@@ -384,7 +384,7 @@ class Rollout:
     def _note_rejection(self, reason: str) -> None:
         self._record.rejections.append(reason)
         named = [each.guard.comparison.difference for each in self._rafts if f"{each.id} differs" in reason]
-        keep_a_field = all(each and "release lacks" in each.obstacle for each in named)
+        keep_a_field = all(each and "version lacks" in each.obstacle for each in named)
         if named and keep_a_field and not self._record.has_chosen_copy:
             self._record.excusable += 1
 

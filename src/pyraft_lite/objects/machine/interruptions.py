@@ -11,7 +11,7 @@ from pyraft_lite.objects.messages import Overrule
 _REFUSAL = (
     "this node accepts no calls, since it has interrupted {0.command} at entry {0.index}, which may have been "
     "acknowledged: start the nodes that are down, or restart one with a higher --max_command_time; "
-    "if the command never finishes, install a release in which it raises an exception"
+    "if the command never finishes, install a version in which it raises an exception"
 )
 
 _MAY_BE_ACKNOWLEDGED = 0

@@ -428,7 +428,7 @@ class Comparison:
         commands = sorted((name for name in runs if runs[name] >= first), key=runs.__getitem__, reverse=True)
         text = _describe_difference(fields, first, last, commands)
         if is_rollout:
-            cause = "the nodes ran different releases"
+            cause = "the nodes ran different versions"
         if cause:
             text += f"; {cause}"
         self.wrong.update(fields)

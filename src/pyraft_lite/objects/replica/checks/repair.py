@@ -40,7 +40,7 @@ MAX_BACKOFF = 16.0
 BACKOFF_FACTOR = 30
 """For each follower, the backoff is at least so many times the duration of a snapshot, which delays the source."""
 
-_RELEASE_LACKS = "the leader's release lacks {0}, so {1} keeps its state: finish the upgrade, or roll it back"
+_VERSION_LACKS = "the leader's version lacks {0}, so {1} keeps its state: finish the upgrade, or roll it back"
 _OTHER_COPY = (
     "{1} has values in {0} that the leader lacks: to recover them, transfer leadership to {1}; "
     "replacing a node discards its values"
@@ -170,7 +170,7 @@ class Repair:
         """Raises RaftError, with advice for the operator, if the leader's state would erase data.
 
         Args:
-            lacking: The fields that the leader's release does not have.
+            lacking: The fields that the leader's version does not have.
         """
         lost = await self._find_lost(leaders, lacking)
         difference = self._comparison.difference
@@ -181,7 +181,7 @@ class Repair:
         difference.is_rollout = lacking.issuperset(lost)
         advice = _OTHER_COPY
         if difference.is_rollout:
-            advice = _RELEASE_LACKS
+            advice = _VERSION_LACKS
         difference.obstacle = advice.format(", ".join(lost), self._raft.id)
         raise RaftError(difference.obstacle)
 
