@@ -132,7 +132,8 @@ until raftadmin $NODES status; do sleep 0.1; done
 
 @pytest.mark.timeout(400)
 def test_runbook_recovers_every_balance(tmp_path: Path) -> None:
-    export, first_stage, last_stage, repair, adjust = runbook_blocks("### Wrong balances and later deploys")
+    blocks = runbook_blocks("docs/operations/history.md", "## Wrong balances and later deploys")
+    export, first_stage, last_stage, repair, adjust = blocks
     with_fee = LEDGER.format(gate=GATE, price="95 if self.has_discount else 100")
     files = {
         "v1/ledger.py": LEDGER.format(gate="", price="100"),
