@@ -12,7 +12,7 @@ from grpc.aio import ServicerContext
 
 import kv_pb2 as pb
 from kv_pb2_grpc import KeyValueServicer, KeyValueStub, add_KeyValueServicer_to_server
-from pyraft_lite import Node, NodeOptions, Raft, RaftError, State, node_program, request_id
+from pyraft_lite import Node, NodeOptions, Program, Raft, RaftError, State, node_program, request_id
 from store import Store
 
 logger = logging.getLogger("kv")
@@ -85,7 +85,7 @@ async def expire_keys(raft: Raft, store: Store) -> None:
             logger.warning("could not expire keys, the leader will retry: %s", error)
 
 
-@click.command()
+@click.command(cls=Program)
 @node_program(version="2.0")
 @click.option("--token", envvar="KV_TOKEN", show_envvar=True, required=True, help="The token that clients must send.")
 async def main(options: NodeOptions, token: str) -> None:

@@ -5,7 +5,6 @@ import os
 import re
 import secrets
 import shlex
-import shutil
 import signal
 import socket
 import subprocess
@@ -69,9 +68,7 @@ def test_systemd_learns_when_a_node_serves_and_when_it_stops(program, systemd: s
 
 @needs_linux("the sockets of systemd")
 def test_a_service_takes_its_id_and_directory_from_the_unit(systemd: socket.socket, tmp_path: Path):
-    (command,) = re.findall(r"`(@click\.command\(.+?\))`", (ROOT / "docs/operations/deployment.md").read_text())
-    server = shutil.copytree(ROOT / "examples/sqlite_kv", tmp_path / "my-service") / "server.py"
-    server.write_text(server.read_text().replace("@click.command()", f"from pyraft_lite import Program\n{command}"))
+    server = ROOT / "examples/sqlite_kv/server.py"
     address = f"localhost:{free_ports(1)[0]}"
     settings = {"PROGRAM": str(server), "KV_TOKEN": "token", "RAFT_ADDRESS": address, "RAFT_PEERS": address}
     with start("node1", settings, tmp_path) as node:

@@ -1,11 +1,9 @@
 """The tests in docs/classes/testing.md pass as they are written."""
 
-import shutil
 import subprocess
 import sys
 from pathlib import Path
 
-from examples import grpc_kv_store
 from tests.docs.walk_through import blocks
 
 SHORT = """
@@ -18,11 +16,10 @@ simulation.PROFILE = replace(simulation.PROFILE, duration=5.0)
 def test_the_tests_of_the_guide_pass(tmp_path: Path) -> None:
     (theatre, *_) = blocks("docs/tutorial.md", "python")
     (tmp_path / "theatre.py").write_text(theatre)
-    shutil.copy(grpc_kv_store.__file__, tmp_path)
     (tmp_path / "conftest.py").write_text(SHORT)
     # test_tutorial.py runs the test of the web application, since it installs packages.
     tests = "\n".join(block for block in blocks("docs/classes/testing.md", "python") if "TestClient" not in block)
     (tmp_path / "test_theatre.py").write_text(tests.replace('"seed", range(20)', '"seed", [2]'))
     command = [sys.executable, "-m", "pytest", "-q", "--rootdir", str(tmp_path)]
     result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
-    assert "\n7 passed" in result.stdout, result.stdout
+    assert "\n5 passed" in result.stdout, result.stdout

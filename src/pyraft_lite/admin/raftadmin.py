@@ -246,6 +246,7 @@ def main(leader: bool, health_check_service: str, timeout: float, tls: Tls | Non
     \b
     Commands for the cluster:
       status                         Show the members, and the next step.
+      verify                         Compare the replicas.
       backup FILE                    Save the state.
 
     \b
@@ -277,7 +278,6 @@ def main(leader: bool, health_check_service: str, timeout: float, tls: Tls | Non
       call METHOD [NAME=VALUE]...    Call a command or query.
       dump [FIELD]                   Print its state.
       log                            Print its latest commands.
-      verify                         Compare its replicas.
 
     \b
     Commands that take a path as TARGET:
