@@ -16,6 +16,7 @@ from tests.compat.till import Till
 from tests.docs.walk_through import ROOT
 from tests.support.sizes import size
 
+OLDER = size(["053da39", "48d8362"], RELEASES[RELEASES.index("053da39") : -1])
 WRITES_PER_STEP = size(20, 500)
 WRITES_PER_WAIT = 20
 """Each wait has its own timeout, so a slow machine passes as long as the clients make progress."""
@@ -35,7 +36,7 @@ print(number)
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("release", size(["053da39", "48d8362"], RELEASES[RELEASES.index("053da39") :]))
+@pytest.mark.parametrize("release", [*OLDER, pytest.param(RELEASES[-1], marks=pytest.mark.essential)])
 def test_each_write_counts_once_through_an_upgrade_and_a_rollback(tmp_path, release):
     old_sources = sources_of(release, tmp_path)
     cluster = MixedCluster(tmp_path / "nodes", old_sources, size=3)

@@ -34,6 +34,7 @@ def demo(directory: Path, *flags: str) -> Iterator["subprocess.Popen[str]"]:
         kill_session(process)
 
 
+@pytest.mark.essential
 def test_the_demo_ends_with_hammers_line_and_leaves_no_process_and_no_file(tmp_path: Path) -> None:
     with demo(tmp_path) as process:
         output, _ = process.communicate(timeout=150)

@@ -13,6 +13,7 @@ from tests.e2e.harness import FLAGS, Cluster, assert_nothing_lost, finish, progr
 pytestmark = pytest.mark.timeout(180)
 
 
+@pytest.mark.essential
 def test_hammer_loses_no_word_and_reports_the_changes_of_the_leader(tmp_path: Path) -> None:
     report = tmp_path / "run.html"
     with Cluster(tmp_path, flags=(*FLAGS, "--exit_on_shutdown")) as cluster:

@@ -179,6 +179,7 @@ def test_a_copy_passes_its_own_tests(tmp_path, monkeypatch):
 
 
 @pytest.mark.timeout(size(300, 1800))
+@pytest.mark.essential
 async def test_kills_neither_lose_nor_double_an_increment(tmp_path):
     # Larger than SQLite's cache, so that an interrupted migration leaves pages in the WAL.
     ballast = {f"ballast {each}": bytes([each]) * 500_000 for each in range(size(10, 100))}

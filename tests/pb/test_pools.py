@@ -13,7 +13,7 @@ from tests.docs.walk_through import ROOT
 @pytest.mark.parametrize(
     "steps",
     [
-        "own_names public_modules node",
+        pytest.param("own_names public_modules node", marks=pytest.mark.essential),
         "own_copies node public_modules",
         "library node own_copies",
         "node importing_file public_modules",

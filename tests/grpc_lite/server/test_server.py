@@ -90,7 +90,7 @@ async def test_a_connection_is_read_once_per_turn(monkeypatch):
 
 
 async def test_a_client_that_does_not_disconnect_is_no_running_call(monkeypatch, caplog):
-    monkeypatch.setattr("grpc_lite.server.server._CANCELLATION", 0.05)
+    monkeypatch.setattr("grpc_lite.server.server.CANCELLATION_TIMEOUT", 0.05)
     server = AsyncioServer()
     async with echoing(server) as (_, address), raw_client(address) as client:
         client.send(PREFACE + settings())

@@ -21,8 +21,9 @@ from pyraft_lite import Replicated, command, query
 from pyraft_lite.objects.codec.state.codec import ALWAYS_TRIED_BYTES
 from pyraft_lite.objects.execution.linter import FIRST_CALLS, TRIAL_UNITS
 from pyraft_lite.objects.machine.machine import ObjectMachine
-from pyraft_lite.testing import check_determinism, simulate
+from pyraft_lite.testing import check_determinism
 from tests.objects.codec.state.test_rollback import save
+from tests.objects.harness import simulate_briefly
 from tests.objects.machine.test_machine import Log
 
 EFFECTS = []
@@ -195,7 +196,7 @@ def run_in_memory(name):
 
 TOOLS = {
     "in_memory": run_in_memory,
-    "simulate": lambda name: simulate(Table, putting(name), 0),
+    "simulate": lambda name: simulate_briefly(Table, putting(name), 0, seconds=1),
     "check_determinism": lambda name: check_determinism(Table, putting(name)),
 }
 
@@ -218,7 +219,7 @@ def test_a_simulation_accepts_a_query_that_fills_the_cache_of_a_library(recwarn)
         await table.put(1, "url")
         await table.host()
 
-    assert simulate(Table, client, 0).rows[1].value == "https://example.com"
+    assert simulate_briefly(Table, client, 0, seconds=3).rows[1].value == "https://example.com"
     assert [each for each in recwarn if "Table" in str(each.message)] == []
 
 
