@@ -1,0 +1,52 @@
+# Runs each step of .ci/run on its own machine. This workflow passes actionlint, but has never run on GitHub.
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  step:
+    name: ${{ matrix.step }}
+    runs-on: ubuntu-24.04
+    # The steps install Debian's Go libraries, uWSGI and Chromium. --init reaps the processes that tests orphan.
+    container:
+      image: debian:12
+      options: --init
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        step: [test, check, docs, core, slow, python314, interop, walkthroughs, lowest, monitoring, grpcio, simulations]
+    steps:
+      - name: Install Python and Git
+        run: |
+          apt-get update
+          apt-get install --yes --no-install-recommends build-essential ca-certificates curl git iproute2 jq openssl procps \
+            python3 python3-dev python3-pip python3-venv xz-utils
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # The compatibility tests run previous releases.
+          persist-credentials: false
+      - run: .ci/run ${{ matrix.step }}
+
+  demo-on-macos:
+    runs-on: macos-15
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.14"
+      - run: scripts/demo
