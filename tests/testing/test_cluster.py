@@ -54,7 +54,7 @@ async def work(app, token) -> None:
     ("kind", "options", "message"),
     [
         ("python server.py", {}, "python server.py' does not exist: .* as a list"),
-        (grpc_kv_store.main, {}, "cannot run <Command .* path of a Python script"),
+        (grpc_kv_store.main, {}, "cannot run <Program .* path of a Python script"),
         (grpc_kv_store.KeyValueStore, {}, "cannot run <class .* path of a Python script"),
         (SCRIPT, {"flags": "--token x"}, "pass a list"),
         (SCRIPT, {"on_leader": work}, "needs a replicated class"),

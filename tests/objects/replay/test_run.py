@@ -149,7 +149,7 @@ def test_the_test_before_a_deploy(site):
 
 
 def test_a_failed_check_names_the_version_gate(site):
-    advice = r"version gate: see docs/class-upgrades\.md#change-a-command"
+    advice = r"version gate: see docs/classes/upgrades\.md#change-a-command"
     for kind in (ClosedShop, BadShop):
         with pytest.raises(AssertionError, match=advice):
             check_replay(kind, site.yesterday)
