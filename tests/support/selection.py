@@ -34,7 +34,8 @@ def configure(config: pytest.Config) -> None:
         config.getoption(name, None) for name in ("keyword", "markexpr", "lf", "quick")
     )
     if config.getoption("record_slow"):
-        if is_narrowed or not config.getoption("all"):
+        omits_tests = any(config.getoption(name) for name in ("ignore", "ignore_glob", "deselect"))
+        if is_narrowed or omits_tests or not config.getoption("all"):
             raise pytest.UsageError("--record-slow needs the whole suite: use it with --all, and without a selection")
         if not hasattr(config, "workerinput"):
             config.pluginmanager.register(Recorder(config.rootpath / SLOW_LIST))

@@ -6,6 +6,7 @@ import grpc
 import pytest
 from google.protobuf.wrappers_pb2 import StringValue
 from grpc import StatusCode
+from grpc_interceptor import AsyncServerInterceptor
 
 from grpc_lite.client.channel import Channel
 from pyraft_lite import CallError
@@ -149,15 +150,25 @@ async def test_an_overload_after_a_command_is_not_retried_if_the_method_is_unrep
         assert is_retried(failed.value) == (not unrepeatable)
 
 
-@pytest.mark.parametrize("unrepeatable", [["Call"], {"Call": lambda request, error: True}, []])
-async def test_an_unrepeatable_call_that_a_stop_interrupts_is_not_retried(tmp_path, unrepeatable):
+class Auditing(AsyncServerInterceptor):
+    async def intercept(self, method, request, context, method_name):
+        await method(request, context)
+        await asyncio.Event().wait()
+
+
+@pytest.mark.parametrize(
+    ("unrepeatable", "interceptors"),
+    [(["Call"], []), (["Call"], [Auditing()]), ({"Call": lambda request, error: True}, []), ([], [])],
+)
+async def test_an_unrepeatable_call_that_a_stop_interrupts_is_not_retried(tmp_path, unrepeatable, interceptors):
     class Stopping:
         async def Call(self, request, context):
             node.stop()
-            await asyncio.Event().wait()
+            if not interceptors:
+                await asyncio.Event().wait()
 
     async with new_node(tmp_path / "a", bootstrap=True, stop_grace=0) as node:
-        node.add_service(NAME, Stopping(), register, unrepeatable=unrepeatable)
+        node.add_service(NAME, Stopping(), register, unrepeatable=unrepeatable, interceptors=interceptors)
         running = asyncio.create_task(node.run())
         await node.is_serving.wait()
         async with Channel(node.raft.me.address) as channel:

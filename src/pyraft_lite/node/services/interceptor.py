@@ -176,6 +176,11 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
                     raise
                 await _last(responses)
                 return None
+        except asyncio.CancelledError:  # As in ``answer``: an interceptor may still work after the method.
+            is_listed = name in self._unrepeatable and not isinstance(self._unrepeatable, Mapping)
+            if is_listed and not handler.response_streaming:
+                forbid_retry(context)
+            raise
         except Exception as raised:
             error = deciding_error(raised, _ERRORS)
             had_no_effect = isinstance(error, RaftError) and not self._may_have_led(before)
