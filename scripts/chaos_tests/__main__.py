@@ -5,7 +5,6 @@ import json
 import re
 import secrets
 import shutil
-import signal
 import tempfile
 import time
 from collections import Counter
@@ -23,7 +22,8 @@ from pyraft_lite.testing import check_linearizability
 from scripts.chaos_tests.bank import Bank
 from scripts.chaos_tests.clients import Load, Payments, Words
 from scripts.chaos_tests.machines import NODES, Cluster
-from tests.support.replays import replay_unbroken_parts
+from scripts.chaos_tests.software import BankNodes, LedgerNodes, Software, WordNodes
+from scripts.chaos_tests.transfers import Transfers
 
 KINDS = {
     Kind.CRASH: 10,
@@ -39,9 +39,6 @@ KINDS = {
     Kind.TRANSFER: 6,
     Kind.REMOVAL: 5,
 }
-
-WITHOUT_GO = Kind.FULL_DISK, Kind.STALLED_DISK, Kind.LOST_DISK
-"""Not with nodes of hashicorp/raft: they end if they cannot save a term, and a lost disk is a matter of operators."""
 
 
 async def play(cluster: Cluster, plan: Sequence[Fault], random: Random, load: Load, seconds: float) -> Counter[str]:
@@ -77,18 +74,16 @@ async def play(cluster: Cluster, plan: Sequence[Fault], random: Random, load: Lo
     return counts
 
 
-async def replay_histories(cluster: Cluster) -> dict[str, int]:
-    """Stops the nodes and replays their histories (G21). Returns how many responses it has compared, by host."""
-    for machine in cluster.machines:
-        machine.signal(signal.SIGTERM)
-    compared = {}
-    for machine in cluster.machines:
-        reports = [each.report for each in await replay_unbroken_parts(Bank, machine.directory / "data")]
-        for report in reports:
-            if report.difference:
-                raise Violation("G21", f"the state differs in the replay of {machine.host}:\n{report}")
-        compared[machine.host] = sum(each.commands - each.unknown for each in reports)
-    return compared
+def choose(go: int, sqlite: bool) -> tuple[Software, Load]:
+    """Returns the program of the nodes, and its clients."""
+    if go and sqlite:
+        raise click.UsageError("--go and --sqlite exclude each other: Go nodes cannot run the ledger")
+    if go:
+        return WordNodes(go), Words()
+    if sqlite:
+        ledger = LedgerNodes()
+        return ledger, Transfers(ledger)
+    return BankNodes(), Payments()
 
 
 @click.command(context_settings={"show_default": True})
@@ -97,40 +92,41 @@ async def replay_histories(cluster: Cluster) -> dict[str, int]:
 )
 @click.option("--seed", type=click.IntRange(min=0), help="Chooses the faults; random by default.")
 @click.option("--go", type=click.IntRange(0, NODES), default=0, help="So many of the nodes run hashicorp/raft.")
+@click.option("--sqlite", is_flag=True, help="The nodes run a ledger on SQLite instead of a replicated class.")
 @click.option("--keep", is_flag=True, help="Keep the logs of the nodes after a success, too.")
-def main(seconds: float, seed: int | None, go: int, keep: bool) -> None:
+def main(seconds: float, seed: int | None, go: int, sqlite: bool, keep: bool) -> None:
     """Runs five nodes in network namespaces, and clients that write all the time. Kills, stops, cuts off, removes and
     wipes nodes, fills their disks, and shifts their clocks. Fails if a write is lost or counted twice, if a call has a
     wrong result, if a node reports a different state, or if the cluster does not recover.
 
-    Without --go, clients also take backups and hold a lock. Each backup must have all writes that were acknowledged
-    before it started, and fencing tokens must only rise. Finally, a replay of each node's history must reproduce its
-    state and its responses."""
+    Without --go, clients also take backups, each of which must have all writes that were acknowledged before it
+    started. Clients of the class hold a lock, whose fencing tokens must only rise, and a replay of each node's history
+    must reproduce its state and its responses. The ledger goes through migrations, and its replicas are compared."""
+    software, load = choose(go, sqlite)
     seed = secrets.randbelow(2**32) if seed is None else seed
     random = Random(seed)
-    kinds = {kind: weight for kind, weight in KINDS.items() if not (go and kind in WITHOUT_GO)}
+    kinds = {kind: weight for kind, weight in KINDS.items() if kind not in software.spared}
     profile = Profile(voters=NODES, spares=0, settings=Settings(), duration=seconds, kinds=kinds)
     plan = [each for each in draw_plan(profile, random) if each.nodes]
-    if not go:
+    if software.is_upgraded:
         plan[:0] = [Fault(number, 0, Kind.UPGRADE, 0, (number,), refuses=False) for number in range(NODES)]
     directory = Path(tempfile.mkdtemp(prefix="chaos-"))
-    print(f"scripts/chaos --seconds {seconds:g} --seed {seed} --go {go}; logs are in {directory}", flush=True)
-    cluster, load, began = Cluster(directory, go), Words() if go else Payments(), time.monotonic()
+    variant = "--sqlite" if sqlite else f"--go {go}"
+    print(f"scripts/chaos --seconds {seconds:g} --seed {seed} {variant}; logs are in {directory}", flush=True)
+    cluster, began = Cluster(directory, software), time.monotonic()
     cluster.form()
     with check_linearizability(Bank):
         counts = asyncio.run(play(cluster, plan, random, load, seconds))
     asyncio.run(load.check_nodes([each.address for each in cluster.machines]))
     for log in directory.glob("*.log"):
         if alarm := re.search(".*has diverged.*", log.read_text(errors="replace")):
-            raise Violation("G12", f"false alarm in {log}: {alarm[0]}")
-    replayed = {} if go else asyncio.run(replay_histories(cluster))
-    if replayed and not any(replayed.values()) and not counts[Kind.FULL_DISK.label]:  # A full disk deletes a history.
-        raise Violation("G21", "no replay has compared a response")
+            raise Violation("G24" if sqlite else "G12", f"false alarm in {log}: {alarm[0]}")
+    last_figures = asyncio.run(load.finish(cluster, counts))
     summary = {
         "seed": seed,
         "seconds": round(time.monotonic() - began),
         **load.counts(),
-        "replayed responses": replayed,
+        **last_figures,
         "longest time without a write": round(max(load.gaps), 2),
         "faults": dict(sorted(counts.items())),
     }

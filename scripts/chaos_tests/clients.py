@@ -1,6 +1,7 @@
 """Clients that write all the time, and check at the end what the nodes have."""
 
 import asyncio
+import signal
 import time
 from abc import ABC, abstractmethod
 from collections import Counter
@@ -22,12 +23,15 @@ from pyraft_lite import LeaderChannel, OutcomeUnknownError
 from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.messages import Command, decode_response
 from pyraft_lite.sim import Violation
+from pyraft_lite.sim.faults import Kind
 from pyraft_lite.storage.backups import open_backup
 from raftexample.pb.example_pb2 import AddWordRequest, GetWordsRequest
 from raftexample.pb.example_pb2_grpc import ExampleStub
+from scripts.chaos_tests.backups import Backups
 from scripts.chaos_tests.bank import Bank
 from scripts.chaos_tests.locks import Contenders
 from scripts.chaos_tests.machines import RECOVERY, Cluster
+from tests.support.replays import replay_unbroken_parts
 
 AccountCall = Callable[[str], Awaitable[object]]
 
@@ -44,9 +48,6 @@ PAUSE = 0.03
 
 CALL_TIMEOUT = 5.0
 """Seconds that a call may take that is not repeated."""
-
-BACKUP_INTERVAL = 3.0
-"""The longest time between two backups, in seconds."""
 
 
 async def wait_until(condition: Callable[[], bool], event: str) -> None:
@@ -92,6 +93,10 @@ class Load(ABC):
     def check(self, state: Any) -> None:
         """Fails if a write is missing in the final state, or counted twice."""
 
+    async def finish(self, cluster: Cluster, faults: Counter[str]) -> dict[str, object]:
+        """Runs the last checks, which may stop or damage the nodes. Returns further figures for the summary."""
+        return {}
+
     def acknowledge(self) -> None:
         """Counts a write."""
         now = time.monotonic()
@@ -128,7 +133,8 @@ class Payments(Load):
         super().__init__()
         self._sent, self._paid, self._unknown = Counter[str](), Counter[str](), Counter[str]()
         self._contenders = Contenders()
-        self._backups = self._failed_backups = self._blocking_calls = 0
+        self._backups = Backups()
+        self._blocking_calls = 0
 
     def clients(self, cluster: Cluster, random: Random) -> list[Coroutine[Any, Any, None]]:
         contenders = [self._contend(cluster.target, Random(random.random())) for _ in range(CONTENDERS)]
@@ -139,8 +145,7 @@ class Payments(Load):
     def counts(self) -> dict[str, int]:
         return super().counts() | {
             "blocking calls": self._blocking_calls,
-            "backups": self._backups,
-            "failed backups": self._failed_backups,
+            **self._backups.counts(),
             "locks": len(self._contenders.tokens),
             "lost locks": self._contenders.lost,
         }
@@ -196,20 +201,9 @@ class Payments(Load):
                 await self._contenders.take_turn(bank, random)
 
     async def _take_backups(self, cluster: Cluster, random: Random) -> None:
-        """Takes backups regardless of faults. A backup may fail, but not crash, hang or leave a file."""
-        file = cluster.directory / "backup.tar"
         while not self.has_ended:
-            paid, token = self._paid.copy(), self._contenders.highest
-            result = await asyncio.to_thread(cluster.raftadmin, "--timeout", "5", cluster.target, "backup", str(file))
-            if result.returncode == 0:
-                self._check_backup(file, paid, token)
-                self._backups += 1
-                file.unlink()
-            elif "Traceback" in result.stderr or file.exists():
-                raise Violation("Backup", f"raftadmin crashed, or left a file after it failed:\n{result.stderr}")
-            else:
-                self._failed_backups += 1
-            await asyncio.sleep(random.uniform(0, BACKUP_INTERVAL))
+            check = partial(self._check_backup, paid=self._paid.copy(), token=self._contenders.highest)
+            await self._backups.take(cluster, check, random)
 
     def _check_backup(self, file: Path, paid: Counter[str], token: int) -> None:
         """Checks a backup against the payments and the fencing token that were acknowledged before it started."""
@@ -229,12 +223,26 @@ class Payments(Load):
         return state
 
     def check(self, state: tuple[dict[str, int], str]) -> None:
-        if not self._backups:
-            raise Violation("Backup", f"all {self._failed_backups} backups failed")
+        self._backups.require_one()
         for name in ACCOUNTS:
             total, paid = state[0].get(name, 0), self._paid[name]
             if not paid <= total <= paid + self._unknown[name]:
                 raise Violation("Durability", f"{name}: {total} payments, not {paid}")
+
+    async def finish(self, cluster: Cluster, faults: Counter[str]) -> dict[str, object]:
+        """Stops the nodes and replays their histories (G21). Counts the responses that it has compared, by host."""
+        for machine in cluster.machines:
+            machine.signal(signal.SIGTERM)
+        compared = {}
+        for machine in cluster.machines:
+            reports = [each.report for each in await replay_unbroken_parts(Bank, machine.directory / "data")]
+            for report in reports:
+                if report.difference:
+                    raise Violation("G21", f"the state differs in the replay of {machine.host}:\n{report}")
+            compared[machine.host] = sum(each.commands - each.unknown for each in reports)
+        if not any(compared.values()) and not faults[Kind.FULL_DISK.label]:  # A full disk deletes a history.
+            raise Violation("G21", "no replay has compared a response")
+        return {"replayed responses": compared}
 
 
 class Words(Load):

@@ -6,7 +6,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from itertools import permutations
@@ -15,8 +15,8 @@ from random import Random
 
 from pyraft_lite.sim import Violation
 from pyraft_lite.sim.faults import Fault, Kind
+from scripts.chaos_tests.software import Software
 from tests.support.archives import unpack
-from tests.support.peer_programs import GO_PEER, LOG_NODE
 
 NODES = 5
 PORT = 7000
@@ -51,13 +51,13 @@ def run(*command: object, check: bool = True) -> "subprocess.CompletedProcess[st
 class Machine:
     """A network namespace, a small disk, and the node there."""
 
-    def __init__(self, number: int, directory: Path, program: Callable[[str, Path], list[str]], sources: Path) -> None:
+    def __init__(self, number: int, directory: Path, software: Software, sources: Path) -> None:
         self.host = f"10.77.0.{number + 1}"
         self.address = f"{self.host}:{PORT}"
         self.directory = directory / self.host
         self.flags: tuple[str, ...] = ()
         self.sources = sources
-        self._program = program(self.address, self.directory / "data")
+        self._program = partial(software.command, number, self.address, self.directory / "data")
         self._settings = directory / f"{self.host}."
         self._node: subprocess.Popen[bytes]
         self._log = (directory / f"{self.host}.log").open("wb")
@@ -84,10 +84,15 @@ class Machine:
         new.rename(f"{self._settings}{name}")  # The node reads it all the time.
 
     def start(self, *flags: str) -> None:
-        command = ["nsenter", "--net", "--target", str(self._holder.pid), *self._program, *self.flags, *flags]
+        command = ["nsenter", "--net", "--target", str(self._holder.pid), *self._program(), *self.flags, *flags]
         paths = os.pathsep.join(map(str, (self.sources, self._settings.parent, Path.cwd())))
         environment = {**os.environ, "PYTHONPATH": paths, "SETTINGS": str(self._settings)}
         self._node = subprocess.Popen(command, stdout=self._log, stderr=self._log, env=environment)
+
+    def restart_if_exited(self) -> None:
+        """Restarts the node if it has exited, as a supervisor would."""
+        if self._node.poll() is not None:
+            self.start()
 
     def signal(self, number: signal.Signals) -> None:
         self._node.send_signal(number)
@@ -100,54 +105,35 @@ class Machine:
                 file.write(bytes(1024 * 1024))
 
 
-def class_node(address: str, data: Path) -> list[str]:
-    """Returns the command of a node of a replicated class."""
-    program = "from pyraft_lite import serve; from scripts.chaos_tests.bank import Bank; serve(Bank)"
-    return [sys.executable, "-c", program, address, "--data", str(data)]
-
-
-def word_node(address: str, data: Path, program: Sequence[str]) -> list[str]:
-    """Returns the command of a node that keeps all words."""
-    return [*program, "--raft_id", address, "--address", address, "--raft_data_dir", str(data)]
-
-
 class Cluster:
-    """The machines, and what happens to them.
+    """The machines, and what happens to them."""
 
-    Args:
-        go: Number of nodes that run hashicorp/raft. If there are any, all nodes keep words. Otherwise, they run a
-            replicated class, at first on the last release.
-    """
-
-    def __init__(self, directory: Path, go: int) -> None:
+    def __init__(self, directory: Path, software: Software) -> None:
         self.directory = directory
-        self._go = go
+        self._software = software
         run("ip", "link", "set", "lo", "up")
         run("ip", "link", "add", "hub", "type", "bridge")
         run("ip", "addr", "add", "10.77.0.254/24", "dev", "hub")
         run("ip", "link", "set", "hub", "up")
         (directory / "sitecustomize.py").write_text(SITE)
-        programs, sources = [class_node] * NODES, Path.cwd() / "src"
-        if go:
-            python = partial(word_node, program=[sys.executable, str(LOG_NODE)])
-            programs = [partial(word_node, program=[str(GO_PEER), "--fsm", "log"])] * go + [python] * (NODES - go)
-        else:
+        sources = Path.cwd() / "src"
+        if software.is_upgraded and not software.exits_on_full_disk:
             run("git", "archive", "--output", directory / "earlier.tar", EARLIER, "src")
             unpack(directory / "earlier.tar", directory / "earlier")
             sources = directory / "earlier/src"
-        self.machines = [Machine(number, directory, program, sources) for number, program in enumerate(programs)]
+        self.machines = [Machine(number, directory, software, sources) for number in range(NODES)]
         self.target = ",".join(each.address for each in self.machines)
 
     def form(self) -> None:
         """Starts all nodes as one cluster."""
         first, *others = self.machines
-        first.start("--raft_bootstrap" if self._go else "--bootstrap")
+        first.start(self._software.bootstrap_flag)
         for machine in others:
-            if self._go:
+            if self._software.joins_by_itself:
+                machine.start("--join", first.address)
+            else:
                 machine.start()
                 self._add(machine)
-            else:
-                machine.start("--join", first.address)
         self.wait_healthy()
 
     def _add(self, machine: Machine) -> None:
@@ -197,6 +183,8 @@ class Cluster:
                 case Kind.FULL_DISK:
                     for each in machines:
                         each.fill_disk()
+                        if self._software.exits_on_full_disk:
+                            repairs.callback(each.restart_if_exited)
                         repairs.callback((each.directory / "fill").unlink)
                 case Kind.STALLED_DISK:
                     machines[0].set("delay", STALL)
@@ -211,7 +199,7 @@ class Cluster:
                         self.raftadmin("--leader", self.target, "remove_server", machines[0].address, "0")
                     machines[0].signal(signal.SIGKILL)
                     shutil.rmtree(machines[0].directory / "data")
-                    if self._go:
+                    if not self._software.joins_by_itself:
                         repairs.callback(self._add, machines[0])
                     repairs.callback(machines[0].start)
                 case Kind.TRANSFER:
