@@ -1,13 +1,17 @@
-"""The steps under "Erase all copies" in docs/operations/security.md leave a value in no file."""
+"""The steps under "Erase all copies" in docs/operations/erasure.md leave a value in no file."""
 
 import shutil
+import sqlite3
 import sys
+from contextlib import closing
 
 import pytest
 
 from pyraft_lite import idempotency_key
+from pyraft_lite.sqlite.testing import LocalDatabase
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, ProcessCluster
 from tests.e2e import customers
+from tests.sqlite.stores import FAMILY, Scripts, save, script
 from tests.support.programs import run_program
 
 ERASED = "erased@example.test"
@@ -84,3 +88,20 @@ def test_the_documented_steps_erase_a_value_from_all_files(tmp_path, monkeypatch
             assert client.all() == {2: KEPT}
     assert files_with(KEPT, tmp_path / "a")
     assert not files_with(ERASED, tmp_path)
+
+
+def test_only_the_vacuumed_snapshot_of_a_sqlite_fsm_lacks_a_deleted_value(tmp_path):
+    store = Scripts(FAMILY, "ALTER TABLE parent ADD COLUMN address")
+    insert = "INSERT INTO parent (address) VALUES ('{}') RETURNING id".format
+    replace = script("DELETE FROM parent", insert(KEPT * 250))  # It reuses a part of a page of the deleted value.
+    with LocalDatabase(store) as database:
+        database.submit(script(insert(ERASED * 450)))
+        result = database.submit(replace, b"request id")
+        old = save(database._machine.snapshot(), tmp_path / "old.db")
+    with closing(sqlite3.connect(old)) as db:
+        db.execute("VACUUM INTO ?", (str(tmp_path / "clean.db"),))
+    with LocalDatabase(store, restore=tmp_path / "clean.db") as database:
+        assert database.submit(script("raise"), b"request id") == result
+        assert database.query("SELECT address FROM parent") == [(KEPT * 250,)]
+        save(database._machine.snapshot(), tmp_path / "restored.db")
+    assert files_with(ERASED, tmp_path) == [old]

@@ -23,7 +23,7 @@ _WRITER_PRAGMAS = (
     "journal_size_limit = 41943040",  # The WAL grows during a snapshot. Shrink it afterwards.
     "foreign_keys = ON",
     "max_page_count = 4294967294",  # The size of the file differs between nodes, so it must not fail a command.
-    "secure_delete = FAST",  # Snapshots copy whole pages, which must not keep deleted values.
+    "secure_delete = FAST",  # Snapshots copy whole pages. This clears most deleted values; only VACUUM clears all.
     "temp_store = MEMORY",  # Then a command writes to no file but the WAL.
 )
 
