@@ -20,7 +20,7 @@ MANUAL = sorted({*ROOT.glob("docs/**/*.md")} - {*ROOT.glob("docs/contributing/*.
 BLOCK = re.compile(r"^```(bash|console|python)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 COMMAND = re.compile(r"^\$ (.+)$", re.MULTILINE)
 
-SAVED = re.compile(r"^Save this as `(.+?)`.*?^```python\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+SAVED = re.compile(r"^Save this as `(.+?)`.*?^```(?:proto|python)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 
 TIME_WAIT = 60
 """Seconds for which Linux keeps the port of a connection that has ended."""
