@@ -1,0 +1,122 @@
+"""A rolling upgrade of a gRPC service under load, and its rollback, lose and double no acknowledged write."""
+
+import asyncio
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from functools import partial
+from itertools import count
+
+import grpc
+import pytest
+
+from examples.sqlite_kv import kv_pb2
+from pyraft_lite import CallError, EntryType, LeaderChannel
+from pyraft_lite.storage import JournaledStore
+from pyraft_lite.testing import LocalCluster
+from pyraft_lite.testing.processes import WAIT_TIMEOUT
+from raftexample.pb.example_pb2 import AddWordRequest
+from raftexample.pb.example_pb2_grpc import ExampleStub
+from tests.compat.golden import RELEASES
+from tests.compat.record import RELEASES as RECORDED
+from tests.compat.test_mixed_cluster import PATIENT, sources_of
+from tests.e2e.test_sqlite_kv import call, stored_items
+from tests.support.sizes import size
+
+CALLERS = 4
+WRITES_PER_STEP = size(40, 500)
+
+SQLITE_SERVICES = {"d908cee": "v0_15_0"}
+"""The folder with each release's copy of the example. That of 0.15.0 has its own ``database.py``."""
+
+pytestmark = pytest.mark.timeout(600)
+
+
+def on_sources(sources, *arguments):
+    return ["env", f"PYTHONPATH={sources}", sys.executable, *arguments]
+
+
+def upgrade_and_roll_back(cluster, new_program, write):
+    """Switches each node to a new program and back, during calls of ``write``. Returns their acknowledged results."""
+    results, numbers, has_ended = [], count(), threading.Event()
+
+    async def keep_writing():
+        async with LeaderChannel(cluster.addresses) as channel:
+            while not has_ended.is_set():
+                if (result := await write(channel, next(numbers))) is not None:
+                    results.append(result)
+
+    def has_written(wanted):
+        assert [each.exception() for each in callers if each.done()] == []
+        return len(results) >= wanted
+
+    def wait_for_writes():
+        cluster.wait_for(partial(has_written, len(results) + WRITES_PER_STEP), "there are new writes")
+
+    with ThreadPoolExecutor(CALLERS) as pool:
+        callers = [pool.submit(asyncio.run, keep_writing()) for _ in range(CALLERS)]
+        try:
+            wait_for_writes()
+            for program in (new_program, cluster.kind):
+                cluster.kind = program
+                waiting = {*cluster.nodes}
+                while waiting:
+                    if (name := cluster.leader()) in waiting:
+                        cluster.kill(name)  # Calls are in flight, and the other release must replay the log.
+                    else:
+                        cluster.operate(name := min(waiting), "Snapshot")
+                        cluster.stop(name)
+                    waiting.remove(name)
+                    cluster.start(name)
+                    wait_for_writes()
+        finally:
+            has_ended.set()
+        for each in callers:
+            each.result()
+    cluster.wait_until_equal()
+    print(f"{len(results)} writes")
+    return results
+
+
+def logged_words(directory):
+    """Returns the commands in the log of a stopped node, by index."""
+    with closing(JournaledStore(directory, directory.name)) as store:
+        entries = [store.entries(index, index, 0)[0] for index in range(1, store.last_index() + 1)]
+    return {each.index: each.data.decode() for each in entries if each.type == EntryType.COMMAND}
+
+
+def test_raft_example_keeps_each_word_once_at_its_index(tmp_path):
+    async def add_word(channel, number):
+        """Makes one attempt, since the example has no request ids."""
+        request = AddWordRequest(word=str(number))
+        try:
+            response = await ExampleStub(channel).AddWord(request, attempts=1, timeout=WAIT_TIMEOUT)
+        except CallError as error:
+            if error.code() is not grpc.StatusCode.UNAVAILABLE:
+                raise
+            return None
+        return response.commit_index, request.word
+
+    old = on_sources(sources_of(RELEASES[-1], tmp_path), "-m", "raftexample")
+    with LocalCluster(old, tmp_path / "nodes", flags=[*PATIENT, "--trailing_logs=100000000"]) as cluster:
+        acknowledged = upgrade_and_roll_back(cluster, [sys.executable, "-m", "raftexample"], add_word)
+    for name in cluster.nodes:
+        words = logged_words(cluster.directory / name)
+        assert {*acknowledged} <= words.items()
+        assert len({*words.values()}) == len(words)
+
+
+@pytest.mark.parametrize(("release", "folder"), SQLITE_SERVICES.items())
+def test_a_sqlite_service_counts_each_increment_once(tmp_path, release, folder):
+    async def increment(channel, _number):
+        async with asyncio.timeout(WAIT_TIMEOUT):
+            response = await call(channel, "Increment", kv_pb2.IncrementRequest(key="n", amount=1))
+        return kv_pb2.IncrementResponse.FromString(response).value
+
+    server = RECORDED / folder / "sqlite_kv/server.py"
+    old = on_sources(sources_of(release, tmp_path), server)
+    with LocalCluster(old, tmp_path / "nodes", flags=[*PATIENT, "--token=secret"]) as cluster:
+        values = upgrade_and_roll_back(cluster, server, increment)
+        assert sorted(values) == [*range(1, len(values) + 1)]
+        assert [stored_items(cluster, name) for name in cluster.nodes] == [{"n": b"%d" % len(values)}] * 3
