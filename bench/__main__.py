@@ -3,6 +3,7 @@
 import json
 import os
 import platform
+import re
 import signal
 import subprocess
 import sys
@@ -166,11 +167,21 @@ def measure(name: str, systems: Sequence[Any], seconds: float, samples: Samples)
     return succeeded
 
 
+def describe_processor() -> str:
+    """Returns the processor's name, family, model and clock. A virtual machine's name may omit the model."""
+    fields = dict(re.findall(r"(?m)^(.+?)\s*: (.+)$", Path("/proc/cpuinfo").read_text()))
+    if "model name" not in fields:
+        return platform.machine()
+    details = [f"{name} {fields[name]}" for name in ("cpu family", "model", "cpu MHz") if name in fields]
+    return ", ".join([fields["model name"], *details])
+
+
 def describe_run() -> dict[str, str | int]:
-    """Returns the date, the commit, the machine's cores and the versions of Python and the other systems."""
+    """Returns the date, the commit, the processor and the versions of Python and the other systems."""
     return {
         "date": date.today().isoformat(),
         "commit": subprocess.getoutput("git describe --always --dirty"),
+        "processor": describe_processor(),
         "cores": os.cpu_count() or 0,
         "Python": platform.python_version(),
         "PySyncObj": version("pysyncobj"),
