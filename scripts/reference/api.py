@@ -159,13 +159,18 @@ def class_lines(name: str, kind: type, node: ast.ClassDef, hidden: list[str]) ->
 
 
 def render(entries: str) -> str:
-    """Returns a code block with the signatures of a list of entries from one module."""
+    """Returns a code block with the signatures of a list of entries, below the names of their modules."""
     lines: list[str] = []
+    previous_module = ""
     for qualified_name, exceptions in ENTRY.findall(entries):
         module, _, name = qualified_name.rpartition(".")
         value = resolve_name(qualified_name)
         node = definition(value)
-        lines.append("" if lines else f"# {module}")
+        if lines:
+            lines.append("")
+        if module != previous_module:
+            lines.append(f"# {module}")
+        previous_module = module
         if isinstance(node, ast.ClassDef):
             lines += class_lines(name, value, node, re.findall(r"`(\w+)`", exceptions))
         else:

@@ -257,7 +257,7 @@ def node_program(
 
     Args:
         apply_on_loop: Whether to apply commands on the event loop; see :class:`~pyraft_lite.runtime.Config`.
-        version: The release of the program, for ``NodeOptions.version``.
+        version: The version of the program, for ``NodeOptions.version``.
         level: The level of the program, for ``NodeOptions.level``.
         stop_grace: The grace period for calls in flight at a stop, for ``NodeOptions.stop_grace``.
     """

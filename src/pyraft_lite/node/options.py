@@ -50,9 +50,9 @@ class NodeOptions:
         state_checks: How the nodes of a replicated class handle divergence, one of ``"repair"``, ``"report"`` and
             ``"off"``.
         max_command_time: The CPU time after which a method of a replicated class is interrupted, in seconds.
-        version: The release of the application, which the cluster status shows.
+        version: The version of the application, which the cluster status shows.
         history: How far back the history of a replicated class reaches, in seconds. 0 keeps none.
-        level: A number that a service raises with each release that adds commands. See :meth:`Node.lowest_level`.
+        level: A number that a service raises with each version that adds commands. See :meth:`Node.lowest_level`.
         stop_grace: How long calls in flight may continue when the node stops, in seconds. A leader has transferred
             leadership by then, so work that needs Raft belongs in ``Node.before_stop``.
     """
