@@ -10,6 +10,7 @@ from collections import defaultdict
 from dataclasses import dataclass
 from pathlib import Path
 from random import Random
+from urllib.parse import SplitResult, urldefrag, urlparse, urlsplit
 
 import numpy
 import pytest
@@ -44,6 +45,16 @@ def behavior(case, value):
 
 def dump(value):
     return json.loads("".join(JsonWriter().write(machine_with(Box(value)).snapshot().copy_state(Box).value)))
+
+
+@pytest.mark.parametrize(
+    "url", [urlsplit("https://a/b?c"), urlparse(b"http://a;b"), urldefrag("a#b"), SplitResult("s", "h", "/", "", "")]
+)
+def test_a_parsed_url_survives_repeated_restarts(url):
+    again = restart(restart(url))
+    assert (type(again), again, again.geturl()) == (type(url), url, url.geturl())
+    assert outcome(Box(url), Box(again)) == EQUAL
+    assert dump(again) == dump(url)
 
 
 @each_of(LIKE_PICKLE)

@@ -20,7 +20,7 @@ from pyraft_lite.objects.codec.records import attributes_of, fields_of, generic_
 from pyraft_lite.objects.codec.standard import LEAVES, MAPPINGS, SEQUENCES, unfrozen
 from pyraft_lite.objects.codec.state.definitions import Imitation, compared_fields, is_frozen
 from pyraft_lite.objects.codec.state.foreign import PublicValue, StoredForms, is_foreign, public_value_of
-from pyraft_lite.objects.codec.state.reduction import NEW_OBJECT, reduce_data, reducer_for
+from pyraft_lite.objects.codec.state.reduction import NEW_OBJECT, reduce_data, reducer_for, state_getter_for
 
 Met = dict[Any, set[str]]
 """The classes and functions that a walk has met, each with the undeclared attributes of its instances."""
@@ -132,7 +132,8 @@ def rule_for_other(kind: Any, root: type, attributes: set[str], forms: StoredFor
         return Rule(name, 60, is_mutable, partial(_reduced_parts, attributes, forms))
     if container in (Counter, defaultdict) or kind.__reduce__ not in _STORE_ATTRIBUTES:
         return Rule(name, 5, is_mutable, partial(_add_attributes, forms), container)
-    return Rule(name, 20, is_mutable, lambda value: [_state_of(value, value.__getstate__(), attributes)], container)
+    get_state = state_getter_for(kind)
+    return Rule(name, 20, is_mutable, lambda value: [_state_of(value, get_state(value), attributes)], container)
 
 
 def _container_of(kind: type) -> type | None:

@@ -48,6 +48,8 @@ def reducer_for(kind: Any) -> Reducer:
         return special
     author = next(base for base in kind.__mro__ if vars(base).keys() & {"__reduce__", "__reduce_ex__"})
     if author is object:
+        if state_getter_for(kind) is _state_of_url:
+            return _reduce_url
         return methodcaller("__reduce_ex__", 4)
     ignores_getstate = issubclass(kind, BaseException)  # As the ``__reduce__`` of a standard exception does.
     if is_standard(author) and (kind.__getstate__ is object.__getstate__ or ignores_getstate):
@@ -55,6 +57,13 @@ def reducer_for(kind: Any) -> Reducer:
     if author in (Counter, defaultdict):
         return _reduce_with_state
     return _reduce_by_own_method
+
+
+def state_getter_for(kind: type) -> Callable[[Any], Any]:
+    """Returns a function that gives the result of an instance's ``__getstate__``."""
+    if getattr(kind.__getstate__, "__module__", None) == "urllib.parse":
+        return _state_of_url
+    return methodcaller("__getstate__")
 
 
 def reduce_data(value: Any) -> Any:
@@ -100,6 +109,17 @@ def has_known_hooks(kind: Any) -> bool:
 
 def _reject_iterator(value: object) -> None:
     raise TypeError("Python 3.14 cannot pickle the iterators of itertools")
+
+
+def _state_of_url(value: Any) -> Any:
+    """Avoids the hook of Python 3.15.1, which fails for a parsed URL that was restored or built by hand."""
+    if object.__getstate__(value) is None:
+        return None
+    return value.__getstate__()
+
+
+def _reduce_url(value: Any) -> Any:
+    return NEW_OBJECT, (type(value), *value), _state_of_url(value)
 
 
 def _reduce_by_own_method(value: Any) -> Any:
