@@ -1,6 +1,10 @@
 """A migration is atomic, has the same outcome in a replay, and cannot be rolled back unnoticed."""
 
+import os
+import shutil
 import sqlite3
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
@@ -11,6 +15,7 @@ from pyraft_lite.sqlite import CommandFailedError, migrations
 from pyraft_lite.sqlite.statements import split
 from pyraft_lite.sqlite.testing import LocalDatabase
 from tests.sqlite.stores import FAMILY, Scripts, entries, opened, rows, save, script
+from tests.support.platforms import needs_linux
 
 FILL = script("INSERT INTO parent VALUES (1, 'a'), (2, NULL)", "INSERT INTO child (parent) VALUES (1), (1), (2)")
 
@@ -153,3 +158,42 @@ def test_the_fingerprint_never_changes():
 def test_a_comment_may_follow_a_new_column():
     with LocalDatabase(Scripts(FAMILY, "ALTER TABLE parent ADD COLUMN added -- Why.")) as database:
         assert database.query("SELECT added FROM parent") == []
+
+
+def test_a_read_that_spans_a_migration_gets_the_version_of_its_data():
+    store = Scripts("CREATE TABLE prices AS SELECT 5 AS amount", "UPDATE prices SET amount = amount * 100")
+
+    def read(db):
+        if store.version == 1:
+            writer.submit(database.migrate).result()
+        return db.execute("SELECT amount FROM prices").fetchone()[0], store.version
+
+    with LocalDatabase(store, version=1) as database, ThreadPoolExecutor(1) as writer:
+        assert database.read(read) == (5, 1)
+        assert store.version == 2
+        assert database.read(read) == (500, 2)
+
+
+@pytest.fixture
+def small_disk(tmp_path):
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=100m", "small", tmp_path], check=True)
+    yield tmp_path
+    subprocess.run(["umount", "--lazy", tmp_path], check=True)
+
+
+@needs_linux("tmpfs")
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small disk")
+@pytest.mark.parametrize(("free_mb", "error"), [(12, "disk is full"), (30, "the disk is too full: free at least")])
+def test_a_migration_that_would_fill_the_disk_fails_in_its_trial_and_keeps_no_space(small_disk, free_mb, error):
+    numbers = "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 20000)"
+    table = f"CREATE TABLE t AS {numbers} SELECT zeroblob(1000) AS v FROM n"
+    rebuild = "CREATE TABLE new AS SELECT * FROM t; DROP TABLE t; ALTER TABLE new RENAME TO t"
+    with closing(Scripts(table, rebuild)._pyraft_machine()) as machine:
+        machine.open(small_disk)
+        (small_disk / "filler").write_bytes(bytes(shutil.disk_usage(small_disk).free - free_mb * 10**6))
+        with pytest.raises(CommandFailedError, match=error):
+            machine.migrate("migrated")
+        assert shutil.disk_usage(small_disk).free > (free_mb - 1) * 10**6
+        (small_disk / "filler").unlink()
+        machine.migrate("migrated")
+        assert (machine.version, rows(machine, "SELECT count(*) FROM t")) == (2, [(20000,)])

@@ -239,6 +239,47 @@ async def test_a_command_during_the_trial_cannot_make_the_logged_migration_fail(
     assert store.version == (1 if bypasses else 2)
 
 
+async def test_commands_that_keep_voiding_the_trial_fail_the_migration_and_release_the_calls(cluster, monkeypatch):
+    loop, try_migration = asyncio.get_running_loop(), SqliteMachine.try_migration
+
+    async def bypass():
+        commands.append(asyncio.create_task(cluster.nodes["a"].raft.apply(script("SELECT 1"))))
+        await asyncio.sleep(0)
+
+    def try_during_a_command(*given):
+        asyncio.run_coroutine_threadsafe(bypass(), loop).result(WAIT_TIMEOUT)
+        return try_migration(*given)
+
+    commands = []
+    monkeypatch.setattr(SqliteMachine, "try_migration", try_during_a_command)
+    store = await cluster.form("a", FAMILY, ADDED)
+    await cluster.wait_for_verdict("migration 2 has failed with RaftError (commands keep arriving during its trial")
+    assert (await store.submit(script("SELECT 2")), store.version) == (b"[[(2,)]]", 1)
+    assert len(await asyncio.gather(*commands)) == 3
+
+
+async def test_a_member_can_be_rolled_back_during_the_trial(cluster, monkeypatch):
+    has_started, may_continue, try_migration = threading.Event(), threading.Event(), SqliteMachine.try_migration
+
+    def try_slowly(*given):
+        has_started.set()
+        assert may_continue.wait(WAIT_TIMEOUT)
+        return try_migration(*given)
+
+    await cluster.form("a")
+    await cluster.start("b")
+    await cluster.nodes["a"].raft.add_nonvoter("b", cluster.addresses["b"])
+    store = await cluster.restart("a", FAMILY, ADDED)
+    await cluster.leader()
+    monkeypatch.setattr(SqliteMachine, "try_migration", try_slowly)
+    await cluster.restart("b", FAMILY, ADDED)
+    await until(has_started.is_set)
+    await cluster.restart("b")
+    may_continue.set()
+    assert (await store.submit(script("SELECT 1")), store.version) == (b"[[(1,)]]", 1)
+    await cluster.wait_for_verdict("migration 2 waits for b")
+
+
 async def test_long_reads_neither_delay_short_ones_nor_outlast_their_callers(cluster):
     store = await cluster.form("a")
     for _ in range(3):  # More than there are threads.

@@ -63,8 +63,11 @@ class SqliteFSM(ABC):
 
     @property
     def version(self) -> int:
-        """The number of migrations that this node's database has had. In :meth:`execute`, as of that command."""
-        return 0 if self.__machine is None else self.__machine.version
+        """The number of migrations that this node's database has had.
+
+        In :meth:`execute` and in the function for :meth:`read`, it is the version of the data that they see.
+        """
+        return 0 if self.__machine is None else self.__machine.visible_version
 
     async def submit(self, command: bytes, request_id: bytes = b"") -> bytes | None:
         """Replicates a command, and returns the result of :meth:`execute` once it is committed and applied.
@@ -98,7 +101,9 @@ class SqliteFSM(ABC):
         """
         if is_lazy(function):
             raise TypeError(f"the function for read {PLAIN_DEF}")
-        return await self.__running().read(partial(read_job, function), local)
+        service = self.__running()
+        assert self.__machine is not None
+        return await service.read(partial(self.__machine.read, function), local)
 
     def __running(self) -> Service:
         if self.__service is None:
@@ -141,12 +146,6 @@ def result_of(outcome: Any) -> bytes | None:
 def query_job(sql: str, parameters: Parameters, reader: Session) -> list[Any]:
     """Runs one statement, which needs no explicit transaction."""
     return reader.call(lambda db: list(db.execute(sql, parameters).fetchall()))
-
-
-def read_job(function: Callable[[sqlite3.Connection], T], reader: Session) -> T:
-    """Runs a function in a read transaction."""
-    reader.sql("BEGIN")
-    return reader.call(function)
 
 
 def _check_definition(store: SqliteFSM) -> None:

@@ -4,10 +4,10 @@ import logging
 import shutil
 import sqlite3
 import threading
-from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, TypeVar
 
 from pyraft_lite.core.entry import Entry, EntryType
 from pyraft_lite.core.errors import StorageError
@@ -21,7 +21,15 @@ from pyraft_lite.sqlite.tables import Outcome
 from pyraft_lite.sqlite.writer import Program, Writer
 from pyraft_lite.storage.backups import HOW_TO_COPY, is_sqlite_file
 
+T = TypeVar("T")
+
 logger = logging.getLogger("node")
+
+
+class _Reading(threading.local):
+    """The version of the data in this thread's read transaction, if it has one."""
+
+    version: int | None = None
 
 
 class SqliteMachine(ManagedFSM):
@@ -42,10 +50,16 @@ class SqliteMachine(ManagedFSM):
         self._min_sqlite = min_sqlite
         self.fingerprints: dict[int, str] = {}
         self._writer: Writer | None = None
+        self._reading = _Reading()
 
     @property
     def version(self) -> int:
         return 0 if self._writer is None else self._writer.version
+
+    @property
+    def visible_version(self) -> int:
+        """The version for the application. A read may see the data from before or after the writer's."""
+        return self.version if self._reading.version is None else self._reading.version
 
     @property
     def commands(self) -> int:
@@ -68,6 +82,15 @@ class SqliteMachine(ManagedFSM):
         assert self._writer is not None, "the database is not open"
         return self._writer.apply(entries, mark, self.mark_after)
 
+    def read(self, function: Callable[[sqlite3.Connection], T], reader: Session) -> T:
+        """Runs a function of the application in a read transaction. Any thread may call it."""
+        reader.sql("BEGIN")
+        self._reading.version = tables.count_migrations(reader)
+        try:
+            return reader.call(function)
+        finally:
+            self._reading.version = None
+
     def snapshot(self) -> View:
         return View(self.database)
 
@@ -87,7 +110,11 @@ class SqliteMachine(ManagedFSM):
     def try_migration(self, number: int, time: int) -> Failure | None:
         """Runs a migration of the program, rolls it back, and returns its failure."""
         assert self._writer is not None, "the database is not open"
-        return self._writer.try_migration(self.program.migrations[number - 1], time)
+        failure = self._writer.try_migration(self.program.migrations[number - 1], time, self.database.file.parent)
+        if failure is not None:
+            with suppress(sqlite3.Error):  # Commands and snapshots report a lasting failure.
+                self.database.checkpoint()  # The trial may have filled the disk with its WAL.
+        return failure
 
     def migrate(self, mark: str, time: int = 0) -> None:
         number = self.version + 1

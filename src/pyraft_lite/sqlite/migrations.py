@@ -8,8 +8,10 @@ node on which that entry fails cannot follow the cluster, and stops.
 import hashlib
 import json
 import logging
+import shutil
 import sqlite3
 from collections.abc import Collection, Sequence
+from pathlib import Path
 
 import msgspec
 
@@ -26,6 +28,9 @@ _IMPLIED = ["begin"], ["commit"], ["end"], ["pragma", "foreign_keys"], ["pragma"
 
 DETERMINISTIC = 0x800
 """SQLITE_DETERMINISTIC, a flag of a function."""
+
+CACHED_BYTES = 4 * 1024 * 1024
+"""Room for the changed pages that SQLite has not written yet: twice its default cache."""
 
 logger = logging.getLogger("node")
 
@@ -76,6 +81,18 @@ def check_foreign_keys(session: Session) -> None:
     for table, _, parent, _ in session.sql("SELECT * FROM pragma_foreign_key_check LIMIT 1"):
         problem = f"rows of {table} lack their parent in {parent}"
         raise sqlite3.IntegrityError(f"{problem}: delete or repair them in the migration, where ON DELETE does not act")
+
+
+def require_room_to_commit(session: Session, directory: Path) -> None:
+    """Raises OperationalError if the open transaction, which a trial never commits, might fill the disk in its COMMIT.
+
+    The commit shrinks the file, so it moves a page from the end into each free one, through the WAL.
+    """
+    [(total, free, size)] = session.sql("SELECT * FROM pragma_page_count, pragma_freelist_count, pragma_page_size")
+    moved = min(free, total - free)
+    missing = moved * size + CACHED_BYTES - shutil.disk_usage(directory).free
+    if missing > 0:
+        raise sqlite3.OperationalError(f"the disk is too full: free at least {missing // 2**20 + 1} MiB on every node")
 
 
 def _run_statements(db: sqlite3.Connection, statements: Sequence[str]) -> None:

@@ -73,7 +73,7 @@ def receive(scratch: Path, program: Program, source: BinaryIO, mark: str) -> Pat
             _check_import(scratch, program, session)
         if not tables.exist(session) or session.sql("PRAGMA auto_vacuum") != [(AUTO_VACUUM_FULL,)]:
             return convert(scratch, program, session, mark)
-        migrations.require_known(len(tables.read_migrations(session)), program.migrations)
+        migrations.require_known(tables.count_migrations(session), program.migrations)
         tables.write_mark(session, mark)
     return file
 
@@ -89,7 +89,7 @@ def convert(scratch: Path, program: Program, original: Session, mark: str) -> Pa
             if tables.legacy_mark(session) is not None:
                 _add_missing_tables(session, program.migrations[0])
             tables.adopt(session, program.migrations[0])
-        migrations.require_known(len(tables.read_migrations(session)), program.migrations)
+        migrations.require_known(tables.count_migrations(session), program.migrations)
         tables.write_mark(session, mark)
         session.sql("COMMIT")
     return file

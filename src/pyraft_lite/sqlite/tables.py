@@ -56,6 +56,11 @@ def write_mark(session: Session, mark: str) -> None:
     session.sql("REPLACE INTO _raft_state VALUES (0, ?, ?)", (FORMAT, mark))
 
 
+def count_migrations(session: Session) -> int:
+    """Returns the number of migrations that have run."""
+    return int(session.sql("SELECT count(*) FROM _raft_migrations")[0][0])
+
+
 def read_migrations(session: Session) -> list[str | None]:
     """Returns the texts of the migrations that have run, in order."""
     return [sql for (sql,) in session.sql("SELECT sql FROM _raft_migrations ORDER BY number")]

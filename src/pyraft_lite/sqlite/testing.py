@@ -12,7 +12,7 @@ from typing import Any, Self, TypeVar
 
 from pyraft_lite.core.arguments import check_type, to_bytes
 from pyraft_lite.core.entry import Entry, EntryType
-from pyraft_lite.sqlite.fsm import Parameters, SqliteFSM, checked_id, query_job, read_job, result_of
+from pyraft_lite.sqlite.fsm import Parameters, SqliteFSM, checked_id, query_job, result_of
 from pyraft_lite.sqlite.reads import run_read
 from pyraft_lite.storage.backups import open_restore_source
 
@@ -81,4 +81,4 @@ class LocalDatabase:
 
     def read(self, function: Callable[[sqlite3.Connection], _T]) -> _T:
         """Calls ``function(db)`` in a read transaction, like :meth:`SqliteFSM.read`."""
-        return run_read(self._machine.database, partial(read_job, function))
+        return run_read(self._machine.database, partial(self._machine.read, function))

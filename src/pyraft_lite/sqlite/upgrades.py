@@ -18,6 +18,11 @@ from pyraft_lite.status.migrations import has_migration
 POLL_INTERVAL = 0.5
 """Seconds between two attempts while a migration is pending."""
 
+MAX_VOIDED_TRIALS = 3
+"""So many trials in a row may be voided by commands. Calls wait during each, so the migration then fails."""
+
+BYPASSED = Failure("RaftError", "commands keep arriving during its trial: send them with submit, not Raft.apply")
+
 MAX_MESSAGE = 200
 """Characters of a migration's error in the status. The log has all."""
 
@@ -34,6 +39,7 @@ class Upgrades:
         self._is_migrating = False
         self._settled_term = 0  # The last term in which this leader has committed all that it could.
         self._failure: tuple[int, int, Failure] | None = None  # The term and the number of the migration.
+        self._voided_trials = 0
         self._changed = asyncio.Event()
         self._raft.observe(lambda _: self._notify())
         self._raft.supervise("committing migrations", self._run())
@@ -99,7 +105,9 @@ class Upgrades:
         while (number := self._machine.version + 1) <= self._machine.level:
             if not await self._do_all_have(number):
                 return
-            if failure := await self._commit(number):
+            failure = await self._commit(number)
+            self._voided_trials = 0
+            if failure:
                 logger.error("migration %d failed, and the next leader retries it: %s", number, failure.as_error())
                 self._failure = term, number, failure
                 return
@@ -125,9 +133,16 @@ class Upgrades:
             if failure := await raft.runner.between_batches(trial, f"the trial of migration {number}"):
                 return failure
             while machine.version < number:  # A round of checks or a membership change may void the entry.
+                if not await self._do_all_have(number):  # A member was rolled back or added during the trial.
+                    return None
                 after = await raft.barrier()
-                if (raft.term, machine.commands) != (term, commands):
-                    raise RaftError("a command or an election has come between the trial and the migration")
+                if raft.term != term:
+                    raise RaftError("an election has come between the trial and the migration")
+                if machine.commands != commands:
+                    self._voided_trials += 1
+                    if self._voided_trials == MAX_VOIDED_TRIALS:
+                        return BYPASSED
+                    raise RaftError("a command has come between the trial and the migration")
                 migration = migrations.Migration(number, machine.program.migrations[number - 1], time, after)
                 await raft.apply(migration.encode(), migrations.EXTENSIONS)
         except CommandTooLargeError as error:

@@ -15,6 +15,7 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from itertools import takewhile
+from pathlib import Path
 from typing import NamedTuple
 
 from pyraft_lite.core.entry import Entry
@@ -64,7 +65,7 @@ class Writer:
         self._running: Sequence[Entry] = ()
         self._has_deferred_keys = self._find_deferred_keys()
         self.commands = 0
-        self.version = len(tables.read_migrations(session))
+        self.version = tables.count_migrations(session)
 
     def apply(self, entries: Sequence[Entry], mark: str, mark_after: Callable[[Entry], str] | None) -> list[Outcome]:
         """Applies a batch, and stores ``mark``.
@@ -213,11 +214,12 @@ class Writer:
 
     # -- migrations ---------------------------------------------------------------------------------------------------
 
-    def try_migration(self, sql: str, time: int) -> Failure | None:
+    def try_migration(self, sql: str, time: int, directory: Path) -> Failure | None:
         """Runs a script, rolls it back, and returns its failure. Not even a local one stops the node."""
         try:
             with self._migrating(time):
                 migrations.run(self._session, sql)
+                migrations.require_room_to_commit(self._session, directory)
         except Exception as error:
             return Failure.of(error)
         return None
