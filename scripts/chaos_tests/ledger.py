@@ -2,6 +2,7 @@
 
 import json
 import sqlite3
+import zlib
 from typing import Any
 
 import click
@@ -85,7 +86,8 @@ class LedgerService:
         return msgspec.json.encode(await self._ledger.read(read_totals))
 
     async def books(self, request: bytes, context: grpc.aio.ServicerContext) -> bytes:
-        return msgspec.json.encode(await self._ledger.read(read_books, local=True))
+        books = await self._ledger.read(read_books, local=True)
+        return zlib.compress(msgspec.json.encode(books))  # Those of a long run exceed the size of a message.
 
     def add_to_server(self, server: Any) -> None:
         methods = {"Transfer": self.transfer, "Totals": self.totals, "Books": self.books}

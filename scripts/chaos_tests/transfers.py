@@ -4,6 +4,7 @@ import asyncio
 import json
 import sqlite3
 import time
+import zlib
 from collections import Counter
 from collections.abc import Coroutine
 from contextlib import closing
@@ -139,7 +140,8 @@ class Transfers(Load):
         self._audit(books, last_id)
 
     async def state(self, node: Channel) -> dict[str, Any]:
-        books: dict[str, Any] = json.loads(await node.unary_unary("/Ledger/Books")(b"", timeout=CALL_TIMEOUT))
+        response = await node.unary_unary("/Ledger/Books")(b"", timeout=CALL_TIMEOUT)
+        books: dict[str, Any] = json.loads(zlib.decompress(response))
         return books
 
     def check(self, state: dict[str, Any]) -> None:
