@@ -111,6 +111,7 @@ class Cluster:
     def __init__(self, directory: Path, software: Software) -> None:
         self.directory = directory
         self._software = software
+        self._may_have_exited: list[Machine] = []
         run("ip", "link", "set", "lo", "up")
         run("ip", "link", "add", "hub", "type", "bridge")
         run("ip", "addr", "add", "10.77.0.254/24", "dev", "hub")
@@ -156,7 +157,10 @@ class Cluster:
         ).returncode or f"tolerates {NODES // 2}" not in status.stdout:
             if time.monotonic() > deadline:
                 raise Violation("Recovery", f"{RECOVERY:g} s after a fault:\n{status.stdout}{status.stderr}")
+            for machine in self._may_have_exited:  # It may still have been stopping when the fault ended.
+                machine.restart_if_exited()
             time.sleep(0.2)
+        self._may_have_exited.clear()
 
     @contextmanager
     def fault(self, fault: Fault, random: Random) -> Iterator[None]:
@@ -184,7 +188,7 @@ class Cluster:
                     for each in machines:
                         each.fill_disk()
                         if self._software.exits_on_full_disk:
-                            repairs.callback(each.restart_if_exited)
+                            self._may_have_exited.append(each)
                         repairs.callback((each.directory / "fill").unlink)
                 case Kind.STALLED_DISK:
                     machines[0].set("delay", STALL)
