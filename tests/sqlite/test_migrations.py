@@ -183,12 +183,20 @@ def small_disk(tmp_path):
 
 @needs_linux("tmpfs")
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small disk")
-@pytest.mark.parametrize(("free_mb", "error"), [(12, "disk is full"), (30, "the disk is too full: free at least")])
-def test_a_migration_that_would_fill_the_disk_fails_in_its_trial_and_keeps_no_space(small_disk, free_mb, error):
+@pytest.mark.parametrize(
+    ("change", "free_mb", "error"),
+    [
+        ("UPDATE t SET v = printf('%1000d', 1)", 12, "disk is full"),
+        ("CREATE TABLE new AS SELECT * FROM t; DROP TABLE t; ALTER TABLE new RENAME TO t", 30, "disk is too full"),
+    ],
+    ids=["in its statements", "in its commit"],
+)
+def test_a_migration_that_would_fill_the_disk_fails_in_its_trial_and_keeps_no_space(small_disk, change, free_mb, error):
     numbers = "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 20000)"
     table = f"CREATE TABLE t AS {numbers} SELECT zeroblob(1000) AS v FROM n"
-    rebuild = "CREATE TABLE new AS SELECT * FROM t; DROP TABLE t; ALTER TABLE new RENAME TO t"
-    with closing(Scripts(table, rebuild)._pyraft_machine()) as machine:
+    store = Scripts(table, change)
+    store.configure = lambda db: db.execute("PRAGMA cache_size = -64000")
+    with closing(store._pyraft_machine()) as machine:
         machine.open(small_disk)
         (small_disk / "filler").write_bytes(bytes(shutil.disk_usage(small_disk).free - free_mb * 10**6))
         with pytest.raises(CommandFailedError, match=error):
@@ -197,3 +205,4 @@ def test_a_migration_that_would_fill_the_disk_fails_in_its_trial_and_keeps_no_sp
         (small_disk / "filler").unlink()
         machine.migrate("migrated")
         assert (machine.version, rows(machine, "SELECT count(*) FROM t")) == (2, [(20000,)])
+        assert machine._writer._session.sql("PRAGMA cache_size") == [(-64000,)]

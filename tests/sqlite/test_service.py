@@ -258,7 +258,10 @@ async def test_commands_that_keep_voiding_the_trial_fail_the_migration_and_relea
     assert len(await asyncio.gather(*commands)) == 3
 
 
-async def test_a_member_can_be_rolled_back_during_the_trial(cluster, monkeypatch):
+@pytest.mark.parametrize(("is_rolled_back", "version"), [(True, 1), (False, 2)])
+async def test_a_rollback_during_the_trial_cancels_it_but_an_outage_does_not(
+    cluster, monkeypatch, is_rolled_back, version
+):
     has_started, may_continue, try_migration = threading.Event(), threading.Event(), SqliteMachine.try_migration
 
     def try_slowly(*given):
@@ -274,10 +277,12 @@ async def test_a_member_can_be_rolled_back_during_the_trial(cluster, monkeypatch
     monkeypatch.setattr(SqliteMachine, "try_migration", try_slowly)
     await cluster.restart("b", FAMILY, ADDED)
     await until(has_started.is_set)
-    await cluster.restart("b")
+    await cluster.stop("b")
+    if is_rolled_back:
+        await cluster.start("b")
+        await until(lambda: cluster.nodes["b"].raft.leader.address)
     may_continue.set()
-    assert (await store.submit(script("SELECT 1")), store.version) == (b"[[(1,)]]", 1)
-    await cluster.wait_for_verdict("migration 2 waits for b")
+    assert (await store.submit(script("SELECT 1")), store.version) == (b"[[(1,)]]", version)
 
 
 async def test_long_reads_neither_delay_short_ones_nor_outlast_their_callers(cluster):

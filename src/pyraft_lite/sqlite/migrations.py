@@ -29,8 +29,8 @@ _IMPLIED = ["begin"], ["commit"], ["end"], ["pragma", "foreign_keys"], ["pragma"
 DETERMINISTIC = 0x800
 """SQLITE_DETERMINISTIC, a flag of a function."""
 
-CACHED_BYTES = 4 * 1024 * 1024
-"""Room for the changed pages that SQLite has not written yet: twice its default cache."""
+TRIAL_CACHE_KIB = 2000
+"""SQLite's default. A larger cache would keep more changed pages in memory, so a trial would not notice a full disk."""
 
 logger = logging.getLogger("node")
 
@@ -90,7 +90,8 @@ def require_room_to_commit(session: Session, directory: Path) -> None:
     """
     [(total, free, size)] = session.sql("SELECT * FROM pragma_page_count, pragma_freelist_count, pragma_page_size")
     moved = min(free, total - free)
-    missing = moved * size + CACHED_BYTES - shutil.disk_usage(directory).free
+    unwritten = 2 * TRIAL_CACHE_KIB * 1024  # With a margin.
+    missing = moved * size + unwritten - shutil.disk_usage(directory).free
     if missing > 0:
         raise sqlite3.OperationalError(f"the disk is too full: free at least {missing // 2**20 + 1} MiB on every node")
 

@@ -103,7 +103,8 @@ class Upgrades:
         if self._settled_term != term:
             await self._raft.read_index()  # Applies the migrations of previous leaders.
         while (number := self._machine.version + 1) <= self._machine.level:
-            if not await self._do_all_have(number):
+            has_it, silent = await self._ask_who_has(number)
+            if silent or not all(has_it):
                 return
             failure = await self._commit(number)
             self._voided_trials = 0
@@ -112,15 +113,16 @@ class Upgrades:
                 self._failure = term, number, failure
                 return
 
-    async def _do_all_have(self, number: int) -> bool:
-        """Returns whether the program of every member has this node's script, and the functions that it names."""
+    async def _ask_who_has(self, number: int) -> tuple[list[bool], int]:
+        """Returns whether each member has this node's script and the functions it names, and how many are silent."""
         raft, fingerprint = self._raft, self._machine.fingerprints[number]
         while True:
             members = raft.configuration
             others = [each for each in members if each.id != raft.id]
             statuses = await ask_members(raft, self._node.channel, others, LEVEL_TIMEOUT)
             if raft.configuration == members:
-                return sum(has_migration(each, number, fingerprint) for each in statuses.values()) == len(others)
+                has_it = [has_migration(each, number, fingerprint) for each in statuses.values()]
+                return has_it, len(others) - len(statuses)
 
     async def _commit(self, number: int) -> Failure | None:
         """Tries a migration, and logs it unless it fails. Holds commands meanwhile, since they would void the trial."""
@@ -133,9 +135,10 @@ class Upgrades:
             if failure := await raft.runner.between_batches(trial, f"the trial of migration {number}"):
                 return failure
             while machine.version < number:  # A round of checks or a membership change may void the entry.
-                if not await self._do_all_have(number):  # A member was rolled back or added during the trial.
-                    return None
                 after = await raft.barrier()
+                has_it, _ = await self._ask_who_has(number)  # If silence counted, each flap would cost a trial.
+                if not all(has_it):  # A member was rolled back or added during the trial.
+                    return None
                 if raft.term != term:
                     raise RaftError("an election has come between the trial and the migration")
                 if machine.commands != commands:

@@ -216,12 +216,16 @@ class Writer:
 
     def try_migration(self, sql: str, time: int, directory: Path) -> Failure | None:
         """Runs a script, rolls it back, and returns its failure. Not even a local one stops the node."""
+        [(cache_size,)] = self._session.sql("PRAGMA cache_size")
         try:
+            self._session.sql(f"PRAGMA cache_size = -{migrations.TRIAL_CACHE_KIB}")
             with self._migrating(time):
                 migrations.run(self._session, sql)
                 migrations.require_room_to_commit(self._session, directory)
         except Exception as error:
             return Failure.of(error)
+        finally:
+            self._session.sql(f"PRAGMA cache_size = {cache_size}")
         return None
 
     def _migrate(self, entry: Entry, mark: str) -> None:

@@ -119,7 +119,7 @@ def _state_of_url(value: Any) -> Any:
 
 
 def _reduce_url(value: Any) -> Any:
-    return NEW_OBJECT, (type(value), *value), _state_of_url(value)
+    return NEW_OBJECT, (type(value), *value.__getnewargs__()), _state_of_url(value)
 
 
 def _reduce_by_own_method(value: Any) -> Any:
