@@ -205,6 +205,7 @@ async def test_a_restart_begins_with_the_snapshot(tmp_path: Path) -> None:
         snapshot_id = await node.raft.snapshot()
         await node.raft.apply(b"after")
         await node.stop()
+        (node.directory / "commit").unlink(missing_ok=True)  # It may have the last entry, which would then be replayed.
         await node.start()
         assert node.journal.commands == [b"before"]
         assert [meta.id for meta in node.snapshots.list()] == [snapshot_id]

@@ -29,7 +29,7 @@ from pyraft_lite.pb.raft_admin_pb2 import AppliedIndexRequest, VerifyLeaderReque
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
 from pyraft_lite.runtime import Raft, bootstrap, fsm_runner, state_thread
 from pyraft_lite.sim import Violation
-from pyraft_lite.sim.faults import Kind
+from pyraft_lite.sim.faults import Fault, Kind
 from pyraft_lite.storage.commit_file import CommitFile
 from pyraft_lite.testing.world import loop
 from tests.sim.mutants import nodes
@@ -331,10 +331,14 @@ def a_backup_trusts_the_applied_index(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(backup, "_acknowledged", acknowledged)
 
 
-@shop_mutant("R26", "G4", "G10", budget=200)
+@shop_mutant("R26", "G4", "G10", "G18")
 def the_first_node_restores_alone(patch: pytest.MonkeyPatch) -> None:
     """The node whose address sorts first restores its backup if no other node answers."""
-    choose_faults(patch, {Kind.LOST_DISK: 2, Kind.PARTITION: 3})
+    plan = list[Fault]()
+    for at in range(2, 30, 4):  # Random faults too rarely wipe just this node while it is cut off.
+        plan.append(Fault(len(plan), at, Kind.LOST_DISK, 0.1, (0,), refuses=True))
+        plan.append(Fault(len(plan), at, Kind.PARTITION, 2.5, (0,), refuses=False))
+    patch.setattr(guarantees, "draw_faults", lambda _seed: plan)
     original = Formation._decide
 
     def decide(formation: Formation) -> None:
