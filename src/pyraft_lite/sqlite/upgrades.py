@@ -134,11 +134,12 @@ class Upgrades:
             trial = partial(machine.try_migration, number, time)
             if failure := await raft.runner.between_batches(trial, f"the trial of migration {number}"):
                 return failure
+            await raft.barrier()  # Waits for a majority, whose members may be restarting.
+            has_it, _ = await self._ask_who_has(number)  # If silence counted, each flap would cost a trial.
+            if not all(has_it):  # A member was rolled back or added during the trial.
+                return None
             while machine.version < number:  # A round of checks or a membership change may void the entry.
                 after = await raft.barrier()
-                has_it, _ = await self._ask_who_has(number)  # If silence counted, each flap would cost a trial.
-                if not all(has_it):  # A member was rolled back or added during the trial.
-                    return None
                 if raft.term != term:
                     raise RaftError("an election has come between the trial and the migration")
                 if machine.commands != commands:
