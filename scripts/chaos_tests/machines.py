@@ -118,7 +118,7 @@ class Cluster:
         run("ip", "link", "set", "hub", "up")
         (directory / "sitecustomize.py").write_text(SITE)
         sources = Path.cwd() / "src"
-        if software.is_upgraded and not software.exits_on_full_disk:
+        if software.starts_on_last_release:
             run("git", "archive", "--output", directory / "earlier.tar", EARLIER, "src")
             unpack(directory / "earlier.tar", directory / "earlier")
             sources = directory / "earlier/src"

@@ -208,8 +208,8 @@ async def test_a_failed_migration_stays_out_of_the_log_and_waits_for_a_missing_f
     await until(lambda: store.version == 2)
 
 
-@pytest.mark.parametrize("bypasses", [False, True])
-async def test_a_command_during_the_trial_cannot_make_the_logged_migration_fail(cluster, monkeypatch, bypasses):
+def hold_trials(monkeypatch):
+    """Returns an event that a trial sets at its start, and one for which it then waits."""
     has_started, may_continue, try_migration = threading.Event(), threading.Event(), SqliteMachine.try_migration
 
     def try_slowly(*given):
@@ -217,13 +217,19 @@ async def test_a_command_during_the_trial_cannot_make_the_logged_migration_fail(
         assert may_continue.wait(WAIT_TIMEOUT)
         return try_migration(*given)
 
+    monkeypatch.setattr(SqliteMachine, "try_migration", try_slowly)
+    return has_started, may_continue
+
+
+@pytest.mark.parametrize("bypasses", [False, True])
+async def test_a_command_during_the_trial_cannot_make_the_logged_migration_fail(cluster, monkeypatch, bypasses):
     await cluster.form("a")
     await cluster.start("b")
     await cluster.nodes["a"].raft.add_nonvoter("b", cluster.addresses["b"])
     store = await cluster.restart("a", FAMILY, UNIQUE)
     await cluster.leader()
     await store.submit(script("INSERT INTO parent (id) VALUES (1)", "INSERT INTO child (parent) VALUES (1)"))
-    monkeypatch.setattr(SqliteMachine, "try_migration", try_slowly)
+    has_started, may_continue = hold_trials(monkeypatch)
     await cluster.restart("b", FAMILY, UNIQUE)
     await until(has_started.is_set)
     send = cluster.nodes["a"].raft.apply if bypasses else store.submit
@@ -262,19 +268,12 @@ async def test_commands_that_keep_voiding_the_trial_fail_the_migration_and_relea
 async def test_a_rollback_during_the_trial_cancels_it_but_an_outage_does_not(
     cluster, monkeypatch, is_rolled_back, version
 ):
-    has_started, may_continue, try_migration = threading.Event(), threading.Event(), SqliteMachine.try_migration
-
-    def try_slowly(*given):
-        has_started.set()
-        assert may_continue.wait(WAIT_TIMEOUT)
-        return try_migration(*given)
-
     await cluster.form("a")
     await cluster.start("b")
     await cluster.nodes["a"].raft.add_nonvoter("b", cluster.addresses["b"])
     store = await cluster.restart("a", FAMILY, ADDED)
     await cluster.leader()
-    monkeypatch.setattr(SqliteMachine, "try_migration", try_slowly)
+    has_started, may_continue = hold_trials(monkeypatch)
     await cluster.restart("b", FAMILY, ADDED)
     await until(has_started.is_set)
     await cluster.stop("b")
