@@ -112,7 +112,7 @@ class ReplicaSimulation:
     async def _write(self, raft):
         while self.world.loop.now < self._end:
             await asyncio.sleep(random.expovariate(1 / 0.05))
-            if raft.state is not State.LEADER:
+            if raft.state is not State.LEADER or self.world.loop.now >= self._end:  # The last round sees all commands.
                 continue
             command = b"add"
             if self._mistakes and min(self._mistakes) < self.world.loop.now:

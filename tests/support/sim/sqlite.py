@@ -100,6 +100,9 @@ class SqliteSimulation:
         await asyncio.sleep(self._end)
         world.repair()
         await asyncio.sleep(3)
+        for machine in world.machines:
+            if machine.program is not machine.newest:  # The repair adds a removed node again as it is.
+                machine.upgrade()
         await world.wait_for(lambda: world.is_settled and {each.fsm.version for each in world.machines} == {2})
         outcomes, state = self._replay()
         for machine in world.machines:
