@@ -37,6 +37,12 @@ def test_the_only_copy_of_a_new_field_survives_a_restart(change):
     assert compare_modes(Plan(change, False, 3, False, steps)).world.log
 
 
+def test_a_successor_keeps_the_transferred_state_although_the_others_agree_on_a_new_field():
+    followers = [Step("stop", node, "new") for node in (2, 4, 1, 3)]
+    steps = [*followers, Step("restart", 3), Step("stop", 0, "new")]
+    assert compare_modes(Plan("add a field", True, 5, True, steps, "large records")).outcome == "kept"
+
+
 @pytest.mark.parametrize(
     ("mutant", "steps", "harm"),
     [

@@ -84,6 +84,17 @@ NINE = voter(stock=9)
         "all agree": (leader(), [voter(), voter()], Keep()),
         "one ally, one opponent": (leader(), [NINE, voter()], Keep()),
         "a majority": (leader(), [NINE, NINE], YieldTo(A, outvote=outvoted(A, B))),
+        "a majority of unseen copies": (leader(copy=UNSEEN), [voter(tags=9, copy=UNSEEN)] * 2, Keep()),
+        "unseen copies excuse no other field": (
+            leader(copy=UNSEEN),
+            [voter(stock=9, tags=9, copy=UNSEEN)] * 2,
+            YieldTo(A, outvote=outvoted(A, B)),
+        ),
+        "a majority of served copies": (
+            leader(copy=UNSEEN),
+            [voter(tags=9, copy=70)] * 2,
+            YieldTo(A, outvote=Outvote(["tags"], [A, B], False)),
+        ),
         "a majority of five": (
             leader(majority=3),
             [voter(), NINE, NINE, NINE],

@@ -192,7 +192,7 @@ def _find_outvote(own: OwnState, reports: Reports) -> Outvote | None:
     opponents = _find_opponents(own, votes)
     log_breaks_tie = len(opponents) == len(votes) and not own.has_served
     for report in opponents.values():
-        fields = _find_different(own, own.slice, report.slice)
+        fields = _find_disputed(own, report)
         agreeing = [server for server, each in opponents.items() if not _find_different(own, report.slice, each.slice)]
         if len(agreeing) >= own.majority or (log_breaks_tie and _matches_log(own, report, fields)):
             is_rollout = any(reports[server].release != own.release for server in agreeing)
@@ -220,7 +220,18 @@ def _find_votes(own: OwnState, reports: Reports) -> Reports:
 
 
 def _find_opponents(own: OwnState, votes: Reports) -> Reports:
-    return {server: each for server, each in votes.items() if _find_different(own, own.slice, each.slice)}
+    return {server: each for server, each in votes.items() if _find_disputed(own, each)}
+
+
+def _find_disputed(own: OwnState, report: Report) -> list[str]:
+    """Returns the fields in which a voter votes against this node.
+
+    A field of which both have unseen copies is not among them. Clients know neither value, and yielding because of it
+    could discard the state that the previous leader has just transferred to this node (G16).
+    """
+    own_ids, voters_ids = own.copies.ids, report.filled or {}
+    unseen = {name for name in own_ids if own_ids[name] == UNSEEN and voters_ids.get(name) == UNSEEN}
+    return [name for name in _find_different(own, own.slice, report.slice) if name not in unseen]
 
 
 def _matches_log(own: OwnState, report: Report, fields: Collection[str]) -> bool:
