@@ -1,5 +1,6 @@
 """The oracle for G19 finds no harm, unless a known bug is put back. ``scripts/simulate --rollouts`` runs more seeds."""
 
+import asyncio
 import json
 import re
 
@@ -37,10 +38,37 @@ def test_the_only_copy_of_a_new_field_survives_a_restart(change):
     assert compare_modes(Plan(change, False, 3, False, steps)).world.log
 
 
-def test_a_successor_keeps_the_transferred_state_although_the_others_agree_on_a_new_field():
+@pytest.mark.parametrize("change", ["add a field", "add a field to a record"])
+def test_a_successor_keeps_the_transferred_state_although_the_others_agree_on_a_new_field(change, monkeypatch):
+    monkeypatch.setitem(CHANGES, change, CHANGES[change]._replace(records="cards"))  # The prices are elsewhere.
     followers = [Step("stop", node, "new") for node in (2, 4, 1, 3)]
     steps = [*followers, Step("restart", 3), Step("stop", 0, "new")]
-    assert compare_modes(Plan("add a field", True, 5, True, steps, "large records")).outcome == "kept"
+    assert compare_modes(Plan(change, True, 5, True, steps, "large records")).outcome == "kept"
+
+
+class BriefLeader(Rollout):
+    async def serve_and_crash(self, _, __):
+        """The first upgraded leader accepts one command, and crashes just after the last node has been upgraded."""
+        last = await self._leader()
+        first, second = (each for each in self._world.machines if each is not last)
+        for node in (first, second):
+            await self.stop(node, "new")
+            await asyncio.sleep(1.5)
+        await self.lead(first)
+        await self._sell()
+        last.upgrade()
+        await asyncio.sleep(0.05)
+        first.kill()
+        await asyncio.sleep(4)
+        await self._start(first)
+
+
+@pytest.mark.parametrize("seed", range(size(4, 20)))
+def test_the_first_write_to_a_new_field_survives_a_crash_of_its_leader(seed):
+    plan = Plan("add a field", False, 3, False, [Step("serve_and_crash", 0)])
+    with releases(**sources_of(CHANGES[plan.change])) as modules:
+        record = BriefLeader(plan, modules, "repair").play(seed)
+    assert record.acknowledged <= record.served
 
 
 @pytest.mark.parametrize(

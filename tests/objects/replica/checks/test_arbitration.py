@@ -48,6 +48,7 @@ def leader(*wrong: str, copy: int = 0, **changes) -> OwnState:
         known_slices=[own],
         logged={},
         has_served=False,
+        is_just_repaired=False,
         wrong=frozenset(wrong),
         other_copies=frozenset(),
         copies=FieldCopies({"tags": copy}),
@@ -84,14 +85,9 @@ NINE = voter(stock=9)
         "all agree": (leader(), [voter(), voter()], Keep()),
         "one ally, one opponent": (leader(), [NINE, voter()], Keep()),
         "a majority": (leader(), [NINE, NINE], YieldTo(A, outvote=outvoted(A, B))),
-        "a majority of unseen copies": (leader(copy=UNSEEN), [voter(tags=9, copy=UNSEEN)] * 2, Keep()),
-        "unseen copies excuse no other field": (
-            leader(copy=UNSEEN),
-            [voter(stock=9, tags=9, copy=UNSEEN)] * 2,
-            YieldTo(A, outvote=outvoted(A, B)),
-        ),
-        "a majority of served copies": (
-            leader(copy=UNSEEN),
+        "a majority against a transferred state": (leader(is_just_repaired=True), [NINE, NINE], Keep()),
+        "a majority with served copies against a transferred state": (
+            leader(copy=UNSEEN, is_just_repaired=True),
             [voter(tags=9, copy=70)] * 2,
             YieldTo(A, outvote=Outvote(["tags"], [A, B], False)),
         ),

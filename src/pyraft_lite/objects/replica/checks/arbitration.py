@@ -45,6 +45,7 @@ class OwnState:
         logged: The latest digest in the log of each whole field.
         has_served: This node has been a confirmed leader in or after the term of those digests, so clients may have
             seen a later state of it.
+        is_just_repaired: This state is still exactly that of a previous leader.
         wrong: The fields in which this node is known to differ.
         other_copies: Those among them of which a previous leader had a different copy.
         copies: This node's copies of filled fields.
@@ -61,6 +62,7 @@ class OwnState:
     known_slices: Sequence[Slice]
     logged: Mapping[str, int]
     has_served: bool
+    is_just_repaired: bool
     wrong: frozenset[str]
     other_copies: frozenset[str]
     copies: FieldCopies
@@ -187,12 +189,17 @@ def _find_outvote(own: OwnState, reports: Reports) -> Outvote | None:
     in a cluster of three, one node stands against one. The digests that the previous leader has logged then break the
     tie: a voter that still matches them wins against a leader with which no voter agrees. That does not hold if this
     node has served clients since those digests, because its state is then the one that clients know.
+
+    Nor can even a majority outvote a state that a leader has just transferred, unless it lacks a served copy. In an
+    upgrade, the other voters may all have computed new results, and have not yet noticed (G16).
     """
+    if own.is_just_repaired and find_richer(own, reports) is None:
+        return None
     votes = _find_votes(own, reports)
     opponents = _find_opponents(own, votes)
     log_breaks_tie = len(opponents) == len(votes) and not own.has_served
     for report in opponents.values():
-        fields = _find_disputed(own, report)
+        fields = _find_different(own, own.slice, report.slice)
         agreeing = [server for server, each in opponents.items() if not _find_different(own, report.slice, each.slice)]
         if len(agreeing) >= own.majority or (log_breaks_tie and _matches_log(own, report, fields)):
             is_rollout = any(reports[server].release != own.release for server in agreeing)
@@ -220,18 +227,7 @@ def _find_votes(own: OwnState, reports: Reports) -> Reports:
 
 
 def _find_opponents(own: OwnState, votes: Reports) -> Reports:
-    return {server: each for server, each in votes.items() if _find_disputed(own, each)}
-
-
-def _find_disputed(own: OwnState, report: Report) -> list[str]:
-    """Returns the fields in which a voter votes against this node.
-
-    A field of which both have unseen copies is not among them. Clients know neither value, and yielding because of it
-    could discard the state that the previous leader has just transferred to this node (G16).
-    """
-    own_ids, voters_ids = own.copies.ids, report.filled or {}
-    unseen = {name for name in own_ids if own_ids[name] == UNSEEN and voters_ids.get(name) == UNSEEN}
-    return [name for name in _find_different(own, own.slice, report.slice) if name not in unseen]
+    return {server: each for server, each in votes.items() if _find_different(own, own.slice, each.slice)}
 
 
 def _matches_log(own: OwnState, report: Report, fields: Collection[str]) -> bool:

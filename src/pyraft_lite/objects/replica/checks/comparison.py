@@ -183,6 +183,12 @@ class Comparison:
         finished = self.finished
         return finished is not None and max(self.machine.last_runs.values(), default=0) < finished.index
 
+    @property
+    def is_just_repaired(self) -> bool:
+        """A repair has installed a leader's state, and neither a command nor a whole round has run since."""
+        last_command = max(self.machine.last_runs.values(), default=0)
+        return self._origin > 0 and last_command <= self._origin and self.finished is None
+
     def has_just_matched(self, term: int) -> bool:
         """Returns whether this node has matched a spot check of this term, within a second and after all commands."""
         latest = self._latest

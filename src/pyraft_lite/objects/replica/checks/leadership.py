@@ -111,6 +111,7 @@ class Leadership:
             known_slices=comparison.known_slices(),
             logged=comparison.logged,
             has_served=self._confirmed_term >= comparison.logged_term,
+            is_just_repaired=comparison.is_just_repaired,
             wrong=frozenset(comparison.wrong),
             other_copies=frozenset(comparison.other_copies),
             copies=comparison.machine.field_copies,
@@ -142,6 +143,9 @@ class Leadership:
         if needs_arbitration and not await self._arbitrate(term):
             return
         await self._record_rewrite(term)  # With --state_checks=report, every leader keeps its state.
+        if self._is_checked and comparison.machine.field_copies.has_unseen:
+            # The digests mark the filled fields as served, which guards what clients now write to them (G19).
+            await self._rounds.publish(await self._rounds.spot_check())
         self._confirmed_term = term
         self._confirmed_format = checked_format
 
