@@ -367,3 +367,17 @@ async def test_a_difference_between_releases_is_shown_but_healthy(world, depot):
         assert found.health == ClusterResponse.HEALTHY
         assert "different versions" in str(found)
         assert findings(upgraded).is_ready
+
+
+@story()
+async def test_damage_just_after_a_repair_is_outvoted(world, depot):
+    node = world.followers[0]
+    comparison, orders = node.raft.guard.comparison, {**world.leader.fsm.state.orders}
+    node.fsm.state.vault.append("damage")
+    while not comparison.count or comparison.difference:  # noqa: ASYNC110  # wait_for would miss the moment.
+        await asyncio.sleep(0.005)
+    node.fsm.state.orders.clear()
+    await elect(world, node)
+    await asyncio.sleep(8)
+    assert orders
+    assert [each.orders for each in states(world)] == [orders] * 3

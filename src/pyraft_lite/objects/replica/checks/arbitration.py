@@ -45,7 +45,7 @@ class OwnState:
         logged: The latest digest in the log of each whole field.
         has_served: This node has been a confirmed leader in or after the term of those digests, so clients may have
             seen a later state of it.
-        is_just_repaired: This state is still exactly that of a previous leader.
+        has_transferred_state: This state is still as a leader with a different release has transferred it.
         wrong: The fields in which this node is known to differ.
         other_copies: Those among them of which a previous leader had a different copy.
         copies: This node's copies of filled fields.
@@ -62,7 +62,7 @@ class OwnState:
     known_slices: Sequence[Slice]
     logged: Mapping[str, int]
     has_served: bool
-    is_just_repaired: bool
+    has_transferred_state: bool
     wrong: frozenset[str]
     other_copies: frozenset[str]
     copies: FieldCopies
@@ -190,13 +190,14 @@ def _find_outvote(own: OwnState, reports: Reports) -> Outvote | None:
     tie: a voter that still matches them wins against a leader with which no voter agrees. That does not hold if this
     node has served clients since those digests, because its state is then the one that clients know.
 
-    Nor can even a majority outvote a state that a leader has just transferred, unless it lacks a served copy. In an
-    upgrade, the other voters may all have computed new results, and have not yet noticed (G16).
+    Voters with this node's release cannot outvote the state that the previous release has just transferred, unless it
+    lacks a served copy. They may all have computed new results without noticing (G16).
     """
-    if own.is_just_repaired and find_richer(own, reports) is None:
-        return None
     votes = _find_votes(own, reports)
     opponents = _find_opponents(own, votes)
+    share_release = all(each.release == own.release for each in opponents.values())
+    if own.has_transferred_state and share_release and find_richer(own, reports) is None:
+        return None
     log_breaks_tie = len(opponents) == len(votes) and not own.has_served
     for report in opponents.values():
         fields = _find_different(own, own.slice, report.slice)

@@ -184,8 +184,10 @@ class Comparison:
         return finished is not None and max(self.machine.last_runs.values(), default=0) < finished.index
 
     @property
-    def is_just_repaired(self) -> bool:
-        """A repair has installed a leader's state, and neither a command nor a whole round has run since."""
+    def has_transferred_state(self) -> bool:
+        """A repair has installed the state of a different release, and no command or whole round has run since."""
+        if not (self.history and self.history[-1].is_rollout):
+            return False
         last_command = max(self.machine.last_runs.values(), default=0)
         return self._origin > 0 and last_command <= self._origin and self.finished is None
 

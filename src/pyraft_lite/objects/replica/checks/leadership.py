@@ -111,7 +111,7 @@ class Leadership:
             known_slices=comparison.known_slices(),
             logged=comparison.logged,
             has_served=self._confirmed_term >= comparison.logged_term,
-            is_just_repaired=comparison.is_just_repaired,
+            has_transferred_state=comparison.has_transferred_state,
             wrong=frozenset(comparison.wrong),
             other_copies=frozenset(comparison.other_copies),
             copies=comparison.machine.field_copies,
@@ -143,9 +143,7 @@ class Leadership:
         if needs_arbitration and not await self._arbitrate(term):
             return
         await self._record_rewrite(term)  # With --state_checks=report, every leader keeps its state.
-        if self._is_checked and comparison.machine.field_copies.has_unseen:
-            # The digests mark the filled fields as served, which guards what clients now write to them (G19).
-            await self._rounds.publish(await self._rounds.spot_check())
+        await self._mark_copies_served(term)
         self._confirmed_term = term
         self._confirmed_format = checked_format
 
@@ -207,6 +205,13 @@ class Leadership:
             await self._rewrites.record(contradiction, last_command)
             await self._wait_turn(term)
             self._comparison.contradiction = ""
+
+    async def _mark_copies_served(self, term: int) -> None:
+        """Logs digests if this leader has an unseen copy, which guards what clients now write to it (G19)."""
+        if self._is_checked and self._comparison.machine.field_copies.has_unseen:
+            check = await self._rounds.spot_check()
+            await self._wait_turn(term)
+            await self._rounds.publish(check)
 
     async def _wait_turn(self, term: int) -> None:
         """Returns when this node may change its comparison as the leader of ``term``."""
