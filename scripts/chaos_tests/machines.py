@@ -25,7 +25,7 @@ DISK_MIB = 256
 RECOVERY = 20.0
 """Seconds in which clients must succeed again after a fault, and the cluster must be healthy."""
 
-EARLIER = "d908cee"
+EARLIER = "a4e02b4"
 """The last release, from which all nodes are upgraded at first."""
 
 SITE = """
@@ -118,7 +118,7 @@ class Cluster:
         run("ip", "link", "set", "hub", "up")
         (directory / "sitecustomize.py").write_text(SITE)
         sources = Path.cwd() / "src"
-        if software.starts_on_last_release:
+        if software.is_upgraded:
             run("git", "archive", "--output", directory / "earlier.tar", EARLIER, "src")
             unpack(directory / "earlier.tar", directory / "earlier")
             sources = directory / "earlier/src"

@@ -12,15 +12,13 @@ class Software(ABC):
     """The program of the nodes, and how an operator has to treat it.
 
     Attributes:
-        is_upgraded: The run begins with a rolling upgrade.
-        starts_on_last_release: Until that upgrade, the nodes run the last release of the library.
+        is_upgraded: The run begins with a rolling upgrade from the last release of the library.
         joins_by_itself: A node takes ``--join`` and ``--peers``. Otherwise, an operator adds it.
         exits_on_full_disk: A node may exit if its disk is full, and then needs a restart.
         spared: The faults that are not injected.
     """
 
     is_upgraded = True
-    starts_on_last_release = True
     joins_by_itself = True
     exits_on_full_disk = False
     spared: tuple[Kind, ...] = ()
@@ -49,7 +47,6 @@ class LedgerNodes(Software):
             node runs from its next start on.
     """
 
-    starts_on_last_release = False  # It lacks SqliteFSM.
     exits_on_full_disk = True
 
     def __init__(self) -> None:
@@ -64,7 +61,6 @@ class WordNodes(Software):
     """Nodes that keep all words. The first ``go`` of them run hashicorp/raft."""
 
     is_upgraded = False
-    starts_on_last_release = False
     joins_by_itself = False
     # A Go node exits if it cannot save a term, and a lost disk is a matter for operators.
     spared = Kind.FULL_DISK, Kind.STALLED_DISK, Kind.LOST_DISK

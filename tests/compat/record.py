@@ -208,7 +208,7 @@ def record_leaders(release: Path) -> None:
 
 
 def record_sqlite(release: Path) -> None:
-    """Leaves the database of a DiskFSM with two increments. The snapshot has the first, and the log the second."""
+    """Leaves the database of a SqliteFSM with two increments. The snapshot has the first, and the log the second."""
     unused = shutil.ignore_patterns(".*", "__pycache__", "*.md", "*.pyi", "*.js", "package*.json", "node_modules")
     shutil.copytree(EXAMPLES / "sqlite_kv", release / "sqlite_kv", ignore=unused)
     with TemporaryDirectory() as directory, sqlite_cluster(release, Path(directory)) as cluster:

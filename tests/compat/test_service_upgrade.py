@@ -18,8 +18,7 @@ from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import WAIT_TIMEOUT
 from raftexample.pb.example_pb2 import AddWordRequest
 from raftexample.pb.example_pb2_grpc import ExampleStub
-from tests.compat.golden import RELEASES
-from tests.compat.record import RELEASES as RECORDED
+from tests.compat.record import RELEASES
 from tests.compat.test_mixed_cluster import PATIENT, sources_of
 from tests.e2e.test_sqlite_kv import call, stored_items
 from tests.support.sizes import size
@@ -27,8 +26,8 @@ from tests.support.sizes import size
 CALLERS = 4
 WRITES_PER_STEP = size(40, 500)
 
-SQLITE_SERVICES = {"d908cee": "v0_15_0"}
-"""The folder with each release's copy of the example. That of 0.15.0 has its own ``database.py``."""
+SERVICES = {"d908cee": "v0_15_0", "a4e02b4": "v0_16_0"}
+"""The folder with each release's copy of the SQLite example. That of 0.15.0 has its own ``database.py``."""
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -86,7 +85,8 @@ def logged_words(directory):
     return {each.index: each.data.decode() for each in entries if each.type == EntryType.COMMAND}
 
 
-def test_raft_example_keeps_each_word_once_at_its_index(tmp_path):
+@pytest.mark.parametrize("release", SERVICES)
+def test_raft_example_keeps_each_word_once_at_its_index(tmp_path, release):
     async def add_word(channel, number):
         """Makes one attempt, since the example has no request ids."""
         request = AddWordRequest(word=str(number))
@@ -98,7 +98,7 @@ def test_raft_example_keeps_each_word_once_at_its_index(tmp_path):
             return None
         return response.commit_index, request.word
 
-    old = on_sources(sources_of(RELEASES[-1], tmp_path), "-m", "raftexample")
+    old = on_sources(sources_of(release, tmp_path), "-m", "raftexample")
     with LocalCluster(old, tmp_path / "nodes", flags=[*PATIENT, "--trailing_logs=100000000"]) as cluster:
         acknowledged = upgrade_and_roll_back(cluster, [sys.executable, "-m", "raftexample"], add_word)
     for name in cluster.nodes:
@@ -107,14 +107,14 @@ def test_raft_example_keeps_each_word_once_at_its_index(tmp_path):
         assert len({*words.values()}) == len(words)
 
 
-@pytest.mark.parametrize(("release", "folder"), SQLITE_SERVICES.items())
+@pytest.mark.parametrize(("release", "folder"), SERVICES.items())
 def test_a_sqlite_service_counts_each_increment_once(tmp_path, release, folder):
     async def increment(channel, _number):
         async with asyncio.timeout(WAIT_TIMEOUT):
             response = await call(channel, "Increment", kv_pb2.IncrementRequest(key="n", amount=1))
         return kv_pb2.IncrementResponse.FromString(response).value
 
-    server = RECORDED / folder / "sqlite_kv/server.py"
+    server = RELEASES / folder / "sqlite_kv/server.py"
     old = on_sources(sources_of(release, tmp_path), server)
     with LocalCluster(old, tmp_path / "nodes", flags=[*PATIENT, "--token=secret"]) as cluster:
         values = upgrade_and_roll_back(cluster, server, increment)
