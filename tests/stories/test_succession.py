@@ -369,13 +369,41 @@ async def test_a_difference_between_releases_is_shown_but_healthy(world, depot):
         assert findings(upgraded).is_ready
 
 
+async def as_soon_as(condition):
+    """Polls more often than ``wait_for``, so that no round of checks comes in between."""
+    async with asyncio.timeout(60):
+        while not condition():  # noqa: ASYNC110  # No event tells.
+            await asyncio.sleep(0.005)
+
+
+async def damage_until_repaired(node):
+    comparison = node.raft.guard.comparison
+    node.fsm.state.vault.append("damage")
+    await as_soon_as(lambda: comparison.count and not comparison.difference)
+    return comparison
+
+
+@story()
+async def test_a_transferred_state_ends_with_the_next_command_or_round(world, depot):
+    first, second = world.followers
+    comparison = await damage_until_repaired(first)
+    comparison.history[-1].is_rollout = True
+    assert comparison.has_transferred_state
+    await world.wait_for(lambda: comparison.finished)
+    assert not comparison.has_transferred_state
+
+    comparison = await damage_until_repaired(second)
+    comparison.history[-1].is_rollout = True
+    assert comparison.has_transferred_state
+    await depot.order(1)
+    await as_soon_as(lambda: 1 in second.fsm.state.orders)
+    assert not comparison.has_transferred_state
+
+
 @story()
 async def test_damage_just_after_a_repair_is_outvoted(world, depot):
-    node = world.followers[0]
-    comparison, orders = node.raft.guard.comparison, {**world.leader.fsm.state.orders}
-    node.fsm.state.vault.append("damage")
-    while not comparison.count or comparison.difference:  # noqa: ASYNC110  # wait_for would miss the moment.
-        await asyncio.sleep(0.005)
+    node, orders = world.followers[0], {**world.leader.fsm.state.orders}
+    await damage_until_repaired(node)
     node.fsm.state.orders.clear()
     await elect(world, node)
     await asyncio.sleep(8)
