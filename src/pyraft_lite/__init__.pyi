@@ -44,7 +44,6 @@ from .objects.errors import CommandError as CommandError
 from .objects.errors import IdempotencyKeyError as IdempotencyKeyError
 from .objects.errors import OutcomeUnknownError as OutcomeUnknownError
 from .objects.errors import UpgradeNeededError as UpgradeNeededError
-from .objects.execution.watchdog import CallInterrupted as CallInterrupted
 from .objects.keywords import NodeKeywords as NodeKeywords
 from .objects.replay.report import ChangedCall as ChangedCall
 from .objects.replay.report import RecordedCall as RecordedCall
@@ -72,6 +71,7 @@ from .runtime.fsm import FSM as FSM
 from .runtime.fsm import FSMSnapshot as FSMSnapshot
 from .runtime.fsm import Sink as Sink
 from .runtime.raft import Raft as Raft
+from .runtime.watchdog import CallInterrupted as CallInterrupted
 
 # The same as in __init__.py.
 __all__ = [

@@ -32,10 +32,13 @@ def with_request_id(metadata: MetadataLike) -> Metadata:
     return (*pairs, (REQUEST_ID, system.token_hex(16)))
 
 
-def request_id(context: "CallContext | grpc.aio.ServicerContext[Any, Any]") -> bytes:
-    """Returns the ``raft-request-id`` metadata of a call, to pass to :meth:`Raft.apply` as ``extensions``.
+def request_id(context: "CallContext | grpc.aio.ServicerContext[Any, Any]", required: bool = True) -> bytes:
+    """Returns the ``raft-request-id`` metadata of a call, by which a ``SqliteFSM`` deduplicates its attempts.
 
-    The library does not deduplicate commands. The state machine does, by the id in ``Entry.extensions``.
+    Any other state machine must do that itself: pass the id to :meth:`Raft.apply` as ``extensions``.
+
+    Args:
+        required: If False, a call without an id gives ``b""``, and its retry may take effect again.
 
     Raises:
         ValueError: The call does not have exactly one id of 16 to 128 characters. A node reports this error to the
@@ -43,6 +46,8 @@ def request_id(context: "CallContext | grpc.aio.ServicerContext[Any, Any]") -> b
     """
     metadata: Any = context.invocation_metadata() or ()
     ids: list[str] = [value for name, value in metadata if name == REQUEST_ID]
+    if not ids and not required:
+        return b""
     if not ids:
         problem = "is missing"
     elif len(ids) > 1:

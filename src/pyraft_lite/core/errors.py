@@ -121,6 +121,8 @@ class CommandTooLargeError(RaftError):
 class CommandFailedError(RaftError):
     """A command of a ``SqliteFSM`` raised an exception, and changed nothing. Clients get FAILED_PRECONDITION.
 
+    A transaction raises it if its function was interrupted, or raised ``SystemExit`` or a similar exception.
+
     Attributes:
         type_name: The name of the exception's class, such as ``"IntegrityError"``.
         message: The exception's message, up to 1,000 characters.

@@ -49,6 +49,7 @@ MODULES = {
     "pyraft_lite.node.services.links": Deprecation("0.15.0", "pyraft_lite.status.links"),
     "pyraft_lite.node.services.replicated_service": Deprecation("0.12.0", _GENERATORS, _COROUTINES),
     "pyraft_lite.node.services.verdict": Deprecation("0.15.0", "pyraft_lite.status.verdict"),
+    "pyraft_lite.objects.execution.watchdog": Deprecation("0.17.0", "pyraft_lite.runtime.watchdog"),
     "pyraft_lite.output": Deprecation("0.8.0", "pyraft_lite.program.output"),
     "pyraft_lite.process": Deprecation("0.8.0", "pyraft_lite.program.process"),
     "pyraft_lite.rpc.address": Deprecation("0.2.0", _RPC, "grpc_lite.addresses"),

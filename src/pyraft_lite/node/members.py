@@ -35,6 +35,15 @@ async def ask_members(
     return statuses
 
 
+async def ask_other_members(raft: Raft, channel: Callable[[str], Channel]) -> dict[str, NodeResponse]:
+    """Like :func:`ask_members`, for all other members of the configuration that the node has on return."""
+    while True:
+        members = raft.configuration
+        statuses = await ask_members(raft, channel, [each for each in members if each.id != raft.id], LEVEL_TIMEOUT)
+        if raft.configuration == members:
+            return statuses
+
+
 class Levels:
     """Finds the application's level on each member."""
 

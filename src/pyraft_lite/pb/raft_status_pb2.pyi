@@ -514,8 +514,16 @@ class NodeResponse(_message.Message):
         FAILING_FIELD_NUMBER: _builtins.int
         KEYS_FULL_FIELD_NUMBER: _builtins.int
         SILENT_AFTER_SNAPSHOT_FIELD_NUMBER: _builtins.int
+        TRANSACTIONS_WAIT_FIELD_NUMBER: _builtins.int
+        DIFFERING_ENTRY_FIELD_NUMBER: _builtins.int
         keys_full: _builtins.bool
         """Calls with a new idempotency key are rejected."""
+        transactions_wait: _builtins.bool
+        """On the leader: it has refused a transaction, since a member might not know transactions."""
+        differing_entry: _builtins.int
+        """The last entry whose SQL has had a different effect than in the leader's trial, until a later round of checks
+        finds the node equal; otherwise 0.
+        """
         @_builtins.property
         def failing(self) -> _containers.RepeatedCompositeFieldContainer[Global___NodeResponse.Trouble.Failing]: ...
         @_builtins.property
@@ -528,10 +536,12 @@ class NodeResponse(_message.Message):
             failing: _abc.Iterable[Global___NodeResponse.Trouble.Failing] | None = ...,
             keys_full: _builtins.bool = ...,
             silent_after_snapshot: _abc.Iterable[_builtins.str] | None = ...,
+            transactions_wait: _builtins.bool = ...,
+            differing_entry: _builtins.int = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["failing", b"failing", "keys_full", b"keys_full", "silent_after_snapshot", b"silent_after_snapshot"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["differing_entry", b"differing_entry", "failing", b"failing", "keys_full", b"keys_full", "silent_after_snapshot", b"silent_after_snapshot", "transactions_wait", b"transactions_wait"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -604,6 +614,7 @@ class NodeResponse(_message.Message):
     LEVEL_FIELD_NUMBER: _builtins.int
     MIGRATIONS_FIELD_NUMBER: _builtins.int
     PENDING_MIGRATIONS_FIELD_NUMBER: _builtins.int
+    SQLITE_FORMAT_FIELD_NUMBER: _builtins.int
     role: _builtins.str
     """Follower, Candidate, Leader or Shutdown; Foreign if another member, or a node of another cluster, runs at the
     address; Separated if both clusters were one before a recovery with peers.json; New for a member that has lost its
@@ -652,6 +663,8 @@ class NodeResponse(_message.Message):
     """The level that the program of a service declares; 0 if it declares none. For a SqliteFSM, its number of migrations."""
     migrations: _builtins.int
     """The number of migrations that the database of a SqliteFSM has had; otherwise 0."""
+    sqlite_format: _builtins.int
+    """The newest database format that the node of a SqliteFSM reads; otherwise 0, as in release 0.16."""
     @_builtins.property
     def silences(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
         """On the leader: seconds since each other member answered, by id."""
@@ -727,10 +740,11 @@ class NodeResponse(_message.Message):
         level: _builtins.int = ...,
         migrations: _builtins.int = ...,
         pending_migrations: _abc.Mapping[_builtins.int, _builtins.str] | None = ...,
+        sqlite_format: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["busy", b"busy", "findings", b"findings", "history", b"history", "trouble", b"trouble"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["application", b"application", "application_version", b"application_version", "applied_index", b"applied_index", "busy", b"busy", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "commit_latency", b"commit_latency", "disk_full", b"disk_full", "disk_hangs", b"disk_hangs", "disk_id", b"disk_id", "disk_latency", b"disk_latency", "findings", b"findings", "follows", b"follows", "history", b"history", "http_address", b"http_address", "id", b"id", "last_index", b"last_index", "leader_error", b"leader_error", "level", b"level", "migrations", b"migrations", "milestones", b"milestones", "notice", b"notice", "pending_migrations", b"pending_migrations", "probes", b"probes", "refused_clients", b"refused_clients", "role", b"role", "silences", b"silences", "snapshot_error", b"snapshot_error", "snapshot_time", b"snapshot_time", "snapshot_transfer_errors", b"snapshot_transfer_errors", "stalls", b"stalls", "term", b"term", "trouble", b"trouble", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["application", b"application", "application_version", b"application_version", "applied_index", b"applied_index", "busy", b"busy", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "commit_latency", b"commit_latency", "disk_full", b"disk_full", "disk_hangs", b"disk_hangs", "disk_id", b"disk_id", "disk_latency", b"disk_latency", "findings", b"findings", "follows", b"follows", "history", b"history", "http_address", b"http_address", "id", b"id", "last_index", b"last_index", "leader_error", b"leader_error", "level", b"level", "migrations", b"migrations", "milestones", b"milestones", "notice", b"notice", "pending_migrations", b"pending_migrations", "probes", b"probes", "refused_clients", b"refused_clients", "role", b"role", "silences", b"silences", "snapshot_error", b"snapshot_error", "snapshot_time", b"snapshot_time", "snapshot_transfer_errors", b"snapshot_transfer_errors", "sqlite_format", b"sqlite_format", "stalls", b"stalls", "term", b"term", "trouble", b"trouble", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

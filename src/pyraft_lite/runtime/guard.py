@@ -122,6 +122,16 @@ class Guard:
         """Raises DivergedError if the state must not be stored."""
 
     @property
+    def is_outvoted(self) -> bool:
+        """Whether a majority of a service's members has agreed on a different state than this node's."""
+        return False
+
+    @property
+    def equal_index(self) -> int:
+        """The entry at which a round has last found the replica of a service equal since the start, or 0."""
+        return 0
+
+    @property
     def postpones_snapshots(self) -> bool:
         """Whether the node takes a snapshot only on request, or to free a full disk."""
         return False

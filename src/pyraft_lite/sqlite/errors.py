@@ -70,3 +70,16 @@ def is_local(error: BaseException) -> bool:
     if isinstance(error, KeyboardInterrupt):  # Ctrl-C in a unit test. A node runs commands on a different thread.
         return threading.current_thread() is threading.main_thread()
     return isinstance(error, MemoryError) or code_of(error) in _LOCAL_CODES
+
+
+def describe_violation(error: BaseException) -> str:
+    """Describes a constraint violation for a client, without SQL or values. Returns "" for any other error."""
+    error = vars(error).get("orig", error)  # SQLAlchemy wraps it.
+    if not isinstance(error, sqlite3.IntegrityError):
+        return ""
+    kind = getattr(error, "sqlite_errorname", "").removeprefix("SQLITE_CONSTRAINT_")
+    if kind in ("DATATYPE", "FOREIGNKEY", "NOTNULL", "PRIMARYKEY", "ROWID", "SQLITE_MISMATCH", "UNIQUE"):
+        return str(Failure.of(error).as_error())  # These messages name only columns and types.
+    if kind == "CHECK":
+        return "IntegrityError: CHECK constraint failed"
+    return "IntegrityError: constraint failed"

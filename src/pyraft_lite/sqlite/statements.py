@@ -15,6 +15,10 @@ _TOKEN = re.compile(
     re.VERBOSE | re.DOTALL,
 )
 
+_PLACEHOLDER = re.compile(
+    r"(?P<placeholder> \?\d+ | (?:[:@#]|(?<![\w$])\$) (?:[\w$]|[^\x00-\x7f])+ ) |" + _TOKEN.pattern, _TOKEN.flags
+)
+
 
 def tokens(sql: str) -> list[str]:
     """Returns the tokens without comments. Keywords and names are in lower case, and names lose their quotes.
@@ -31,6 +35,11 @@ def tokens(sql: str) -> list[str]:
         elif match.lastgroup != "comment":
             found.append(match[0].lower())
     return found
+
+
+def placeholders(sql: str) -> list[str]:
+    """Returns the distinct placeholders that have a name or a number, such as ``:id`` and ``?1``."""
+    return list(dict.fromkeys(match[0] for match in _PLACEHOLDER.finditer(sql) if match.lastgroup == "placeholder"))
 
 
 def split(script: str) -> Iterator[str]:

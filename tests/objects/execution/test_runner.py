@@ -21,10 +21,10 @@ from pyraft_lite import CallInterrupted, CommandError, Replicated, command, quer
 from pyraft_lite.objects import base
 from pyraft_lite.objects.codec.calls.arguments import NO_ARGUMENTS
 from pyraft_lite.objects.compat.formats import ClusterVersion
-from pyraft_lite.objects.execution import watchdog
-from pyraft_lite.objects.execution.watchdog import Watchdog
 from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.messages import Member, decode_response
+from pyraft_lite.runtime import watchdog
+from pyraft_lite.runtime.watchdog import Watchdog
 from pyraft_lite.testing.processes import free_ports
 from tests.objects.machine.test_machine import Log
 

@@ -92,6 +92,14 @@ class ReplicaGuard(Guard):
         await self._digester.wait_idle(STALL_TIMEOUT)
 
     @property
+    def is_outvoted(self) -> bool:
+        return self._record.is_outvoted
+
+    @property
+    def equal_index(self) -> int:
+        return self._record.equal_at
+
+    @property
     def postpones_snapshots(self) -> bool:
         """A wrong state must not replace a sole snapshot. If all nodes differ, however, their logs must not grow."""
         return self._raft.managed is not None and self._record.is_outvoted

@@ -39,6 +39,7 @@ class Record:
     Attributes:
         current: How the node differs; None if no round has found a difference since it was last equal.
         count: The number of differences since the node started.
+        equal_at: The index of the last round that has found the node equal since it started, or 0.
         is_outvoted: Since the node was last equal, a majority has agreed on a different state.
     """
 
@@ -47,7 +48,7 @@ class Record:
         self._stored = _read(self._file)
         self._writing = asyncio.Lock()
         self._resolved: deque[Difference] = deque(maxlen=MAX_HISTORY)
-        self._equal_at = 0
+        self.equal_at = 0
         self.current = None if self._stored is None else _as_difference(self._stored)
         self.count = 0
         self.is_outvoted = self._stored is not None and self._stored.is_outvoted
@@ -71,7 +72,7 @@ class Record:
                 await self._resolve(index)
 
     async def _differ(self, judgment: Judgment, index: int) -> None:
-        found = _Stored(system.unix_time(), list(judgment.parts), self._equal_at + 1, index, judgment.reason)
+        found = _Stored(system.unix_time(), list(judgment.parts), self.equal_at + 1, index, judgment.reason)
         previous = self.current
         if previous is not None:  # The entries are labels of the alert, which would restart if they changed.
             found.time, found.first, found.last = previous.time, previous.first, previous.last
@@ -86,7 +87,7 @@ class Record:
 
     async def _resolve(self, index: int) -> None:
         await self._store(None)
-        self._equal_at, self.is_outvoted = index, False
+        self.equal_at, self.is_outvoted = index, False
         difference, self.current = self.current, None
         if difference is not None:
             difference.resolution, difference.obstacle = f"it is equal again at entry {index}", ""

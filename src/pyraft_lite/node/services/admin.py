@@ -137,7 +137,7 @@ class AdminService(raft_admin_pb2_grpc.RaftAdminServicer):
                         await asyncio.sleep(0.05)
         try:
             index = await operation(*arguments)
-        except (RaftError, ValueError) as error:
+        except (RaftError, TypeError, ValueError) as error:
             return pb.AwaitResponse(error=str(error))
         return pb.AwaitResponse(index=index if isinstance(index, int) else 0)
 

@@ -151,6 +151,7 @@ class StatusService(RaftStatusServicer):
             level=self._level,
             migrations=raft.managed.version if raft.managed else 0,
             pending_migrations=raft.managed.pending_fingerprints() if raft.managed else {},
+            sqlite_format=raft.managed.newest_format if raft.managed else 0,
             busy=Busy(method=busy.method, seconds=busy.seconds, is_stuck=busy.is_stuck) if busy else None,
             trouble=trouble_of(raft),
             history=_history_of(raft),

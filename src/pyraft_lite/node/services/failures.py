@@ -12,6 +12,13 @@ from pyraft_lite.runtime.proposal_count import current_count
 ErrorKinds = tuple[type[Exception], ...]
 
 
+class PreconditionError(Exception):
+    """Gives the client FAILED_PRECONDITION, in place of an exception that the application has not caught."""
+
+    def stand_in_for(self, error: BaseException) -> None:
+        vars(error)["_pyraft_stand_in"] = self
+
+
 def deciding_error(raised: Exception, kinds: ErrorKinds) -> Exception:
     """Returns the result of :func:`unwrap_group` if it is of one of these kinds, and otherwise raises it."""
     error = unwrap_group(raised, kinds)
@@ -27,8 +34,8 @@ def unwrap_group(raised: Exception, kinds: ErrorKinds) -> Exception:
     decides only if all others had none. A group with any other exception stays a group, so that the server logs it.
     """
     if not isinstance(raised, ExceptionGroup):
-        return raised
-    errors = list(_leaves(raised))
+        return _replace(raised, kinds)
+    errors = [_replace(each, kinds) for each in _leaves(raised)]
     if not all(isinstance(each, (*kinds, grpc.aio.AbortError)) for each in errors):
         return raised
     for error in errors:
@@ -46,6 +53,11 @@ def has_commands() -> bool:
 def forbid_retry(context: CallContext) -> None:
     """Tells the client not to retry a call, whatever its status."""
     context.set_trailing_metadata((*(context.trailing_metadata() or ()), NO_RETRY))
+
+
+def _replace(error: Exception, kinds: ErrorKinds) -> Exception:
+    stand_in = vars(error).get("_pyraft_stand_in")
+    return stand_in if isinstance(stand_in, kinds) else error
 
 
 def _leaves(group: ExceptionGroup[Exception]) -> Iterator[Exception]:

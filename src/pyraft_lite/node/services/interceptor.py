@@ -39,7 +39,15 @@ from grpc_lite.server.interface import CallContext, GenericHandler, MethodHandle
 from grpc_lite.status import CallError, forbids_retry, reason_metadata
 from pyraft_lite.core import State
 from pyraft_lite.core.errors import DiskFullError, NotLeaderError, OverloadedError, RaftError, ShutdownError
-from pyraft_lite.node.services.failures import ErrorKinds, deciding_error, forbid_retry, has_commands, unwrap_group
+from pyraft_lite.node.services.call_scope import enter_call
+from pyraft_lite.node.services.failures import (
+    ErrorKinds,
+    PreconditionError,
+    deciding_error,
+    forbid_retry,
+    has_commands,
+    unwrap_group,
+)
 from pyraft_lite.node.services.origin import FORWARDED as FORWARDED
 from pyraft_lite.node.services.origin import has_peer_name, identify, origin_of
 from pyraft_lite.node.services.relay import Relay
@@ -51,7 +59,7 @@ from pyraft_lite.transport.error_codes import abort_with
 MAX_WRAPPED = 1024
 """The most methods whose handlers are reused. A generic handler may accept any path."""
 
-_ERRORS = (RaftError, CallError, ValueError, DecodeError)
+_ERRORS = (RaftError, CallError, ValueError, DecodeError, PreconditionError)
 """Errors of a method that have a status. The server reports others as UNKNOWN, and logs their tracebacks."""
 
 _NONE = None, None
@@ -225,7 +233,7 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
             if self._managed is not None and (held := self._managed.hold()):
                 await held
             try:
-                response = method(request, context)
+                response = method(request, context if self._managed is None else enter_call(context))
                 if type(response) is not CoroutineType and not inspect.isawaitable(response):
                     raise not_async(name, response)
                 return await response
@@ -254,7 +262,7 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
                     await relay.stay()
                 if self._managed is not None and (held := self._managed.hold()):
                     await held
-                responses = method(request, context)
+                responses = method(request, context if self._managed is None else enter_call(context))
             if hasattr(responses, "__aiter__"):
                 async with aclosing(responses):
                     async for response in responses:
@@ -304,6 +312,8 @@ class Interceptor(grpc.GenericRpcHandler):  # type: ignore[type-arg]
                 forbid_retry(context)
             is_ambiguous = code in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED) and not retriable
             await context.abort(grpc.StatusCode.UNKNOWN if is_ambiguous else code, details)
+        if isinstance(error, PreconditionError):
+            await context.abort(grpc.StatusCode.FAILED_PRECONDITION, str(error))
         # The error may come from a library, and mean a fault of the service instead of the request.
         place = traceback.extract_tb((error.__cause__ or error).__traceback__)[-1]
         self._log.write(f"{name} rejected a request: {error!r:.300} ({place.filename}, line {place.lineno})")

@@ -3,8 +3,8 @@
 from collections.abc import Iterator, Mapping, Sequence
 
 from pyraft_lite.pb.private.raft_status_pb2 import ClusterResponse, Member, NodeResponse
-from pyraft_lite.runtime import Raft
-from pyraft_lite.status.migrations import describe_pending
+from pyraft_lite.runtime import Raft, State
+from pyraft_lite.status.migrations import describe_pending, describe_refusal
 from pyraft_lite.status.verdict import LONGEST_SILENCE
 
 LOAD_TIME = 30.0
@@ -19,6 +19,10 @@ def trouble_of(raft: Raft) -> NodeResponse.Trouble | None:
     if raft.application is not None:
         trouble.keys_full = raft.application.key_usage().is_full
         trouble.silent_after_snapshot.extend(_silent_after_snapshot(raft))
+    if raft.managed is not None:
+        trouble.transactions_wait = raft.managed.transactions_wait and raft.state is State.LEADER
+        if raft.managed.differing_entry > raft.guard.equal_index:
+            trouble.differing_entry = raft.managed.differing_entry
     return trouble if trouble.ListFields() else None
 
 
@@ -43,11 +47,12 @@ def add_trouble(status: ClusterResponse) -> None:
     if problems and status.health == ClusterResponse.HEALTHY:
         tolerated = status.verdict.removeprefix("healthy, ").partition(":")[0]
         status.health, status.verdict = ClusterResponse.DEGRADED, f"degraded, {tolerated}: {problems}"
-        status.only_application_trouble = True
+        if not any(member.node.trouble.differing_entry for member in status.members):
+            status.only_application_trouble = True
     elif problems:
         status.verdict += f"; {problems}"
-    if pending := describe_pending(status.members):
-        status.verdict += f"; {pending}"
+    for remark in filter(None, (describe_pending(status.members), describe_refusal(status.members))):
+        status.verdict += f"; {remark}"
     silent = {name for member in status.members for name in member.node.trouble.silent_after_snapshot}
     for member in status.members:
         if member.id in silent and member.error:
@@ -67,6 +72,9 @@ def _problems(members: Sequence[Member]) -> Iterator[str]:
     if nodes:
         yield ", ".join(f"{failure} on {' and '.join(names)}" for failure, names in nodes.items())
         yield 'fix it or roll back, as in the runbook "Failing task"'
+    if entries := [f"entry {index} on {each.id}" for each in members if (index := each.node.trouble.differing_entry)]:
+        yield f"a transaction has had a different effect than in the leader's trial ({', '.join(entries)})"
+        yield 'run verify, and see the runbook "Diverged service"'
     if any(member.node.trouble.keys_full for member in members):
         yield "the cluster holds its limit of idempotency keys, and rejects calls with new keys"
         yield 'see the runbook "Too many idempotency keys"'

@@ -11,7 +11,7 @@ from types import FrameType
 from typing import Any
 
 from pyraft_lite.objects.codec.adapters.model import MODEL_MODULE, factories_used
-from pyraft_lite.objects.execution.watchdog import Watchdog
+from pyraft_lite.runtime.watchdog import Watchdog
 
 MAX_EVENTS = 20_000
 """Profiling slows a command down several times, so it stops after this many calls and returns."""

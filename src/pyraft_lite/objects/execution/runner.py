@@ -16,12 +16,12 @@ from pyraft_lite.objects.errors import CommandError, raising_frame
 from pyraft_lite.objects.execution.host import Host
 from pyraft_lite.objects.execution.impurity import is_application
 from pyraft_lite.objects.execution.own_loops import is_loop_conflict, runs_own_loop, without_state_loop
-from pyraft_lite.objects.execution.watchdog import CallInterrupted, Watchdog
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.objects.responses import EXACT, ResponseFormat, encode_brief_error
 from pyraft_lite.program.logs import escape_control
 from pyraft_lite.runtime.api import MethodCalls
 from pyraft_lite.runtime.failures import Failures
+from pyraft_lite.runtime.watchdog import CallInterrupted, Watchdog
 
 _RAISED = Exception, CancelledError, SystemExit, CallInterrupted
 """What the application's code may raise. The last three would stop the node."""

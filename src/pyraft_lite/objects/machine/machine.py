@@ -40,7 +40,6 @@ from pyraft_lite.objects.compat.responses import format_for
 from pyraft_lite.objects.errors import UpgradeNeededError
 from pyraft_lite.objects.execution.host import Host
 from pyraft_lite.objects.execution.runner import Runner
-from pyraft_lite.objects.execution.watchdog import SLOW_CALL
 from pyraft_lite.objects.machine.field_copies import FieldCopies
 from pyraft_lite.objects.machine.idempotency import IdempotencyKeys
 from pyraft_lite.objects.machine.interruptions import Interruptions
@@ -63,6 +62,7 @@ from pyraft_lite.objects.methods import Method, methods_of
 from pyraft_lite.objects.responses import limit_response
 from pyraft_lite.program.logs import escape_control
 from pyraft_lite.runtime.api import Busy
+from pyraft_lite.runtime.watchdog import SLOW_CALL
 
 SECONDS_PER_OBJECT = 2e-6
 """About how long it takes to encode a small object."""

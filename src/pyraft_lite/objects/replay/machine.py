@@ -15,7 +15,6 @@ from pyraft_lite.objects.codec.state.display import JsonWriter
 from pyraft_lite.objects.compat.formats import SWITCHES, ClusterVersion
 from pyraft_lite.objects.errors import CommandError, UpgradeNeededError
 from pyraft_lite.objects.execution.host import Host
-from pyraft_lite.objects.execution.watchdog import CallInterrupted, Watchdog
 from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.messages import Command, ExactResponse, Response, decode_response
 from pyraft_lite.objects.replay.advice import START_LATER
@@ -28,6 +27,7 @@ from pyraft_lite.objects.replay.report import (
     ReplayReport,
     with_values,
 )
+from pyraft_lite.runtime.watchdog import CallInterrupted, Watchdog
 
 _SKIPPED = msgspec.msgpack.encode(Response(error="CommandError", details=("a replay has skipped this call",)))
 _MAX_TEXT = 1000

@@ -14,7 +14,6 @@ from pyraft_lite.core import Settings
 from pyraft_lite.core.entry import Entry
 from pyraft_lite.node.node import Node
 from pyraft_lite.node.options import NodeOptions
-from pyraft_lite.objects.execution.watchdog import Watchdog
 from pyraft_lite.objects.machine.field_copies import FieldCopies
 from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.replica.checks.guard import StateGuard
@@ -22,6 +21,7 @@ from pyraft_lite.runtime import FSM, Config, Raft
 from pyraft_lite.runtime.disk_fsm import DiskFSM
 from pyraft_lite.runtime.guard import Difference
 from pyraft_lite.runtime.stuck import ApplyWatch
+from pyraft_lite.runtime.watchdog import Watchdog
 from pyraft_lite.sim.machine import frozen
 from pyraft_lite.storage import JournaledStore
 from pyraft_lite.testing.world.disks import InterruptedJournal, Writing

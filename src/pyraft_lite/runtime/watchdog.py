@@ -1,4 +1,4 @@
-"""Logs slow calls of a replicated class, and interrupts those that use too much CPU time."""
+"""Logs slow calls of the application, and interrupts those that use too much CPU time."""
 
 import logging
 import sys
@@ -33,9 +33,11 @@ class Watchdog:
 
     Args:
         may_interrupt: Says whether the current call may be interrupted once it has exceeded the limit.
+        option: The name under which users set the limit.
     """
 
-    def __init__(self, may_interrupt: Callable[[], bool] = lambda: True) -> None:
+    def __init__(self, may_interrupt: Callable[[], bool] = lambda: True, option: str = "--max_command_time") -> None:
+        self._option = option
         self._may_interrupt = may_interrupt
         self._call: tuple[str, int] | None = None  # Its name and thread. Each call has a new tuple.
         self._interrupted: tuple[str, int] | None = None
@@ -97,9 +99,7 @@ class Watchdog:
                 if not is_logged and (is_overdue or system.monotonic() > slow_at):
                     is_logged = True
                     stack = "".join(traceback.format_stack(sys._current_frames().get(thread), 10)).rstrip()
-                    logger.warning(
-                        "%s is slow and delays other calls (--max_command_time=%gs):\n%s", name, limit, stack
-                    )
+                    logger.warning("%s is slow and delays other calls (%s=%gs):\n%s", name, self._option, limit, stack)
                 if is_overdue and _CAN_INTERRUPT and self._may_interrupt():
                     self._interrupt(call)
 

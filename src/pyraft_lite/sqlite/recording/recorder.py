@@ -1,0 +1,273 @@
+"""The connection that the function of a transaction gets. It records each statement that may write."""
+
+import sqlite3
+from collections.abc import Callable, Iterable, Iterator
+from itertools import islice
+from pathlib import Path
+from threading import get_ident
+from typing import Any, Self, TypeVar
+
+import msgspec
+
+from pyraft_lite.core.errors import CommandTooLargeError
+from pyraft_lite.sqlite.connection import ROLLED_BACK, Cursor, Session
+from pyraft_lite.sqlite.functions import Functions, Mode
+from pyraft_lite.sqlite.recording.classifier import Classifier, Kind, Statement
+from pyraft_lite.sqlite.recording.entry import COMMIT, ROLLBACK, VIOLATION, Record, Step
+from pyraft_lite.sqlite.recording.parameters import Values, bindable, resolve
+from pyraft_lite.sqlite.recording.replay import Row, run_statement
+
+T = TypeVar("T")
+
+MAX_BYTES = 3_800_000
+"""The limit for one record. An entry also has room for the earlier records of its batch."""
+
+_UNRECORDED = "a change could not be recorded: get cursors from db.cursor(), and catch only a write's IntegrityError"
+
+_SCHEMA_ACTIONS = {
+    value
+    for name, value in vars(sqlite3).items()
+    if name.startswith(("SQLITE_ALTER_", "SQLITE_CREATE_", "SQLITE_DROP_"))
+}
+
+_total_changes = vars(sqlite3.Connection)["total_changes"].__get__
+
+
+class RecordingCursor(Cursor):
+    """A recorded statement runs to its end at once, so this cursor then serves its rows from a buffer."""
+
+    _rows: Iterator[Any] | None = None
+
+    def execute(self, sql: str, parameters: Any = (), /) -> Self:
+        self._start(sql, parameters, is_many=False)
+        return self
+
+    def executemany(self, sql: str, parameters: Any, /) -> Self:
+        self._start(sql, parameters, is_many=True)
+        return self
+
+    def fetchone(self) -> Any:
+        return super().fetchone() if self._rows is None else next(self._rows, None)
+
+    def fetchmany(self, size: int | None = None) -> Any:
+        if size is None:
+            size = self.arraysize
+        return super().fetchmany(size) if self._rows is None else list(islice(self._rows, size))
+
+    def fetchall(self) -> Any:
+        return super().fetchall() if self._rows is None else list(self._rows)
+
+    def __next__(self) -> Any:
+        return super().__next__() if self._rows is None else next(self._rows)
+
+    def _start(self, sql: str, parameters: Any, *, is_many: bool) -> None:
+        recorder = self.connection._session
+        assert isinstance(recorder, Recorder)
+        self._rows = None
+        recorder.before_statement()
+        recorder.track(self)
+        try:
+            rows = recorder.run(self, sql, parameters, is_many=is_many)
+        except (sqlite3.Error, MemoryError) as error:
+            recorder.raise_for(error)
+        if rows:
+            self._rows = iter([self._convert(row) for row in rows])
+
+    def _convert(self, row: Row) -> Any:
+        """Applies the application's factories."""
+        text_factory = self.connection.text_factory
+        if text_factory is str:
+            text_factory = bytes.decode
+        row = tuple(text_factory(bytes(each)) if type(each) is bytearray else each for each in row)
+        row_factory: Any = self.row_factory
+        return row if row_factory is None else row_factory(self, row)
+
+
+class Recorder(Session):
+    """Outside :meth:`record`, it acts like the writer's session.
+
+    Attributes:
+        stores_dates: Whether an index or a generated column names a date function.
+    """
+
+    functions: Functions
+
+    def __init__(self, file: Path, configure: Callable[[sqlite3.Connection], object]) -> None:
+        self._thread: int | None = None  # That of the running function.
+        super().__init__(file, configure, is_writer=True)
+        self._classifier = Classifier(self.python_functions, self.python_collations)
+        self._steps: list[Step] = []
+        self._kinds: set[Kind] = set()
+        self._size = self._changes = 0
+        self._may_change_schema = self.stores_dates = False
+        self.enable_interruption()
+
+    def record(self, function: Callable[[sqlite3.Connection], T], *, is_schema: bool) -> tuple[T, Record | None]:
+        """Calls a function within the savepoint ``_raft_command``. Returns its result, and its record if it wrote."""
+        self._steps, self._kinds, self._size = [], set(), 0
+        self._changes = _total_changes(self.db)
+        self._may_change_schema = is_schema
+        self._thread, self.functions.mode = get_ident(), Mode.UNRECORDED
+        try:
+            result = self.call(function)
+        finally:
+            self._thread, self.functions.mode = None, Mode.RECORDED
+        if self.local_error is not None:
+            raise self.local_error
+        if not self.db.in_transaction:
+            raise sqlite3.OperationalError(ROLLED_BACK)
+        self._require_complete()
+        check_size(self._size)
+        if Kind.WRITE not in self._kinds and Kind.SCHEMA not in self._kinds:
+            return result, None
+        if Kind.SAVEPOINT in self._kinds or Kind.ROLLBACK in self._kinds:
+            return result, Record(self._steps, has_savepoints=True)
+        return result, Record([step for step in self._steps if step.sql != COMMIT])
+
+    # -- called during a function -------------------------------------------------------------------------------------
+
+    def new_cursor(self) -> Cursor:
+        return sqlite3.Connection.cursor(self.db, RecordingCursor)
+
+    def before_statement(self) -> None:
+        if self._thread is not None and self._thread != get_ident():
+            raise sqlite3.ProgrammingError("the connection works only on the thread of its function: do not keep it")
+        super().before_statement()
+
+    def commit_within_command(self) -> None:
+        self._record_method(super().commit_within_command, COMMIT, Kind.COMMIT)
+
+    def roll_back_within_command(self) -> None:
+        self._record_method(super().roll_back_within_command, ROLLBACK, Kind.ROLLBACK)
+
+    def run(self, cursor: sqlite3.Cursor, sql: str, parameters: Any, *, is_many: bool) -> list[Row]:
+        """Starts a statement. If it is recorded, returns all its rows."""
+        if self._thread is not None and isinstance(sql, str):
+            sql = str.__str__(sql)
+            statement = self._classifier.classify(sql)
+            if statement.kind in (Kind.WRITE, Kind.SCHEMA, Kind.SAVEPOINT):
+                self._admit(statement)
+                if not is_many:
+                    step = Step(sql, resolve(parameters, statement.placeholders))
+                    return self._record_one(cursor, step, statement.kind)
+                self._record_many(cursor, sql, (resolve(each, statement.placeholders) for each in parameters))
+                return []
+            if self._emulate(statement.kind):
+                sql = ""
+        if is_many:
+            sqlite3.Cursor.executemany(cursor, sql, parameters)
+        else:
+            sqlite3.Cursor.execute(cursor, sql, parameters)
+        return []
+
+    def _emulate(self, kind: Kind) -> bool:
+        """Stands in for a statement that cannot run within a transaction. Returns False for all others."""
+        if kind is Kind.COMMIT:
+            self.commit_within_command()
+            return True
+        if kind is Kind.ROLLBACK:
+            self.roll_back_within_command()
+            return True
+        return kind is Kind.FOREIGN_KEYS and self._may_change_schema
+
+    def _admit(self, statement: Statement) -> None:
+        if self.functions.mode is not Mode.UNRECORDED:
+            raise sqlite3.NotSupportedError("an SQL function cannot write during a write: use a trigger")
+        if statement.kind is Kind.SCHEMA and not self._may_change_schema:  # DROP TABLE would delete child rows.
+            raise sqlite3.NotSupportedError("this statement changes the schema: use a migration, or pass schema=True")
+        if statement.addition:
+            raise sqlite3.NotSupportedError(
+                f"a write cannot use {statement.addition}, since other nodes may run a different program: "
+                "use it in a SELECT and bind the result, or add it to the schema with a migration"
+            )
+        self.stores_dates |= statement.stores_dates
+
+    def _record_method(self, method: Callable[[], None], sql: str, kind: Kind) -> None:
+        if self._thread is None:
+            method()
+            return
+        is_complete = _total_changes(self.db) == self._changes
+        method()
+        if is_complete:  # Otherwise the function fails later. An error here would hide the cause of a rollback.
+            self._add(Step(sql), kind)
+
+    def _record_one(self, cursor: sqlite3.Cursor, step: Step, kind: Kind) -> list[Row]:
+        self._start_write()
+        factories = cursor.row_factory, self.db.text_factory
+        cursor.row_factory, self.db.text_factory = None, bytearray
+        try:
+            rows, step.effect = run_statement(cursor, step)
+        except sqlite3.IntegrityError:
+            step.effect = VIOLATION
+            self._add(step, kind)
+            raise
+        finally:
+            cursor.row_factory, self.db.text_factory = factories
+            self.functions.mode = Mode.UNRECORDED
+        self._add(step, kind)
+        return rows
+
+    def _record_many(self, cursor: sqlite3.Cursor, sql: str, rows: Iterable[Values]) -> None:
+        """Records row by row, since the application's iterator may fail, or run statements itself."""
+        running: Values | None = None
+
+        def feed() -> Iterator[Values]:
+            nonlocal running
+            for values in rows:
+                self.before_statement()
+                self._start_write()
+                running, count = values, cursor.rowcount
+                yield bindable(values)
+                running, self.functions.mode = None, Mode.UNRECORDED
+                self._add_row(sql, values, cursor.rowcount - count)
+
+        try:
+            sqlite3.Cursor.executemany(cursor, sql, feed())
+        except sqlite3.IntegrityError:
+            if running is not None:
+                self._add(Step(sql, running, effect=VIOLATION), Kind.WRITE)
+            raise
+        finally:
+            self.functions.mode = Mode.UNRECORDED
+
+    def _start_write(self) -> None:
+        self._require_complete()
+        self.functions.mode = Mode.RECORDED_WITHOUT_NOW if self.stores_dates else Mode.RECORDED
+
+    def _add(self, step: Step, kind: Kind) -> None:
+        self._count(step)
+        self._steps.append(step)
+        self._kinds.add(kind)
+
+    def _add_row(self, sql: str, values: Values, changed: int) -> None:
+        if not (self._steps and self._steps[-1].is_many and self._steps[-1].sql == sql):
+            self._add(Step(sql, [], is_many=True), Kind.WRITE)
+        self._count(values)
+        step = self._steps[-1]
+        step.parameters.append(values)
+        step.effect = step.effect[0] + changed, 0, 0
+
+    def _count(self, recorded: object) -> None:
+        self._size += len(msgspec.msgpack.encode(recorded))
+        self._changes = _total_changes(self.db)
+        check_size(self._size)
+
+    def _require_complete(self) -> None:
+        """Raises NotSupportedError if rows have changed since the last step."""
+        if _total_changes(self.db) != self._changes:
+            raise sqlite3.NotSupportedError(_UNRECORDED)
+
+    def _authorize(self, action: int, first: str | None, second: str | None, database: str | None, _: object) -> int:
+        """Also rejects the statements of a bare ``sqlite3.Cursor`` that change no rows, and would go unnoticed."""
+        is_unrecorded = self.is_in_call and self.functions.mode is Mode.UNRECORDED
+        if is_unrecorded and (action in _SCHEMA_ACTIONS or action == sqlite3.SQLITE_SAVEPOINT):
+            return sqlite3.SQLITE_DENY
+        return super()._authorize(action, first, second, database, _)
+
+
+def check_size(size: int) -> None:
+    """Raises CommandTooLargeError if a record of so many bytes is too large."""
+    if size > MAX_BYTES:
+        raise CommandTooLargeError(
+            f"the statements, values and stored result of a transaction exceed {MAX_BYTES} bytes: split it"
+        )

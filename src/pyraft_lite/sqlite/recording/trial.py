@@ -1,0 +1,203 @@
+"""Runs a batch of functions on the leader, and rolls it back.
+
+After each function, the trial undoes its changes, and replays its record instead. The next function thus sees exactly
+what the log produces, and a record that cannot be replayed fails only its own caller.
+"""
+
+import sqlite3
+import threading
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass
+from functools import partial
+from types import CoroutineType
+from typing import Any, NamedTuple
+
+import msgspec
+
+from grpc_lite import system
+from pyraft_lite.core.errors import CommandFailedError
+from pyraft_lite.runtime.fsm_checks import LAZY_TYPES, PLAIN_DEF
+from pyraft_lite.runtime.state_thread import Outcome, outcome_of
+from pyraft_lite.runtime.watchdog import CallInterrupted, Watchdog
+from pyraft_lite.sqlite import migrations, tables
+from pyraft_lite.sqlite.database import Database, prepare_for_writing
+from pyraft_lite.sqlite.errors import Failure, is_local
+from pyraft_lite.sqlite.recording import results
+from pyraft_lite.sqlite.recording.classifier import stores_dates
+from pyraft_lite.sqlite.recording.entry import Batch, Record
+from pyraft_lite.sqlite.recording.recorder import Recorder, check_size
+from pyraft_lite.sqlite.recording.replay import replay
+from pyraft_lite.sqlite.statements import tokens
+
+FULL_BATCH_BYTES, FULL_BATCH_SECONDS = 256 * 1024, 0.05
+"""Beyond either, a batch takes no further function."""
+
+
+@dataclass(eq=False, slots=True)
+class Call:
+    """A function, and its outcome once it has run. That outcome is tentative until its batch is confirmed."""
+
+    function: Callable[[sqlite3.Connection], Any]
+    request_id: bytes
+    is_schema: bool
+    is_abandoned: Callable[[], bool] = bool
+    outcome: Outcome | None = None
+
+
+class _Schema(NamedTuple):
+    version: int
+    has_deferred_keys: bool
+    stores_dates: bool
+
+
+class Trials:
+    """Has its own connection, so that nothing a function leaves there affects an entry. Use it on the writer's thread.
+
+    Args:
+        max_time: The CPU time after which a function is interrupted, in seconds.
+        stopping: Ends the wait for a lock.
+    """
+
+    _recorder: Recorder
+
+    def __init__(self, database: Database, max_time: float, stopping: threading.Event) -> None:
+        self._database = database
+        self._max_time = max_time
+        self._stopping = stopping
+        self._watchdog = Watchdog(option="max_transaction_time")
+        self._opened: ExitStack | None = None
+        self._schema: _Schema | None = None
+        self._is_spent = False  # The connection must not run a further function.
+        self._results: dict[bytes, bytes | None] = {}  # Those of this batch, by request id.
+        self._batch_bytes = 0
+
+    def run(self, calls: Sequence[Call], batch: Batch) -> None:
+        """Gives the first calls their outcomes, and adds their records to the batch."""
+        if self._opened is None:
+            self._open()
+        self._is_spent = batch.is_schema
+        try:
+            self._begin(batch)
+            self._run_calls(calls, batch)
+            self._recorder.roll_back()
+        except BaseException:
+            self._is_spent = True
+            raise
+        finally:
+            if self._is_spent:
+                self.close()
+                with suppress(sqlite3.Error):  # Entries and snapshots report a lasting failure.
+                    self._database.checkpoint()  # The trial may have filled the disk with its WAL.
+
+    def close(self) -> None:
+        """Closes the connection. The next trial opens a new one."""
+        opened, self._opened, self._schema = self._opened, None, None
+        if opened is not None:
+            opened.close()
+
+    def _open(self) -> None:
+        with ExitStack() as opened:
+            self._recorder = Recorder(self._database.file, self._database.configure)
+            opened.callback(self._recorder.close)
+            prepare_for_writing(self._recorder)
+            opened.enter_context(self._watchdog.watching(self._max_time))
+            self._opened = opened.pop_all()
+
+    def _begin(self, batch: Batch) -> None:
+        recorder = self._recorder
+        if batch.is_schema:
+            migrations.prepare(recorder)
+            recorder.sql(f"PRAGMA cache_size = -{migrations.TRIAL_CACHE_KIB}")
+        recorder.begin_writing(self._stopping)
+        recorder.functions.time = batch.time
+        self._results, self._batch_bytes = {}, 0
+
+    def _read_schema(self) -> _Schema:
+        [(version,)] = self._recorder.sql("PRAGMA schema_version")
+        if self._schema is None or self._schema.version != version:
+            definitions = self._recorder.sql("SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL")
+            has_dates = any(stores_dates(tokens(sql)) for (sql,) in definitions)
+            self._schema = _Schema(version, migrations.has_deferred_keys(self._recorder), has_dates)
+        return self._schema
+
+    def _run_calls(self, calls: Sequence[Call], batch: Batch) -> None:
+        recorder, schema = self._recorder, self._read_schema()
+        recorder.stores_dates = schema.stores_dates
+        deadline = system.monotonic() + FULL_BATCH_SECONDS
+        if schema.has_deferred_keys:  # Only the COMMIT of the entry checks them.
+            calls = calls[:1]
+        for call in calls:
+            if call.is_schema != batch.is_schema:
+                return
+            if call.is_abandoned():
+                continue
+            call.outcome = _, error = outcome_of((self._try, (call, batch)))
+            # A rollback does not restore the statistics by which the connection plans its queries.
+            if recorder.has_analyzed or recorder.local_error or (error is not None and is_local(error)):
+                self._is_spent = True
+            is_full = self._batch_bytes > FULL_BATCH_BYTES or system.monotonic() > deadline
+            if is_full or self._is_spent or not recorder.db.in_transaction:
+                return
+
+    def _try(self, call: Call, batch: Batch) -> Any:
+        """Returns the result of a function, or that of an earlier call with its request id."""
+        recorder = self._recorder
+        if call.request_id:
+            if call.request_id in self._results:
+                return results.decode(self._results[call.request_id])
+            for outcome in tables.find_request(recorder, call.request_id, batch.time):
+                if isinstance(outcome, Failure):  # From submit.
+                    raise outcome.as_error()
+                return results.decode(outcome)
+        tables.reset_counters(recorder)
+        recorder.sql("SAVEPOINT _raft_command")
+        try:
+            result, record = recorder.record(partial(self._call, call), is_schema=call.is_schema)
+        finally:
+            if recorder.db.in_transaction:
+                recorder.sql("ROLLBACK TO _raft_command")
+                recorder.sql("RELEASE _raft_command")
+        stored = results.encode(result) if call.request_id else None
+        if record is not None:
+            record.request_id, record.result = call.request_id, stored
+            self._add(record, batch)
+        return result
+
+    def _call(self, call: Call, db: sqlite3.Connection) -> Any:
+        try:
+            if call.is_schema:
+                result = call.function(db)
+            else:
+                result = self._watchdog.run("a transaction", call.function, db, {})
+        except CallInterrupted:
+            self._is_spent = True  # SQLAlchemy, for one, would reject all further statements.
+            problem = f"the transaction has used more than {self._max_time:g} s of CPU time"
+            raise CommandFailedError("TimeoutError", f"{problem}: split it, or raise max_transaction_time") from None
+        except BaseException as error:
+            if isinstance(error, Exception) or is_local(error):
+                raise
+            self._is_spent = True
+            raise Failure.of(error).as_error() from error  # SystemExit would stop the event loop.
+        if type(result) in LAZY_TYPES:
+            if isinstance(result, CoroutineType):
+                result.close()
+            raise TypeError(f"the function for transaction returned a {type(result).__name__}: it {PLAIN_DEF}")
+        return result
+
+    def _add(self, record: Record, batch: Batch) -> None:
+        """Replays a record, and adds it to the batch unless that fails."""
+        size = len(msgspec.msgpack.encode(record))
+        check_size(size)
+        try:
+            if difference := replay(self._recorder, record):
+                raise sqlite3.NotSupportedError(f"the SQL is not deterministic: in a second run, {difference}")
+            if batch.is_schema:
+                migrations.check_foreign_keys(self._recorder)
+                migrations.require_room_to_commit(self._recorder, self._database.file.parent)
+        except BaseException:
+            self._recorder.roll_back()  # Ends the batch. Its earlier records remain valid.
+            raise
+        batch.records.append(record)
+        self._results[record.request_id] = record.result
+        self._batch_bytes += size
