@@ -11,6 +11,7 @@ FAMILY = """
     CREATE TABLE parent (id INTEGER PRIMARY KEY, name TEXT UNIQUE);
     CREATE TABLE child (id INTEGER PRIMARY KEY, parent REFERENCES parent ON DELETE CASCADE);
 """
+ENDLESS = "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT count(*) FROM n"
 
 
 class Scripts(SqliteFSM):
@@ -34,6 +35,11 @@ def run_script(db, data):
             if not statement.startswith("?"):
                 raise
     return repr(results).encode()
+
+
+def run(db, *statements):
+    """A function for a transaction, which returns the rows of its last statement."""
+    return [db.execute(each).fetchall() for each in statements][-1]
 
 
 def script(*statements):

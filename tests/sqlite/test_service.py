@@ -4,101 +4,23 @@ import asyncio
 import sqlite3
 import threading
 import time
-from contextlib import AsyncExitStack, closing
-from dataclasses import replace
+from contextlib import closing
 
 import grpc
 import pytest
 
-from pyraft_lite import Config, Node, NodeOptions, NotLeaderError, Settings, State
-from pyraft_lite.admin.entrance import Target
-from pyraft_lite.admin.status_table import ask_all
+from pyraft_lite import Node, NotLeaderError, State
 from pyraft_lite.core.errors import ShutdownError, StorageError
 from pyraft_lite.sqlite import CommandFailedError, upkeep
 from pyraft_lite.sqlite.machine import SqliteMachine
 from pyraft_lite.storage.backups import open_backup
-from pyraft_lite.testing.processes import free_ports
 from tests.node.scripted_raft import run
-from tests.parity.servers import NAME, Stub, call, register
-from tests.sqlite.stores import FAMILY, Scripts, script, zero_page
+from tests.parity.servers import call
+from tests.sqlite.stores import ENDLESS, FAMILY, Scripts, script, zero_page
 from tests.support.timing import WAIT_TIMEOUT, until
 
 ADDED = "ALTER TABLE parent ADD COLUMN added"
 UNIQUE = "CREATE UNIQUE INDEX one ON child (parent)"
-ENDLESS = "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT count(*) FROM n"
-
-
-class Cluster:
-    def __init__(self, directory):
-        self.directory = directory
-        self.config = {}
-        self.addresses = dict(zip("abc", (f"127.0.0.1:{port}" for port in free_ports(3)), strict=True))
-        self.nodes, self.stores, self._exits = {}, {}, {}
-
-    def options(self, name, **changes):
-        settings = Settings(heartbeat_timeout=2, election_timeout=2, trailing_logs=0)
-        config = Config(local_id=name, local_address=self.addresses[name], settings=settings, **self.config)
-        options = NodeOptions(raft=config, directory=self.directory / name, listen=config.local_address)
-        return replace(options, owns_process=False, bootstrap=name == "a" and not changes, **changes)
-
-    async def start(self, name, *migrations, **changes):
-        store = self.stores[name] = Scripts(*migrations)
-
-        store.versions_in_calls = set()
-
-        class Servicer:
-            async def Call(self, request, context):
-                store.versions_in_calls.add(store.version)
-                request.value = (await store.submit(script(request.value))).decode()
-                return request
-
-        self._exits[name] = stack = AsyncExitStack()
-        node = self.nodes[name] = await stack.enter_async_context(Node(self.options(name, **changes), store))
-        node.add_service(NAME, Servicer(), register, forward=Stub)
-        running = asyncio.create_task(node.run())
-        stack.push_async_callback(asyncio.wait_for, running, None)
-        stack.callback(node.stop)
-        await node.is_serving.wait()
-        return store
-
-    async def form(self, names, *migrations, **changes):
-        await self.start("a", *migrations, **changes)
-        await self.leader()
-        for name in names[1:]:
-            await self.start(name, *migrations)
-            await self.nodes["a"].raft.add_voter(name, self.addresses[name])
-        return self.stores["a"]
-
-    async def stop(self, name):
-        del self.nodes[name]
-        await self._exits.pop(name).aclose()
-
-    async def restart(self, name, *migrations):
-        await self.stop(name)
-        return await self.start(name, *migrations)
-
-    async def leader(self):
-        def leaders():
-            return [name for name, node in self.nodes.items() if node.raft.state is State.LEADER]
-
-        await until(leaders)
-        return leaders()[0]
-
-    async def wait_for_verdict(self, text):
-        async with asyncio.timeout(WAIT_TIMEOUT):
-            while True:
-                status = await ask_all(Target(",".join(self.addresses[x] for x in self.nodes), None, 10))
-                if text in status.verdict:
-                    return status
-                await asyncio.sleep(0.05)
-
-
-@pytest.fixture
-async def cluster(tmp_path):
-    cluster = Cluster(tmp_path)
-    yield cluster
-    for name in list(cluster.nodes):
-        await cluster.stop(name)
 
 
 async def test_a_follower_forwards_and_a_failure_becomes_failed_precondition(cluster):

@@ -1,0 +1,11 @@
+import pytest
+
+from tests.sqlite.cluster import Cluster
+
+
+@pytest.fixture
+async def cluster(tmp_path):
+    cluster = Cluster(tmp_path)
+    yield cluster
+    for name in list(cluster.nodes):
+        await cluster.stop(name)
