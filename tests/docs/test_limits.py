@@ -27,6 +27,8 @@ from pyraft_lite.runtime.config import Config
 from pyraft_lite.runtime.operations import MAX_QUEUED
 from pyraft_lite.runtime.raft import LAST_SNAPSHOT_TIME
 from pyraft_lite.runtime.state_thread import STUCK
+from pyraft_lite.sqlite import SqliteFSM, transactions
+from pyraft_lite.sqlite.recording import recorder
 from raftexample import MAX_WORD_BYTES
 from tests.docs.walk_through import ROOT
 
@@ -50,9 +52,12 @@ CONSTANTS = {
     "linearizable reads in flight": [default(Config, "max_reads")],
     "pending membership changes and snapshots": [MAX_QUEUED],
     "`RaftAdmin` operations, in flight or with a kept result": [MAX_OPERATIONS],
-    "run time of a method, or of a service's command or batch": [STUCK],
+    "run time of a method, or of a service's command, transaction or batch": [STUCK],
     "snapshot at shutdown": [LAST_SNAPSHOT_TIME],
     "round trip between nodes": [None],
+    "CPU time of a function": [SqliteFSM.max_transaction_time],
+    "writes of a function, with their values and its stored result": [recorder.MAX_BYTES],
+    "waiting transactions": [transactions.MAX_WAITING],
     "word": [MAX_WORD_BYTES],
     "encoded result": [messages.MAX_MESSAGE_BYTES, MAX_RESULT_BYTES],
     "nesting of an argument or result": [MAX_DEPTH],

@@ -1,7 +1,8 @@
-"""The code in docs/services/sqlite.md runs as it is printed."""
+"""The code in docs/services/sqlite.md and commands.md, and the job in writing.md, run as they are printed."""
 
 import asyncio
 import gc
+import logging
 import re
 import sqlite3
 import subprocess
@@ -11,28 +12,30 @@ from contextlib import closing, suppress
 import pytest
 import sqlalchemy as sa
 
-from pyraft_lite.sqlite import CommandFailedError
+from pyraft_lite import Raft, State
+from pyraft_lite.sqlite import CommandFailedError, SqliteFSM
 from pyraft_lite.sqlite.testing import LocalDatabase
 from tests.docs.walk_through import ROOT, blocks
 from tests.node.scripted_raft import run
 from tests.node.test_service_status import leading, options_for
 
 
-@pytest.fixture(scope="module")
-def guide():
+def load(page):
     names = {}
-    exec("\n".join(blocks("docs/services/sqlite.md", "python")), names)
+    exec("\n".join(blocks(f"docs/services/{page}.md", "python")), names)
     return names
 
 
-def test_its_tests_pass(guide):
-    tests = [function for name, function in guide.items() if name.startswith("test_")]
-    assert len(tests) == 2
+@pytest.mark.parametrize(("page", "count"), [("sqlite", 1), ("commands", 2)])
+def test_its_tests_pass(page, count):
+    tests = [function for name, function in load(page).items() if name.startswith("test_")]
+    assert len(tests) == count
     for test in tests:
         test()
 
 
-def test_sqlalchemy_core_writes_reads_and_fails_cleanly(guide):
+def test_sqlalchemy_core_writes_reads_and_fails_cleanly():
+    guide = load("commands")
     with LocalDatabase(guide["AlchemyBank"]()) as database:
         database.submit(b'{"name": "ada", "cents": 5}')
         with pytest.raises(CommandFailedError, match=r"IntegrityError: .*CHECK constraint failed"):
@@ -42,7 +45,9 @@ def test_sqlalchemy_core_writes_reads_and_fails_cleanly(guide):
             assert database.read(guide["list_accounts"]) == [("ada", 5), ("cy", 1), ("di", 2)]
 
 
-def test_sqlalchemy_core_undoes_a_part_of_a_command_and_nothing_else(guide):
+def test_sqlalchemy_core_undoes_a_part_of_a_command_and_nothing_else():
+    guide = load("commands")
+
     class Careful(guide["AlchemyBank"]):
         def execute(self, db, entry):
             super().execute(db, entry)
@@ -58,10 +63,41 @@ def test_sqlalchemy_core_undoes_a_part_of_a_command_and_nothing_else(guide):
         assert database.read(guide["list_accounts"]) == [("a", 1), ("b", 1)]
 
 
-async def test_its_calls_work_on_a_node_and_a_backup_holds_a_plain_file(guide, tmp_path):
+async def test_a_retry_across_the_switch_gets_the_outcome_of_the_command():
+    old, new = load("commands"), load("sqlite")
+    bank = old["Bank"]()
+    with LocalDatabase(bank):
+        with pytest.raises(CommandFailedError):
+            await old["pay_and_check"](bank, b"too early")
+        await bank.submit(b'["open", "ada", 1000]')
+        assert await old["pay_and_check"](bank, b"id") == (1, 750)
+        assert await new["pay_and_check"](bank, b"id") == (b"1", 750)
+        with pytest.raises(CommandFailedError):
+            await new["pay_and_check"](bank, b"too early")
+
+
+async def test_the_job_deletes_only_old_orders(tmp_path):
+    shown = blocks("docs/services/writing.md", "python")
+    guide = {"asyncio": asyncio, "logging": logging, "sqlite3": sqlite3}
+    guide |= {"Raft": Raft, "SqliteFSM": SqliteFSM, "State": State}
+    exec("\n".join(block for block in shown if "class Store" in block or "clean_up" in block), guide)
+    store = guide["Store"]()
+    insert = "INSERT INTO orders (id, placed_at) VALUES ('old', '2001-01-01'), ('new', datetime('now'))"
+    async with leading(options_for(tmp_path / "a"), store) as (node, _):
+        await store.transaction(lambda db: db.execute(insert).rowcount)
+        applied = asyncio.Event()
+        node.raft.observe_applied(applied.set)
+        node.raft.supervise("cleaning up", guide["clean_up"](node.raft, store))
+        await applied.wait()
+        assert await store.query("SELECT id FROM orders") == [("new",)]
+
+
+async def test_its_calls_work_on_a_node_and_a_backup_holds_a_plain_file(tmp_path):
+    guide = load("sqlite")
     bank, options = guide["NewBank"](), options_for(tmp_path / "a")
     async with leading(options, bank):
-        await bank.submit(b'["open", "ada", 1000]')
+        await bank.transaction(guide["open_account"], "ada", 1000)
+        await guide["upgrade"](bank)
         assert [await guide["pay_and_check"](bank, b"id") for _ in range(2)] == [(1, 750)] * 2
         assert await guide["totals"](bank) == [750, 250]
         assert (await run("raftadmin", options.listen, "backup", str(tmp_path / "bank.backup")))[0] == 0

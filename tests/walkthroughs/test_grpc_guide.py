@@ -1,5 +1,7 @@
 """The commands of the guide to gRPC services work as a reader would type them."""
 
+import re
+import shutil
 from pathlib import Path
 from typing import Any
 
@@ -9,6 +11,8 @@ from tests.docs.walk_through import ROOT, blocks, commands, kept_ports, run
 from tests.support.platforms import in_each_shell
 
 GUIDE = "docs/services/writing.md"
+STOP = ["kill %2; wait %2", "kill %3; wait %3"]
+"""The pages kill the first of three nodes. The others must exit cleanly."""
 
 
 @in_each_shell
@@ -17,15 +21,25 @@ GUIDE = "docs/services/writing.md"
 def test_the_walk_through_works_as_it_is_written(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, shell: str) -> None:
     monkeypatch.setenv("PATH", f"{ROOT}/.venv/bin:{ROOT}/scripts", prepend=":")
     (tmp_path / "examples").symlink_to(ROOT / "examples")
-    # Of three nodes it kills the first; the others must end well.
-    ends_well = ["kill %2; wait %2", "kill %3; wait %3"]
     with kept_ports((50061, 50062, 50063)):
-        output, _ = run([*commands(GUIDE), *ends_well], tmp_path, timeout=60, shell=shell)
+        output, _ = run([*commands(GUIDE), *STOP, "python -m pytest >&2"], tmp_path, timeout=120, shell=shell)
+    assert re.fullmatch(r"5 in stock\norder [0-9a-f-]{36}\n3 in stock\n", output)
+
+
+@pytest.mark.timeout(300)
+@pytest.mark.xdist_group("documented ports")
+def test_the_readme_of_the_key_value_example_works(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PATH", f"{ROOT}/.venv/bin", prepend=":")
+    copy = shutil.copytree(ROOT / "examples/sqlite_kv", tmp_path / "copy")
+    *shown, tests = commands("examples/sqlite_kv/README.md")
+    assert tests == "python -m pytest"  # tests/e2e/test_sqlite_kv.py runs them.
+    with kept_ports((50061, 50062, 50063)):
+        output, _ = run([*shown, *STOP], copy, timeout=60)
     assert output.splitlines() == ["1", "2", "red"]
 
 
 def test_the_readme_of_the_example_shows_the_same_commands() -> None:
-    assert set(commands("examples/sqlite_kv/README.md")) - set(commands(GUIDE)) == {"python -m pytest"}
+    assert set(commands("examples/sqlite_shop/README.md")) - set(commands(GUIDE)) == {"python -m pytest"}
 
 
 def test_the_documented_test_of_a_program_passes(tmp_path: Path) -> None:
