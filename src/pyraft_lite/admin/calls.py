@@ -29,7 +29,9 @@ RETRY_INTERVAL = 0.1
 NO_RESULT, OUTCOME_UNKNOWN = 3, 4
 """Exit codes."""
 
-_AMBIGUOUS = ("UNAVAILABLE", "CANCELLED", "DEADLINE_EXCEEDED", "UNKNOWN", "INTERNAL")
+AMBIGUOUS = ("UNAVAILABLE", "CANCELLED", "DEADLINE_EXCEEDED", "UNKNOWN", "INTERNAL")
+"""The statuses of a call that may have run."""
+
 _NO_SERVICE = (
     "only nodes of a replicated class take JSON calls, in releases after 0.11; Go nodes and raft-example do not"
 )
@@ -165,7 +167,7 @@ class Caller:
                     code, details = error.status
                     is_refusal = error.had_no_effect or reason_of(error) in NO_EFFECT
                     is_final = forbids_retry(error)  # The response is too large.
-                    self.may_have_run = earlier or is_final or (code.name in _AMBIGUOUS and not is_refusal)
+                    self.may_have_run = earlier or is_final or (code.name in AMBIGUOUS and not is_refusal)
                     if code is StatusCode.UNIMPLEMENTED:
                         raise RaftError(f"cannot call {self._target.nodes}: {_NO_SERVICE}") from None
                     if code is StatusCode.RESOURCE_EXHAUSTED and "idempotency keys" in details:

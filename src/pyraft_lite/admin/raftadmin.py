@@ -45,6 +45,7 @@ MODULES = {
     "dump": "inspection",
     "log": "inspection",
     "methods": "calls",
+    "sql": "sql",
     "status": "status_table",
     "verify": "verify",
 }
@@ -271,6 +272,10 @@ def main(leader: bool, health_check_service: str, timeout: float, tls: Tls | Non
       snapshot                       Take a snapshot.
       shutdown                       Stop Raft.
       await TOKEN, forget TOKEN      Wait for an outcome, or discard it.
+
+    \b
+    Commands for a service on SQLite:
+      sql [--write] STATEMENT        Read or change its rows.
 
     \b
     Commands for a replicated class:
