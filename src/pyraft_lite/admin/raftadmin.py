@@ -275,7 +275,7 @@ def main(leader: bool, health_check_service: str, timeout: float, tls: Tls | Non
 
     \b
     Commands for a service on SQLite:
-      sql [--write] STATEMENT        Read or change its rows.
+      sql STATEMENT                  Read rows, or change them with --write.
 
     \b
     Commands for a replicated class:
