@@ -174,6 +174,23 @@ def test_begin_commit_and_rollback_act_within_the_function():
         assert database.query("SELECT * FROM t, pragma_user_version") == [(1, 7)]
 
 
+@pytest.mark.parametrize("seed", range(size(2, 30)))
+def test_a_rollback_spares_what_sqlite3_commits_implicitly(seed):
+    def function(db):
+        draw = random.Random(seed)
+        for number in range(100):
+            sql = draw.choice([f"INSERT INTO t VALUES ({number})", f"CREATE TABLE t{number} (v)"])
+            scripts = partial(db.executescript, sql), partial(db.executescript, f"BEGIN; {sql}")
+            draw.choice([partial(db.execute, sql), *scripts, db.commit, db.rollback])()
+
+    everything = "SELECT v FROM t UNION SELECT name FROM sqlite_schema WHERE name GLOB 't*'"
+    with local() as database, closing(sqlite3.connect(":memory:")) as plain:
+        plain.execute(VALUES)
+        function(plain)
+        database.transaction(function, schema=True)
+        assert database.query(everything) == run(plain, everything)
+
+
 def test_returned_rows_pass_through_the_factories():
     def insert(db):
         db.row_factory, db.text_factory = sqlite3.Row, bytes.upper
@@ -252,6 +269,7 @@ def on_thread(db):
         (lambda db: bytes(4_000_000), "exceed"),
         (lambda db: {1}, "cannot store a result of type set"),
         (lambda db: sys.exit("bad input"), "SystemExit: bad input"),
+        (lambda db: db.executemany("INSERT INTO t VALUES (?) RETURNING v", "ab"), "omit RETURNING"),
         (later, "returned a coroutine"),
         (on_thread, "only on the thread of its function"),
     ],
@@ -444,7 +462,7 @@ def test_commands_and_transactions_share_their_ids():
                 write(request_id=b"failed")
 
 
-async def test_a_servicer_works_within_a_local_database():
+async def test_a_servicer_works_within_a_local_database(caplog):
     store, context = Scripts(VALUES), SimpleNamespace(invocation_metadata=tuple)
     with LocalDatabase(store) as database:
         insert = partial(store.transaction, run, "INSERT INTO t VALUES (1)")
@@ -453,5 +471,10 @@ async def test_a_servicer_works_within_a_local_database():
         assert await store.query("SELECT sum(v) FROM t") == await store.read(lambda db: run(db, "SELECT 4"))
         with pytest.raises(RuntimeError, match="cannot start a further write"):
             await store.transaction(lambda db: database.submit(b"[]"))
+        assert await store.read(lambda db, name="default": name, "argument") == "default"
+        assert "use a lambda" in caplog.text
+        database.time = 1.5
+        with pytest.raises(TypeError, match="want nanoseconds"):
+            await insert()
     with pytest.raises(RuntimeError, match="has no node"):
         await insert()

@@ -51,6 +51,8 @@ class LocalService:
     def transact(self, function: Callable[[sqlite3.Connection], T], request_id: bytes, is_schema: bool) -> T:
         """Tries a function, and applies its record, as a leader does."""
         call, batch = Call(function, request_id, is_schema), Batch(TERM, self._clock(), is_schema, [])
+        if not isinstance(batch.time, int):
+            raise TypeError(f"LocalDatabase.time is {batch.time!r}: want nanoseconds, as from time.time_ns()")
         with self._lock:
             self._reject_nesting()
             self._is_in_trial = True

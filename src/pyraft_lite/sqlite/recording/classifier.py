@@ -29,6 +29,7 @@ class Kind(Enum):
     WRITE = auto()
     SCHEMA = auto()
     SAVEPOINT = auto()
+    BEGIN = auto()
     COMMIT = auto()
     ROLLBACK = auto()
     FOREIGN_KEYS = auto()
@@ -56,6 +57,7 @@ class Statement(NamedTuple):
     placeholders: Collection[str] = ()
     addition: str = ""
     stores_dates: bool = False
+    returns_rows: bool = False
 
 
 class Classifier:
@@ -74,7 +76,8 @@ class Classifier:
         kind = _kind_of(words)
         statement = Statement(kind)
         if kind in (Kind.WRITE, Kind.SCHEMA):
-            statement = Statement(kind, placeholders(sql), self._find_addition(words), stores_dates(words))
+            addition = self._find_addition(words)
+            statement = Statement(kind, placeholders(sql), addition, stores_dates(words), "returning" in words)
         self._cache[sql] = statement
         self._cached_bytes += len(sql) + ITEM_BYTES
         if self._cached_bytes > MAX_CACHED:
@@ -109,7 +112,7 @@ def _kind_of(words: Sequence[str]) -> Kind:
         case []:
             return Kind.READ
         case ["begin" | "commit" | "end", *rest] if _TRANSACTION_WORDS.issuperset(rest):
-            return Kind.COMMIT  # A later ROLLBACK returns to either.
+            return Kind.BEGIN if words[0] == "begin" else Kind.COMMIT
         case ["rollback", *rest]:
             return Kind.ROLLBACK if _TRANSACTION_WORDS.issuperset(rest) else Kind.SAVEPOINT
         case ["pragma", "foreign_keys" | "defer_foreign_keys", _, *_]:

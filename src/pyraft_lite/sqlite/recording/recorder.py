@@ -37,6 +37,7 @@ class RecordingCursor(Cursor):
     """A recorded statement runs to its end at once, so this cursor then serves its rows from a buffer."""
 
     _rows: Iterator[Any] | None = None
+    _is_in_script = False
 
     def execute(self, sql: str, parameters: Any = (), /) -> Self:
         self._start(sql, parameters, is_many=False)
@@ -45,6 +46,14 @@ class RecordingCursor(Cursor):
     def executemany(self, sql: str, parameters: Any, /) -> Self:
         self._start(sql, parameters, is_many=True)
         return self
+
+    def executescript(self, script: str, /) -> Self:
+        self.connection.commit()
+        self._is_in_script = True
+        try:
+            return super().executescript(script)
+        finally:
+            self._is_in_script = False
 
     def fetchone(self) -> Any:
         return super().fetchone() if self._rows is None else next(self._rows, None)
@@ -86,6 +95,9 @@ class RecordingCursor(Cursor):
 class Recorder(Session):
     """Outside :meth:`record`, it acts like the writer's session.
 
+    ``rollback()`` undoes what it would undo by default in ``sqlite3``, where scripts and schema changes commit by
+    themselves unless a transaction is open.
+
     Attributes:
         stores_dates: Whether an index or a generated column names a date function.
     """
@@ -99,14 +111,14 @@ class Recorder(Session):
         self._steps: list[Step] = []
         self._kinds: set[Kind] = set()
         self._size = self._changes = 0
-        self._may_change_schema = self.stores_dates = False
+        self._may_change_schema = self._has_begun = self.stores_dates = False
         self.enable_interruption()
 
     def record(self, function: Callable[[sqlite3.Connection], T], *, is_schema: bool) -> tuple[T, Record | None]:
         """Calls a function within the savepoint ``_raft_command``. Returns its result, and its record if it wrote."""
         self._steps, self._kinds, self._size = [], set(), 0
         self._changes = _total_changes(self.db)
-        self._may_change_schema = is_schema
+        self._may_change_schema, self._has_begun = is_schema, False
         self._thread, self.functions.mode = get_ident(), Mode.UNRECORDED
         try:
             result = self.call(function)
@@ -140,18 +152,13 @@ class Recorder(Session):
     def roll_back_within_command(self) -> None:
         self._record_method(super().roll_back_within_command, ROLLBACK, Kind.ROLLBACK)
 
-    def run(self, cursor: sqlite3.Cursor, sql: str, parameters: Any, *, is_many: bool) -> list[Row]:
+    def run(self, cursor: RecordingCursor, sql: str, parameters: Any, *, is_many: bool) -> list[Row]:
         """Starts a statement. If it is recorded, returns all its rows."""
         if self._thread is not None and isinstance(sql, str):
             sql = str.__str__(sql)
             statement = self._classifier.classify(sql)
             if statement.kind in (Kind.WRITE, Kind.SCHEMA, Kind.SAVEPOINT):
-                self._admit(statement)
-                if not is_many:
-                    step = Step(sql, resolve(parameters, statement.placeholders))
-                    return self._record_one(cursor, step, statement.kind)
-                self._record_many(cursor, sql, (resolve(each, statement.placeholders) for each in parameters))
-                return []
+                return self._record(cursor, Step(sql, parameters, is_many), statement)
             if self._emulate(statement.kind):
                 sql = ""
         if is_many:
@@ -162,13 +169,29 @@ class Recorder(Session):
 
     def _emulate(self, kind: Kind) -> bool:
         """Stands in for a statement that cannot run within a transaction. Returns False for all others."""
-        if kind is Kind.COMMIT:
+        if kind in (Kind.BEGIN, Kind.COMMIT):  # A later ROLLBACK returns to either.
             self.commit_within_command()
+            self._has_begun = kind is Kind.BEGIN
             return True
         if kind is Kind.ROLLBACK:
             self.roll_back_within_command()
             return True
         return kind is Kind.FOREIGN_KEYS and self._may_change_schema
+
+    def _record(self, cursor: RecordingCursor, step: Step, statement: Statement) -> list[Row]:
+        self._admit(statement)
+        if statement.kind is Kind.SAVEPOINT or (statement.kind is Kind.WRITE and not cursor._is_in_script):
+            self._has_begun = True
+        if step.is_many:
+            if statement.returns_rows:  # Some versions of Python fail on it, and would stop their nodes.
+                raise sqlite3.NotSupportedError("executemany returns no rows: omit RETURNING, or use execute")
+            self._record_many(cursor, step.sql, (resolve(each, statement.placeholders) for each in step.parameters))
+            return []
+        step.parameters = resolve(step.parameters, statement.placeholders)
+        rows = self._record_one(cursor, step, statement.kind)
+        if not self._has_begun:
+            self.commit_within_command()
+        return rows
 
     def _admit(self, statement: Statement) -> None:
         if self.functions.mode is not Mode.UNRECORDED:
@@ -188,6 +211,7 @@ class Recorder(Session):
             return
         is_complete = _total_changes(self.db) == self._changes
         method()
+        self._has_begun = False
         if is_complete:  # Otherwise the function fails later. An error here would hide the cause of a rollback.
             self._add(Step(sql), kind)
 
