@@ -34,7 +34,7 @@ from bench.workloads.network import network
 from bench.workloads.objects import ObjectCluster, records
 from bench.workloads.overload import overload
 from bench.workloads.snapshot import LargeStateCluster, snapshot
-from bench.workloads.sqlite_kv import SqliteCluster, sqlite_writes
+from bench.workloads.sqlite_kv import SqliteCluster, SubmitCluster, TransactionCluster, sqlite_writes
 from bench.workloads.sqlite_size import sqlite_size
 from bench.workloads.takeover import Workers, takeover
 from bench.workloads.values import MSGSPEC, PICKLE, ValueCluster, values
@@ -63,7 +63,7 @@ WORKLOADS: dict[str, tuple[Workload, Sequence[Any]]] = {
     "snapshot": (snapshot, [LargeStateCluster]),
     "idle-clients": (idle_clients, [BenchCluster]),
     "log-size": (log_size, [BenchCluster]),
-    "sqlite-writes": (sqlite_writes, [SqliteCluster, EtcdCluster]),
+    "sqlite-writes": (sqlite_writes, [SqliteCluster, EtcdCluster, SubmitCluster, TransactionCluster]),
     "sqlite-size": (sqlite_size, [SqliteCluster]),
     "classes": (classes, [CounterCluster, SyncObjCluster]),
     "class-failover": (class_failover, [CounterCluster, SyncObjCluster]),
@@ -130,6 +130,8 @@ def main(only: tuple[str, ...], rounds: int, seconds: float, output: Path, base:
             print(f"Ratios of local reads to Redis:\n\n{samples.ratios(name, LOCAL_READS, Redis.title)}\n")
         if name == "sqlite-writes" and succeeded:
             print(f"Ratios to etcd:\n\n{samples.ratios(name, SqliteCluster.title, EtcdCluster.title)}\n")
+            ratios = samples.ratios(name, TransactionCluster.title, SubmitCluster.title)
+            print(f"Ratios of transaction to submit:\n\n{ratios}\n")
     if "unary" in results:
         chart.draw(results["unary"], output / "unary.svg")
     sys.exit(not succeeded)

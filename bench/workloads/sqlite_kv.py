@@ -1,4 +1,4 @@
-"""The service in ``examples/sqlite_kv``, and its writes and linearizable reads beside those of etcd."""
+"""The service in ``examples/sqlite_kv`` beside etcd, and ``transaction`` beside ``submit``."""
 
 import math
 import statistics
@@ -25,6 +25,9 @@ CASES = {
 
 SLICE_SECONDS = 1.0
 
+VALUE_SIZES = 16, 17
+"""The slices alternate between these. Each sends the same numbers, and SQLite skips a write that changes no byte."""
+
 
 class SqliteCluster(BenchCluster):
     """Nodes of the example with default settings."""
@@ -32,6 +35,21 @@ class SqliteCluster(BenchCluster):
     title = "sqlite_kv"
     program = (sys.executable, str(ROOT / "examples/sqlite_kv/server.py"), "--token", TOKEN)
     write = "kv_put"
+
+
+class SubmitCluster(BenchCluster):
+    """Nodes that read and write a row in a command, with a request id."""
+
+    title = "submit"
+    program = (sys.executable, "-m", "bench.programs.sqlite_writer", "--method=submit")
+    write = "kv_put"
+
+
+class TransactionCluster(SubmitCluster):
+    """Nodes that run the same function in a transaction."""
+
+    title = "transaction"
+    program = (sys.executable, "-m", "bench.programs.sqlite_writer", "--method=transaction")
 
 
 def sqlite_writes(
@@ -44,16 +62,18 @@ def sqlite_writes(
         for cluster in clusters:
             cluster.form()
         for case, (callers, reads) in CASES.items():
-            slices: dict[str, list[dict[str, float]]] = {cluster.title: [] for cluster in clusters}
+            active = [each for each in clusters if not (reads and isinstance(each, SubmitCluster))]
+            slices: dict[str, list[dict[str, float]]] = {cluster.title: [] for cluster in active}
             for number in range(count):
-                for cluster in reversed(clusters) if number % 2 else clusters:
-                    slices[cluster.title].append(_measure_slice(cluster, callers, reads, seconds / count))
+                size = VALUE_SIZES[number % 2]
+                for cluster in reversed(active) if number % 2 else active:
+                    slices[cluster.title].append(_measure_slice(cluster, callers, reads, size, seconds / count))
             for title, measured in slices.items():
                 means = {name: statistics.mean(each[name] for each in measured) for name in measured[0]}
                 yield title, (case, means)
 
 
-def _measure_slice(cluster: BenchCluster, callers: int, reads: bool, seconds: float) -> dict[str, float]:
+def _measure_slice(cluster: BenchCluster, callers: int, reads: bool, size: int, seconds: float) -> dict[str, float]:
     leader = cluster.nodes[cluster.leader()]
     is_example = isinstance(cluster, SqliteCluster)
     authorization = AUTHORIZATION if is_example else ""  # etcd rejects an unknown token.
@@ -61,7 +81,7 @@ def _measure_slice(cluster: BenchCluster, callers: int, reads: bool, seconds: fl
     if reads:
         request = "kv_get" if is_example else "etcd_range"
     cpu_before = cpu_seconds(leader)
-    result = run_load([leader.address], request, seconds, concurrency=callers, authorization=authorization)
+    result = run_load([leader.address], request, seconds, concurrency=callers, size=size, authorization=authorization)
     return {
         "ops/s": result.per_second,
         "p50 ms": result.p50_ms,
