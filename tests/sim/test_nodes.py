@@ -20,6 +20,7 @@ from tests.support.sim.ledger import Ledger, run_ledger
 from tests.support.sim.lottery import run_lottery
 from tests.support.sim.replicas import run_replicas
 from tests.support.sim.sqlite import run_sqlite
+from tests.support.sim.transactions import KINDS, run_transactions
 from tests.support.sizes import size
 
 pytestmark = pytest.mark.usefixtures("short_runs")
@@ -31,6 +32,8 @@ QUICK = [
     "a_round_digests_a_later_state",
     "a_missing_part_is_not_compared",
     "a_failed_command_keeps_its_writes",
+    "a_command_overtakes_a_trial",
+    "a_batch_does_not_deduplicate",
 ]
 """Bugs that the shortest simulations reveal."""
 
@@ -117,6 +120,12 @@ def test_services_report_their_differences_and_the_seed_repeats():
 
 def test_sqlite_commands_are_transactions_and_the_seed_repeats():
     first, second = run_sqlite(1), run_sqlite(1)
+    assert (first.log, first.counts) == (second.log, second.counts)
+
+
+def test_transactions_are_linearizable_and_the_seed_repeats():
+    first, second = run_transactions(1), run_transactions(1)
+    assert [kind for kind in KINDS if not first.counts[f"call: {kind}"]] == []
     assert (first.log, first.counts) == (second.log, second.counts)
 
 

@@ -17,13 +17,14 @@ from tests.sim.mutants import (
     snapshots,
     sqlite,
     storage,
+    transactions,
     transfer,
 )
 from tests.sim.mutants.mutant import Mutant
 
 _MODULES = (
     *(election, storage, replication, commit, membership, snapshots, reads, transfer, clusters, moves, links),
-    *(nodes, guarantees, divergence, databases, replicas, sqlite),
+    *(nodes, guarantees, divergence, databases, replicas, sqlite, transactions),
 )
 
 ALL_MUTANTS = [mutant for module in _MODULES for mutant in vars(module).values() if isinstance(mutant, Mutant)]

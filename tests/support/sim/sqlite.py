@@ -43,7 +43,10 @@ class Seats(SqliteFSM):
 
 def run_sqlite(seed, only=None):
     """Runs the simulation of a seed, with the faults of these numbers or with all. Raises a Violation."""
-    simulation = SqliteSimulation(seed, only)
+    return play_sqlite(SqliteSimulation(seed, only), seed)
+
+
+def play_sqlite(simulation, seed):
     programs = [
         changed(partial(simulation.run_node, count), snapshot_interval=1, snapshot_threshold=40, trailing_logs=10)
         for count in (1, 2)
@@ -55,6 +58,8 @@ def run_sqlite(seed, only=None):
 
 
 class SqliteSimulation:
+    """For a different workload, override ``_new_store``, ``_send_calls`` and ``_check``."""
+
     def __init__(self, seed, only):
         self._plan = [each for each in draw_faults(seed) if only is None or each.number in only]
         self.size, self._end = draw_profile(seed).voters, FORMATION + draw_profile(seed).duration
@@ -62,13 +67,12 @@ class SqliteSimulation:
 
     async def run_node(self, count, options):
         """Runs a node with so many migrations. Restarts it after a local failure, and upgrades it if it is too old."""
-        store, loop = Seats(), self.world.loop
-        store.migrations, store.may_fail = MIGRATIONS[:count], lambda: loop.now < self._end
+        store, loop = self._new_store(count), self.world.loop
         (machine,) = (each for each in self.world.machines if each.directory == options.directory)
         try:
             async with Node(options, store) as node:
                 PROCESS.get().at_end.append(node.raft.managed.close)
-                node.raft.supervise("booking", self._book(node.raft, store))
+                node.raft.supervise("sending calls", self._send_calls(node.raft, store))
                 await node.run()
         except RaftError as error:
             if "the data has had migration" in str(error):
@@ -78,7 +82,12 @@ class SqliteSimulation:
             self.world.counts["stop of a node"] += 1
             loop.call_later(0.5, machine.start, context=loop.outside)
 
-    async def _book(self, raft, store):
+    def _new_store(self, count):
+        store = Seats()
+        store.migrations, store.may_fail = MIGRATIONS[:count], lambda: self.world.loop.now < self._end
+        return store
+
+    async def _send_calls(self, raft, store):
         while self.world.loop.now < self._end + 3:
             await asyncio.sleep(random.expovariate(1 / 0.1))
             if raft.state is State.LEADER:
@@ -104,13 +113,17 @@ class SqliteSimulation:
             if machine.program is not machine.newest:  # The repair adds a removed node again as it is.
                 machine.upgrade()
         await world.wait_for(lambda: world.is_settled and {each.fsm.version for each in world.machines} == {2})
-        outcomes, state = self._replay()
+        self._check()
         for machine in world.machines:
+            if machine.raft.guard.findings().differences:
+                raise Violation("G24", f"{machine.id} has reported a difference")
+
+    def _check(self):
+        outcomes, state = self._replay()
+        for machine in self.world.machines:
             with closing(sqlite3.connect(machine.fsm.database.file)) as db:
                 if read_state(db) != state:
                     raise Violation("G25", f"the database of {machine.id} differs from a replay of the log")
-            if machine.raft.guard.findings().differences:
-                raise Violation("G24", f"{machine.id} has reported a difference")
         if not self._acknowledged or any(outcomes[key] != outcome for key, outcome in self._acknowledged):
             raise Violation("G25", "a caller did not get the first outcome of its request id")
 
