@@ -72,7 +72,7 @@ def a_batch_without_writes_is_not_confirmed(patch):
     run_before(patch, Transactions, "_commit", skip_read_index)
 
 
-@transaction_mutant()
+@transaction_mutant(budget=20)
 def an_exception_escapes_a_failed_batch(patch):
     """A caller gets its function's exception, which rests on a neighbor's write that never committed."""
     commit = Transactions._commit
