@@ -516,6 +516,7 @@ class NodeResponse(_message.Message):
         SILENT_AFTER_SNAPSHOT_FIELD_NUMBER: _builtins.int
         TRANSACTIONS_WAIT_FIELD_NUMBER: _builtins.int
         DIFFERING_ENTRY_FIELD_NUMBER: _builtins.int
+        IS_CORRUPT_FIELD_NUMBER: _builtins.int
         keys_full: _builtins.bool
         """Calls with a new idempotency key are rejected."""
         transactions_wait: _builtins.bool
@@ -524,6 +525,8 @@ class NodeResponse(_message.Message):
         """The last entry whose SQL has had a different effect than in the leader's trial, until a later round of checks
         finds the node equal; otherwise 0.
         """
+        is_corrupt: _builtins.bool
+        """The database of a SqliteFSM has failed its last integrity check."""
         @_builtins.property
         def failing(self) -> _containers.RepeatedCompositeFieldContainer[Global___NodeResponse.Trouble.Failing]: ...
         @_builtins.property
@@ -538,10 +541,11 @@ class NodeResponse(_message.Message):
             silent_after_snapshot: _abc.Iterable[_builtins.str] | None = ...,
             transactions_wait: _builtins.bool = ...,
             differing_entry: _builtins.int = ...,
+            is_corrupt: _builtins.bool = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["differing_entry", b"differing_entry", "failing", b"failing", "keys_full", b"keys_full", "silent_after_snapshot", b"silent_after_snapshot", "transactions_wait", b"transactions_wait"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["differing_entry", b"differing_entry", "failing", b"failing", "is_corrupt", b"is_corrupt", "keys_full", b"keys_full", "silent_after_snapshot", b"silent_after_snapshot", "transactions_wait", b"transactions_wait"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -791,19 +795,27 @@ class Findings(_message.Message):
 
         ITEMS_FIELD_NUMBER: _builtins.int
         AWAITS_VERIFY_FIELD_NUMBER: _builtins.int
+        EQUAL_INDEX_FIELD_NUMBER: _builtins.int
+        UPTIME_FIELD_NUMBER: _builtins.int
         items: _builtins.int
         """The number of items that the node has digested in its latest round."""
         awaits_verify: _builtins.bool
         """Only Verify starts a round, and the node has taken part in none."""
+        equal_index: _builtins.int
+        """The entry at which a round has last found the node equal since its start; otherwise 0."""
+        uptime: _builtins.float
+        """Seconds since that start."""
         def __init__(
             self,
             *,
             items: _builtins.int = ...,
             awaits_verify: _builtins.bool = ...,
+            equal_index: _builtins.int = ...,
+            uptime: _builtins.float = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["awaits_verify", b"awaits_verify", "items", b"items"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["awaits_verify", b"awaits_verify", "equal_index", b"equal_index", "items", b"items", "uptime", b"uptime"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -876,6 +888,7 @@ class Findings(_message.Message):
         VERSION_FIELD_NUMBER: _builtins.int
         PARTS_FIELD_NUMBER: _builtins.int
         SECONDS_FIELD_NUMBER: _builtins.int
+        IS_OUTVOTED_FIELD_NUMBER: _builtins.int
         id: _builtins.str
         """As in NodeResponse."""
         cluster_id: _builtins.str
@@ -888,6 +901,8 @@ class Findings(_message.Message):
         """Equal on nodes whose programs declare the same version and level."""
         seconds: _builtins.float
         """How long the digests took."""
+        is_outvoted: _builtins.bool
+        """A majority has agreed on a different state since the node was last equal."""
         @_builtins.property
         def parts(self) -> _containers.ScalarMap[_builtins.str, _builtins.bytes]:
             """The SHA-256 of each part, by name."""
@@ -903,10 +918,11 @@ class Findings(_message.Message):
             version: _builtins.str = ...,
             parts: _abc.Mapping[_builtins.str, _builtins.bytes] | None = ...,
             seconds: _builtins.float = ...,
+            is_outvoted: _builtins.bool = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "id", b"id", "parts", b"parts", "progress", b"progress", "seconds", b"seconds", "state", b"state", "term", b"term", "version", b"version"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "id", b"id", "is_outvoted", b"is_outvoted", "parts", b"parts", "progress", b"progress", "seconds", b"seconds", "state", b"state", "term", b"term", "version", b"version"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -55,10 +55,14 @@ class Rounds:
     Attributes:
         items: The number of items that it has digested in its latest round. Their total is unknown.
         awaits_verify: Only ``verify`` starts a round, and this node has taken part in none.
+        equal_index: See :attr:`Guard.equal_index`.
+        uptime: Seconds since the node started.
     """
 
     items: int
     awaits_verify: bool
+    equal_index: int
+    uptime: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,6 +121,9 @@ class Guard:
 
     async def before_snapshot(self) -> None:
         """Returns when the node may take a view of the state for a snapshot."""
+
+    async def before_sending_snapshot(self, recipient: str) -> None:
+        """Returns when this leader may send its snapshot to a member, or raises TransportError."""
 
     def allow_snapshot(self) -> None:
         """Raises DivergedError if the state must not be stored."""

@@ -46,6 +46,7 @@ class View:
             if code_of(error) == sqlite3.SQLITE_INTERRUPT:
                 sink.write(b"")
             raise
+        self._file.is_corrupt = bool(problem)
         if problem:
             raise StorageError(f'its database is corrupt, see the runbook "Corrupt database": {problem}')
         for chunk in self._file.pages.read(self._extent):

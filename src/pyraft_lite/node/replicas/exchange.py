@@ -71,7 +71,7 @@ class Exchange:
         if response.state == Findings.Digests.PENDING:
             return self._is_progressing(server.id, response.progress)
         if response.state == Findings.Digests.FINISHED and response.term == self._marker.term:
-            self.answers[server.id] = Answer(response.version, dict(response.parts))
+            self.answers[server.id] = Answer(response.version, dict(response.parts), response.is_outvoted)
             self.seconds = max(self.seconds, response.seconds)
         return False
 

@@ -2,22 +2,24 @@
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 
+from grpc_lite import system
 from grpc_lite.client.channel import Channel
 from pyraft_lite.core.entry import Entry, Position
 from pyraft_lite.core.errors import NotLeaderError, RaftError
-from pyraft_lite.node.members import ask_members
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.node.replicas.digest import Content, Digest, Digester
 from pyraft_lite.node.replicas.exchange import STALL_TIMEOUT, Exchange
+from pyraft_lite.node.replicas.fitness import ServiceGuard
+from pyraft_lite.node.replicas.handover import Handover
 from pyraft_lite.node.replicas.record import Record
 from pyraft_lite.node.replicas.schedule import Schedule
 from pyraft_lite.node.replicas.tally import Answer, Judgment, judge
 from pyraft_lite.pb.private import raft_status_pb2 as pb
 from pyraft_lite.runtime import Raft, State
-from pyraft_lite.runtime.guard import Findings, Guard, Outcome, Rounds
+from pyraft_lite.runtime.guard import Findings, Outcome, Rounds
 from pyraft_lite.status.verdict import LARGEST_LAG
 
 CHECK_INTERVAL = 0.5
@@ -26,16 +28,10 @@ CHECK_INTERVAL = 0.5
 FIRST_POLL, LONGEST_POLL = 0.05, 1.0
 """Seconds between two requests for the digests of a member. The time doubles from the first to the longest."""
 
-SUCCESSOR_TIMEOUT = 0.25
-"""Seconds for which a leader that steps down waits for the findings of the voters."""
-
-SUCCESSOR_LAG = 1000
-"""A voter that lacks more entries might not catch up during a transfer, so it is not preferred."""
-
 logger = logging.getLogger("node")
 
 
-class ReplicaGuard(Guard):
+class ReplicaGuard(ServiceGuard):
     """Compares the replica of a service with the others until the node stops.
 
     Args:
@@ -51,12 +47,13 @@ class ReplicaGuard(Guard):
         content: Content,
         interval: float | None,
     ) -> None:
-        self._raft = raft
-        self._channel = channel
+        super().__init__(raft, channel)
         self._version = f"{options.level} {options.version or ''}".encode(errors="replace").decode()
         self._schedule = None if interval is None else Schedule(raft, interval)
         self._digester = Digester(raft.runner, content)
         self._record = Record(options.directory)
+        self._handover = Handover(raft, channel, self._record)
+        self._started_at = system.boot_time()
         self._start = Position(raft.last_index, raft.term)
         self._markers = 0
         self._digest: Digest | None = None
@@ -80,7 +77,7 @@ class ReplicaGuard(Guard):
             self._judged_index,
             differences=self._record.recent(),
             count=self._record.count,
-            rounds=Rounds(items, awaits_verify),
+            rounds=Rounds(items, awaits_verify, self.equal_index, system.boot_time() - self._started_at),
         )
 
     def verify(self) -> None:
@@ -90,6 +87,9 @@ class ReplicaGuard(Guard):
 
     async def before_snapshot(self) -> None:
         await self._digester.wait_idle(STALL_TIMEOUT)
+
+    async def before_sending_snapshot(self, recipient: str) -> None:
+        await self._handover.before_sending_snapshot(recipient)
 
     @property
     def is_outvoted(self) -> bool:
@@ -108,27 +108,6 @@ class ReplicaGuard(Guard):
     def passive_entries(self) -> int:
         return self._markers
 
-    @asynccontextmanager
-    async def stepping_down(self, successor: str) -> AsyncIterator[str]:
-        if not successor and self._raft.state is State.LEADER:
-            successor = await self._find_successor()
-        yield successor
-
-    async def _find_successor(self) -> str:
-        """Returns a voter that does not differ, if another voter does. Otherwise returns "", for Raft's own choice."""
-        raft = self._raft
-        voters = [each for each in raft.configuration.voters if each.id != raft.id]
-        statuses = await ask_members(raft, self._channel, voters, SUCCESSOR_TIMEOUT)
-        if not any(status.findings.outcome == Outcome.DIFFERENT for status in statuses.values()):
-            return ""
-        lags = raft.lags
-        candidates = []
-        for name, status in statuses.items():
-            is_fit = name in lags and lags[name] <= SUCCESSOR_LAG and name not in raft.unusable_disks
-            if is_fit and status.findings.outcome != Outcome.DIFFERENT and not status.busy.is_stuck:
-                candidates.append((status.findings.outcome != Outcome.EQUAL, lags[name], name))
-        return min(candidates)[-1] if candidates else ""
-
     # -- the method that peers call -----------------------------------------------------------------------------------
 
     def digests(self, index: int) -> pb.Findings.Digests:
@@ -144,6 +123,7 @@ class ReplicaGuard(Guard):
         else:
             response.state, response.term = pb.Findings.Digests.FINISHED, digest.marker.term
             response.version, response.seconds = self._version, digest.seconds
+            response.is_outvoted = self.is_outvoted
             response.parts.update(digest.parts)
         return response
 
@@ -220,7 +200,8 @@ class ReplicaGuard(Guard):
             return Judgment(Outcome.NOT_COMPARED, digest.failure)
         if not exchange.answers and len(self._raft.configuration.servers) > 1:
             return Judgment(Outcome.NOT_COMPARED, "no other member was compared")
-        return judge(Answer(self._version, digest.parts), exchange.answers, exchange.members)
+        schema_part = None if self._raft.managed is None else self._raft.managed.schema_part
+        return judge(Answer(self._version, digest.parts), exchange.answers, exchange.members, schema_part)
 
     async def _report(self, judgment: Judgment, index: int) -> None:
         await self._record.add(judgment, index)

@@ -15,6 +15,7 @@ class Answer(NamedTuple):
 
     version: str
     parts: Mapping[str, bytes]
+    is_outvoted: bool = False
 
 
 class Judgment(NamedTuple):
@@ -30,7 +31,7 @@ class Judgment(NamedTuple):
     is_outvoted: bool = False
 
 
-def judge(own: Answer, others: Mapping[str, Answer], members: int) -> Judgment:
+def judge(own: Answer, others: Mapping[str, Answer], members: int, schema_part: str | None = None) -> Judgment:
     """Returns the outcome for the node that has ``own``.
 
     It differs if, for some part, no majority of the answers of its version agrees with it. Other versions cannot
@@ -41,17 +42,18 @@ def judge(own: Answer, others: Mapping[str, Answer], members: int) -> Judgment:
     Args:
         others: The answers of the other members, by id.
         members: The number of members that may be able to compare, whether they have answered or not.
+        schema_part: Answers that have this part encode their data like ``own``, whatever their version. The node also
+            differs if no majority of those agrees with it, but is not outvoted.
     """
     peers = {name: answer for name, answer in others.items() if answer.version == own.version}
-    parts = sorted(set(own.parts).union(*(answer.parts for answer in peers.values())))
-    wrong = [part for part in parts if not _has_majority(part, own, peers, len(peers) + 1)]
+    wrong = [part for part in _all_parts(own, peers) if not _has_majority(part, own, peers, len(peers) + 1)]
     if wrong:
-        nodes = _list(_disagreeing(wrong, own, peers))
-        reason = f"{_name_parts(wrong)} {'differs' if len(wrong) == 1 else 'differ'} from {nodes}"
-        if len(peers) + 1 < members:
-            reason += f" (only {len(peers) + 1} of {members} members could be compared)"
         votes = Counter((part, answer.parts.get(part)) for part in wrong for answer in peers.values())
-        return Judgment(Outcome.DIFFERENT, reason, wrong, 2 * max(votes.values()) > members)
+        return _differ(wrong, own, peers, members, is_outvoted=2 * max(votes.values()) > members)
+    alike = peers | {name: answer for name, answer in others.items() if schema_part in answer.parts}
+    parts = _all_parts(own, alike)
+    if split := [part for part in parts if not _has_majority(part, own, alike, len(alike) + 1)]:
+        return _differ(split, own, alike, members, is_outvoted=False)
     unconfirmed = [part for part in parts if not _has_majority(part, own, others, members)]
     other_versions = {name: answer for name, answer in others.items() if name not in peers}
     if strangers := _disagreeing(unconfirmed, own, other_versions):
@@ -62,6 +64,25 @@ def judge(own: Answer, others: Mapping[str, Answer], members: int) -> Judgment:
     if unconfirmed or 2 * (len(others) + 1) <= members:
         return Judgment(Outcome.NOT_COMPARED, "too few members have confirmed its state")
     return Judgment(Outcome.EQUAL)
+
+
+def _differ(
+    parts: Sequence[str], own: Answer, others: Mapping[str, Answer], members: int, *, is_outvoted: bool
+) -> Judgment:
+    """Returns the outcome for a node on whose ``parts`` no majority of these answers agrees."""
+    names = _disagreeing(parts, own, others)
+    if not is_outvoted and all(others[name].is_outvoted for name in names):  # It must remain fit to lead.
+        return Judgment(Outcome.NOT_COMPARED, f"it differs only from {_list(names)}, which a majority has outvoted")
+    reason = f"{_name_parts(parts)} {'differs' if len(parts) == 1 else 'differ'} from {_list(names)}"
+    if all(others[name].version != own.version for name in names):
+        reason += " on a different version"
+    if len(others) + 1 < members:
+        reason += f" (only {len(others) + 1} of {members} members could be compared)"
+    return Judgment(Outcome.DIFFERENT, reason, parts, is_outvoted)
+
+
+def _all_parts(own: Answer, others: Mapping[str, Answer]) -> list[str]:
+    return sorted(set(own.parts).union(*(answer.parts for answer in others.values())))
 
 
 def _has_majority(part: str, own: Answer, others: Mapping[str, Answer], total: int) -> bool:

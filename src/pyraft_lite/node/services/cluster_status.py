@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Iterable
 from contextlib import suppress
+from dataclasses import asdict
 from importlib.metadata import PackageNotFoundError, version
 
 import grpc
@@ -309,7 +310,7 @@ def findings_of(raft: Raft) -> Findings | None:
     ]
     rounds = None
     if found.rounds is not None:
-        rounds = Findings.Rounds(items=found.rounds.items, awaits_verify=found.rounds.awaits_verify)
+        rounds = Findings.Rounds(**asdict(found.rounds))
     return Findings(
         outcome=found.outcome.value,
         reason=_shorten(found.reason),

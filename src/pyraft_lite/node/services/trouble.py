@@ -21,6 +21,7 @@ def trouble_of(raft: Raft) -> NodeResponse.Trouble | None:
         trouble.silent_after_snapshot.extend(_silent_after_snapshot(raft))
     if raft.managed is not None:
         trouble.transactions_wait = raft.managed.transactions_wait and raft.state is State.LEADER
+        trouble.is_corrupt = raft.managed.is_corrupt
         if raft.managed.differing_entry > raft.guard.equal_index:
             trouble.differing_entry = raft.managed.differing_entry
     return trouble if trouble.ListFields() else None
