@@ -202,7 +202,7 @@ async def test_a_failure_is_reported_once_and_ends_it(on_loop: bool) -> None:
     fixture = Fixture(on_loop=on_loop)
     fixture.log[1] = fixture.log[1]._replace(data=b"poison")
     fixture.runner.commit(2, [])
-    assert await fixture.posted.get() == Stop("state machine failed to apply entry 2: RuntimeError: poisoned")
+    assert "failed to apply entry 2: RuntimeError: poisoned; entry 2 has" in (await fixture.posted.get()).reason
     fixture.runner.commit(5, [])
     await asyncio.sleep(0)
     assert fixture.posted.empty()
@@ -214,7 +214,7 @@ async def test_a_cancelled_error_in_apply_stops_the_node(on_loop: bool) -> None:
     fixture.journal.apply = Mock(side_effect=[1, asyncio.CancelledError])  # type: ignore[method-assign]
     fixture.runner.commit(2, [])
     async with asyncio.timeout(5):
-        assert await fixture.posted.get() == Stop("state machine failed to apply entry 2: CancelledError: ")
+        assert "failed to apply entry 2: CancelledError: ; entry 2 has" in (await fixture.posted.get()).reason
     fixture.runner.commit(3, [])
     await fixture.runner.close(RaftError())
     assert fixture.journal.apply.call_count == 2, "entry 1 must not be applied twice"

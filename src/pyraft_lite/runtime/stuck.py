@@ -5,14 +5,15 @@ import logging
 import sys
 import threading
 import traceback
-from collections.abc import Sequence, Sized
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence, Sized
+from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
 from grpc_lite import system
 from pyraft_lite.core.entry import Entry
 from pyraft_lite.runtime.api import Busy
 from pyraft_lite.runtime.state_thread import STUCK
+from pyraft_lite.runtime.suspects import describe_entries
 
 SLOW = 1.0
 """Seconds after which the status and the metrics show a command."""
@@ -21,12 +22,31 @@ STACK_FRAMES = 20
 
 logger = logging.getLogger("raft")
 
+_describers: dict[int, Callable[[], str]] = {}  # By thread.
+
+
+@contextmanager
+def describing(describe_running: Callable[[], str]) -> Iterator[None]:
+    """Lets a state machine tell the log which command of its batch is running on this thread, or "" for none."""
+    thread = threading.get_ident()
+    _describers[thread] = describe_running
+    try:
+        yield
+    finally:
+        del _describers[thread]
+
 
 class _Batch(NamedTuple):
     entries: Sequence[Entry] | str
     responses: Sized | None
     began: float
     thread: int
+
+    @property
+    def running(self) -> Sequence[Entry]:
+        if isinstance(self.entries, str):
+            return ()
+        return self.entries if self.responses is None else self.entries[len(self.responses) :][:1]
 
 
 class ApplyWatch:
@@ -76,7 +96,10 @@ class ApplyWatch:
             return logged_start
         frame = sys._current_frames().get(batch.thread)
         stack = "".join(traceback.format_stack(frame, STACK_FRAMES)).rstrip()
-        logger.warning("the state machine %s, and all later commands wait:\n%s", busy, stack)
+        describe_running = _describers.get(batch.thread)
+        suspects = describe_running() if describe_running else describe_entries(batch.running)
+        text = 'the state machine %s, and all later commands wait%s; see the runbook "Stuck node":\n%s'
+        logger.warning(text, busy, f"; {suspects}" if suspects else "", stack)
         return batch.began
 
 
@@ -86,11 +109,9 @@ def _describe(batch: _Batch | None) -> Busy | None:
     seconds = system.monotonic() - batch.began
     if seconds < SLOW:
         return None
-    running = batch.entries
-    if isinstance(running, str):
-        return Busy(running, seconds, seconds >= STUCK)
-    if batch.responses is not None:
-        running = running[len(batch.responses) :][:1]
+    if isinstance(batch.entries, str):
+        return Busy(batch.entries, seconds, seconds >= STUCK)
+    running = batch.running
     if not running:
         return None
     first, last = running[0].index, running[-1].index
