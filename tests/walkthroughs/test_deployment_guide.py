@@ -113,11 +113,13 @@ def test_the_backup_job_runs_as_the_user_of_the_service_and_saves_a_backup(tmp_p
     job = job.replace("/etc/pyraft-lite", str(tmp_path)).replace(directory, str(tmp_path))
     with start("node1", settings, tmp_path) as node:
         try:
-            subprocess.run(["sh", "-c", job], check=True, timeout=WAIT_TIMEOUT)
+            result = subprocess.run(["sh", "-c", job], stdout=subprocess.PIPE, text=True, timeout=WAIT_TIMEOUT)
         finally:
             node.kill()
     (backup,) = tmp_path.glob("[1-7].backup")
     assert backup.stat().st_size
+    assert result.returncode == 3  # verify has run, but the node is alone.
+    assert "no other member was compared" in result.stdout
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to act as a second user")
