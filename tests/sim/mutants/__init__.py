@@ -6,6 +6,7 @@ from tests.sim.mutants import (
     databases,
     divergence,
     election,
+    fitness,
     guarantees,
     links,
     membership,
@@ -24,7 +25,7 @@ from tests.sim.mutants.mutant import Mutant
 
 _MODULES = (
     *(election, storage, replication, commit, membership, snapshots, reads, transfer, clusters, moves, links),
-    *(nodes, guarantees, divergence, databases, replicas, sqlite, transactions),
+    *(nodes, guarantees, divergence, databases, replicas, sqlite, transactions, fitness),
 )
 
 ALL_MUTANTS = [mutant for module in _MODULES for mutant in vars(module).values() if isinstance(mutant, Mutant)]

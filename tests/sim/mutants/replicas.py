@@ -39,13 +39,13 @@ def a_round_digests_a_later_state(patch):
 def a_missing_part_is_not_compared(patch):
     """Nodes compare only the parts that all of them have, so an emptied table goes unnoticed."""
 
-    def judge(own, others, members):
+    def judge(own, others, members, schema_part=None):
         common = set(own.parts).intersection(*(each.parts for each in others.values()))
 
         def reduce(answer):
             return answer._replace(parts={name: answer.parts[name] for name in common})
 
-        return tally.judge(reduce(own), {name: reduce(each) for name, each in others.items()}, members)
+        return tally.judge(reduce(own), {name: reduce(each) for name, each in others.items()}, members, schema_part)
 
     patch.setattr(guard, "judge", judge)
 

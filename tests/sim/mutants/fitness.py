@@ -1,0 +1,87 @@
+"""Bugs that let an unfit node lead, or spread its data."""
+
+from contextlib import nullcontext
+from functools import partial
+from math import inf
+
+from pyraft_lite.node.replicas import handover
+from pyraft_lite.node.replicas.fitness import ServiceGuard
+from pyraft_lite.node.replicas.handover import Handover
+from pyraft_lite.runtime.guard import Guard
+from pyraft_lite.sqlite.transactions import Transactions
+from tests.sim.mutants.mutant import NodeMutant, mutant
+from tests.support.sim.fitness import run_fitness
+
+
+class FitnessMutant(NodeMutant):
+    """A bug that the scenario named by its ``profile`` must find, with one of the two programs."""
+
+    __slots__ = ()
+
+    def run(self, seed):
+        for has_execute in (True, False):
+            run_fitness(seed, self.profile, has_execute)
+
+
+fitness_mutant = partial(mutant, "G27", budget=2, kind=FitnessMutant)
+
+
+@fitness_mutant(profile="outvoted_leader")
+def an_outvoted_leader_stays(patch):
+    """An outvoted leader starts no transfer."""
+    patch.setattr(Handover, "_is_due", False)
+
+
+@fitness_mutant(profile="corrupt_leader")
+def a_corrupt_leader_stays(patch):
+    """A leader ignores its failed integrity check."""
+    patch.setattr(Handover, "_is_corrupt", False)
+
+
+@fitness_mutant(profile="healthy")
+def a_healthy_leader_gives_way(patch):
+    """A leader that has a snapshot takes its database for corrupt."""
+    patch.setattr(Handover, "_is_corrupt", property(lambda self: self._raft._core.snapshot is not None))
+
+
+@fitness_mutant(profile="restarted_voters")
+def a_restarted_voter_takes_over(patch):
+    """An outvoted leader gives way to a voter that may have a bad deploy of ``execute``."""
+    patch.setattr(Handover, "_note_role", lambda self, change: setattr(self, "_elected_at", inf))
+
+
+@fitness_mutant(profile="failed_transfer")
+def a_handover_has_no_backoff(patch):
+    """An outvoted leader starts one transfer after the other."""
+    patch.setattr(handover, "BACKOFF", 0)
+
+
+@fitness_mutant(profile="outvoted_leader")
+def a_snapshot_is_sent_despite_a_successor(patch):
+    """An outvoted leader copies its data to a new node, although a fit voter could."""
+    patch.setattr(Handover, "before_sending_snapshot", Guard.before_sending_snapshot)
+
+
+@fitness_mutant(profile="restarted_voters")
+def a_snapshot_is_withheld_without_a_successor(patch):
+    """A new node waits forever for the snapshot of an outvoted leader."""
+    patch.setattr(handover, "SNAPSHOT_DELAY", inf)
+
+
+@fitness_mutant(profile="outvoted_leader")
+def an_outvoted_leader_runs_transactions(patch):
+    """Functions compute their writes from a database that is known to be wrong."""
+    require_unchanged = Transactions._require_unchanged
+
+    def ignore_guard(transactions):
+        with patch.context() as inner:
+            inner.setattr(transactions._raft, "guard", Guard())
+            require_unchanged(transactions)
+
+    patch.setattr(Transactions, "_require_unchanged", ignore_guard)
+
+
+@fitness_mutant(profile="outvoted_follower")
+def a_stop_ignores_fitness(patch):
+    """A stopping leader leaves the choice of its successor to Raft."""
+    patch.setattr(ServiceGuard, "stepping_down", lambda guard, successor: nullcontext(successor))
