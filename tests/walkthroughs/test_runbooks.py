@@ -173,7 +173,9 @@ def test_a_runbook_repairs_a_cluster(
     is_repaired = f"until {status} | grep 'healthy, tolerates 1 failure'; do sleep 0.1; done"
     is_broken = f"if {status}; then exit 9; fi" if FAULTS[heading] else is_repaired
     repair = commands("Restore a cluster" if heading == "Wrong restore" else heading)
-    *_, words = cluster.operate(is_broken, *repair, is_repaired, "hammer --target $NODES").splitlines()
+    for command in is_broken, *repair:  # Each has its own timeout.
+        cluster.operate(command)
+    *_, words = cluster.operate(is_repaired, "hammer --target $NODES").splitlines()
     assert WORD in words
     assert LATER not in words
     clusters.append(cluster)
