@@ -87,6 +87,13 @@ class DiskFullError(RaftError):
         full = ", ".join(server_ids)
         super().__init__(f"the log's disk is full on {full}: free disk space there, then commands are accepted again")
 
+    @classmethod
+    def at_floor(cls, *server_ids: str) -> "DiskFullError":
+        """Returns the error for a write that would take the space that a database keeps for committed entries."""
+        error, names = cls(), ", ".join(server_ids) or "the leader"
+        error.args = (f'the disk is too full for writes on {names}: free space there, as in the runbook "Full disk"',)
+        return error
+
 
 class NothingToSnapshotError(RaftError):
     """This node has applied no entry yet, or has just received a newer snapshot from the leader."""

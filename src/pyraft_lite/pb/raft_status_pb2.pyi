@@ -517,6 +517,9 @@ class NodeResponse(_message.Message):
         TRANSACTIONS_WAIT_FIELD_NUMBER: _builtins.int
         DIFFERING_ENTRY_FIELD_NUMBER: _builtins.int
         IS_CORRUPT_FIELD_NUMBER: _builtins.int
+        LOW_SPACE_FIELD_NUMBER: _builtins.int
+        BELOW_FLOOR_FIELD_NUMBER: _builtins.int
+        REJECTS_WRITES_FIELD_NUMBER: _builtins.int
         keys_full: _builtins.bool
         """Calls with a new idempotency key are rejected."""
         transactions_wait: _builtins.bool
@@ -527,6 +530,12 @@ class NodeResponse(_message.Message):
         """
         is_corrupt: _builtins.bool
         """The database of a SqliteFSM has failed its last integrity check."""
+        low_space: _builtins.bool
+        """The volume of a SqliteFSM has little or no room for the next snapshot."""
+        below_floor: _builtins.bool
+        """Its free space is below the floor, which is kept for committed entries."""
+        rejects_writes: _builtins.bool
+        """On the leader: it rejects writes, since it or a voter is below the floor."""
         @_builtins.property
         def failing(self) -> _containers.RepeatedCompositeFieldContainer[Global___NodeResponse.Trouble.Failing]: ...
         @_builtins.property
@@ -542,10 +551,13 @@ class NodeResponse(_message.Message):
             transactions_wait: _builtins.bool = ...,
             differing_entry: _builtins.int = ...,
             is_corrupt: _builtins.bool = ...,
+            low_space: _builtins.bool = ...,
+            below_floor: _builtins.bool = ...,
+            rejects_writes: _builtins.bool = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["differing_entry", b"differing_entry", "failing", b"failing", "is_corrupt", b"is_corrupt", "keys_full", b"keys_full", "silent_after_snapshot", b"silent_after_snapshot", "transactions_wait", b"transactions_wait"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["below_floor", b"below_floor", "differing_entry", b"differing_entry", "failing", b"failing", "is_corrupt", b"is_corrupt", "keys_full", b"keys_full", "low_space", b"low_space", "rejects_writes", b"rejects_writes", "silent_after_snapshot", b"silent_after_snapshot", "transactions_wait", b"transactions_wait"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -22,6 +22,9 @@ def trouble_of(raft: Raft) -> NodeResponse.Trouble | None:
     if raft.managed is not None:
         trouble.transactions_wait = raft.managed.transactions_wait and raft.state is State.LEADER
         trouble.is_corrupt = raft.managed.is_corrupt
+        trouble.low_space = raft.managed.space.is_low
+        trouble.below_floor = raft.managed.space.is_below_floor
+        trouble.rejects_writes = raft.managed.rejects_writes and raft.state is State.LEADER
         if raft.managed.differing_entry > raft.guard.equal_index:
             trouble.differing_entry = raft.managed.differing_entry
     return trouble if trouble.ListFields() else None
@@ -44,21 +47,44 @@ def _silent_after_snapshot(raft: Raft) -> Iterator[str]:
 
 def add_trouble(status: ClusterResponse) -> None:
     """Extends the verdict by the trouble that the members report."""
+    _add_floor(status)
     problems = "; ".join(_problems(status.members))
-    if problems and status.health == ClusterResponse.HEALTHY:
-        tolerated = status.verdict.removeprefix("healthy, ").partition(":")[0]
-        status.health, status.verdict = ClusterResponse.DEGRADED, f"degraded, {tolerated}: {problems}"
-        if not any(member.node.trouble.differing_entry for member in status.members):
+    if problems:
+        has_difference = any(member.node.trouble.differing_entry for member in status.members)
+        if status.health == ClusterResponse.HEALTHY and not has_difference:
             status.only_application_trouble = True
-    elif problems:
-        status.verdict += f"; {problems}"
+        _add_problem(status, problems)
     for remark in filter(None, (describe_pending(status.members), describe_refusal(status.members))):
         status.verdict += f"; {remark}"
+    troubles = {member.id: member.node.trouble for member in status.members}
+    if low := [name for name, each in troubles.items() if each.low_space and not each.below_floor]:
+        status.verdict += f"; disk space is low on {', '.join(low)}: add space before writes stop"
     silent = {name for member in status.members for name in member.node.trouble.silent_after_snapshot}
     for member in status.members:
         if member.id in silent and member.error:
             step = "if its log says that it cannot load it, first upgrade it to the leader's version of the class"
             status.verdict += f"; {member.id} went down right after the leader sent it a snapshot: {step}"
+
+
+def _add_floor(status: ClusterResponse) -> None:
+    names = ", ".join(member.id for member in status.members if member.node.trouble.below_floor)
+    if not names:
+        return
+    problem = f'free disk space is below the floor on {names}; see the runbook "Full disk"'
+    rejects_writes = any(member.node.trouble.rejects_writes for member in status.members)
+    if rejects_writes and status.health in (ClusterResponse.HEALTHY, ClusterResponse.DEGRADED):
+        others = f"; also {status.verdict}" if status.health == ClusterResponse.DEGRADED else ""
+        status.health, status.verdict = ClusterResponse.UNAVAILABLE, f"unavailable for writes: {problem}{others}"
+    else:
+        _add_problem(status, problem)
+
+
+def _add_problem(status: ClusterResponse, problem: str) -> None:
+    if status.health == ClusterResponse.HEALTHY:
+        tolerated = status.verdict.removeprefix("healthy, ").partition(":")[0]
+        status.health, status.verdict = ClusterResponse.DEGRADED, f"degraded, {tolerated}: {problem}"
+    else:
+        status.verdict += f"; {problem}"
 
 
 def _problems(members: Sequence[Member]) -> Iterator[str]:

@@ -16,8 +16,9 @@ from typing import Any, NamedTuple
 import msgspec
 
 from grpc_lite import system
-from pyraft_lite.core.errors import CommandFailedError
+from pyraft_lite.core.errors import CommandFailedError, DiskFullError
 from pyraft_lite.runtime.fsm_checks import LAZY_TYPES, PLAIN_DEF
+from pyraft_lite.runtime.managed_fsm import ManagedFSM
 from pyraft_lite.runtime.state_thread import Outcome, outcome_of
 from pyraft_lite.runtime.watchdog import CallInterrupted, Watchdog
 from pyraft_lite.sqlite import migrations, tables
@@ -43,6 +44,7 @@ class Call:
     is_schema: bool
     is_abandoned: Callable[[], bool] = bool
     outcome: Outcome | None = None
+    passes_floor: bool = False
 
 
 class _Schema(NamedTuple):
@@ -57,14 +59,16 @@ class Trials:
     Args:
         max_time: The CPU time after which a function is interrupted, in seconds.
         stopping: Ends the wait for a lock.
+        machine: Knows the disk space.
     """
 
     _recorder: Recorder
 
-    def __init__(self, database: Database, max_time: float, stopping: threading.Event) -> None:
+    def __init__(self, database: Database, max_time: float, stopping: threading.Event, machine: ManagedFSM) -> None:
         self._database = database
         self._max_time = max_time
         self._stopping = stopping
+        self._machine = machine
         self._watchdog = Watchdog(option="max_transaction_time")
         self._opened: ExitStack | None = None
         self._schema: _Schema | None = None
@@ -101,6 +105,7 @@ class Trials:
             self._recorder = Recorder(self._database.file, self._database.configure)
             opened.callback(self._recorder.close)
             prepare_for_writing(self._recorder)
+            self._recorder.sql(f"PRAGMA cache_size = -{migrations.TRIAL_CACHE_KIB}")
             opened.enter_context(self._watchdog.watching(self._max_time))
             self._opened = opened.pop_all()
 
@@ -108,7 +113,6 @@ class Trials:
         recorder = self._recorder
         if batch.is_schema:
             migrations.prepare(recorder)
-            recorder.sql(f"PRAGMA cache_size = -{migrations.TRIAL_CACHE_KIB}")
         recorder.begin_writing(self._stopping)
         recorder.functions.time = batch.time
         self._results, self._batch_bytes = {}, 0
@@ -160,8 +164,10 @@ class Trials:
                 recorder.sql("RELEASE _raft_command")
         stored = results.encode(result) if call.request_id else None
         if record is not None:
+            if self._machine.rejects_writes and not call.passes_floor:
+                raise DiskFullError.at_floor(*self._machine.voters_below_floor)
             record.request_id, record.result = call.request_id, stored
-            self._add(record, batch)
+            self._add(record, batch, call.passes_floor)
         return result
 
     def _call(self, call: Call, db: sqlite3.Connection) -> Any:
@@ -185,19 +191,38 @@ class Trials:
             raise TypeError(f"the function for transaction returned a {type(result).__name__}: it {PLAIN_DEF}")
         return result
 
-    def _add(self, record: Record, batch: Batch) -> None:
+    def _add(self, record: Record, batch: Batch, passes_floor: bool) -> None:
         """Replays a record, and adds it to the batch unless that fails."""
         size = len(msgspec.msgpack.encode(record))
         check_size(size)
+        started_at = system.monotonic()
         try:
             if difference := replay(self._recorder, record):
                 raise sqlite3.NotSupportedError(f"the SQL is not deterministic: in a second run, {difference}")
             if batch.is_schema:
                 migrations.check_foreign_keys(self._recorder)
-                migrations.require_room_to_commit(self._recorder, self._database.file.parent)
+            may_be_large = batch.is_schema or system.monotonic() - started_at > FULL_BATCH_SECONDS
+            if may_be_large or not self._machine.space.is_ample:
+                self._require_room(size, passes_floor)
         except BaseException:
             self._recorder.roll_back()  # Ends the batch. Its earlier records remain valid.
             raise
         batch.records.append(record)
         self._results[record.request_id] = record.result
         self._batch_bytes += size
+
+    def _require_room(self, size: int, passes_floor: bool) -> None:
+        """Raises an error unless the batch fits with a further record. Only its first may cross the floor."""
+        keep = self._machine.space.floor
+        if passes_floor:
+            keep //= 4
+        elif not self._batch_bytes:
+            keep //= 2
+        keep += self._batch_bytes + size  # For the log.
+        try:
+            migrations.require_room_to_commit(self._recorder, self._database.file.parent, keep)
+        except sqlite3.OperationalError as error:
+            self._is_spent = True
+            if self._batch_bytes:  # It may fit in a retry.
+                raise DiskFullError.at_floor() from error
+            raise

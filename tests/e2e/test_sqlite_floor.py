@@ -1,0 +1,129 @@
+"""A database that outgrows its volume stops only writes, on real processes with small volumes."""
+
+import asyncio
+import os
+import shutil
+import sqlite3
+import subprocess
+from contextlib import ExitStack, closing
+
+import grpc
+import pytest
+
+from pyraft_lite import CallError, LeaderChannel
+from pyraft_lite.runtime.space import MIB
+from pyraft_lite.testing import LocalCluster
+from tests.e2e.sqlite_ledger import call, call_blocking
+from tests.e2e.test_sqlite_kv import admin, restart
+from tests.e2e.test_sqlite_ledger import SERVER, select_megabytes, stored_rows, wait_until_verified
+from tests.support.platforms import needs_linux
+
+VOLUME = 160 * MIB
+FLOOR = VOLUME // 8
+INSERT = f"INSERT INTO postings (amount) VALUES ('{'x' * 200_000}')"
+COUNT = "SELECT count(*) FROM postings"
+FLAGS = ["--commands", "--heartbeat_timeout=3s", "--election_timeout=3s"]
+
+pytestmark = [
+    needs_linux("tmpfs"),
+    pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small disk"),
+    pytest.mark.timeout(300),
+]
+
+
+@pytest.fixture
+def volumes(tmp_path):
+    with ExitStack() as mounts:
+        for name in "abc":
+            (tmp_path / name).mkdir()
+            subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={VOLUME}", "small", tmp_path / name], check=True)
+            mounts.callback(subprocess.run, ["umount", "--lazy", tmp_path / name], check=True)
+        yield tmp_path
+
+
+def leave_free(volume, size):
+    with (volume / "filler").open("ab") as filler:
+        filler.write(bytes(shutil.disk_usage(volume).free - size))
+
+
+def wait_for_status(cluster, *phrases):
+    def has_phrases():
+        text = admin(cluster.addresses, "status").stdout
+        return all(each in text for each in phrases)
+
+    cluster.wait_for(has_phrases, f"the status says {phrases}")
+
+
+async def fill(cluster, method):
+    """Writes in bursts until a whole one is rejected. Returns the number of acknowledged rows."""
+    rows = 0
+    async with LeaderChannel(cluster.addresses) as channel:
+        await call(channel, "run", COUNT)
+        while True:
+            calls = [call(channel, method, INSERT, attempts=1) for _ in range(200)]
+            outcomes = await asyncio.gather(*calls, return_exceptions=True)
+            codes = {grpc.StatusCode.OK if each == [] else each.code() for each in outcomes}
+            if codes == {grpc.StatusCode.RESOURCE_EXHAUSTED}:
+                return rows
+            assert all(node.is_running for node in cluster.nodes.values())
+            rows += outcomes.count([])
+
+
+@pytest.mark.parametrize("method", ["submit", "run"])
+def test_three_nodes_stop_at_the_floor_and_an_operator_deletes_rows(volumes, method):
+    with LocalCluster(SERVER, volumes, flags=FLAGS) as cluster:
+        leader = cluster.leader()
+        acknowledged = asyncio.run(fill(cluster, method))
+        wait_for_status(cluster, "unavailable for writes")
+        assert cluster.leader() == leader
+        [[rows]] = call_blocking(cluster, "run", COUNT)
+        assert rows >= max(acknowledged, 200)
+        assert "the snapshot needs" in admin(cluster.addresses, "backup", volumes / "backup").stderr
+        for name, node in cluster.nodes.items():
+            assert node.is_running
+            assert shutil.disk_usage(volumes / name).free > FLOOR // 2
+        with closing(sqlite3.connect(f"file:{volumes / leader}/disk-fsm/state.db?mode=ro", uri=True)) as db:
+            db.execute("VACUUM INTO ?", [str(volumes / "copy.db")])
+        assert (volumes / "copy.db").stat().st_size > rows * 200_000
+
+        write = cluster.addresses, "sql", "--write", "--first_transaction"
+        assert "full" in admin(*write, f"DELETE FROM postings WHERE rowid < {rows // 2}").stderr
+        restart(cluster, *cluster.nodes)
+        cluster.leader()
+        for limit in (20, 40, 60, rows - 130):
+            result = admin(*write, f"DELETE FROM postings WHERE rowid IN (SELECT rowid FROM postings LIMIT {limit})")
+            assert result.returncode == 0, result.stderr
+        call_blocking(cluster, method, INSERT)
+        for name in cluster.nodes:
+            cluster.operate(name, "Snapshot")
+        wait_until_verified(cluster)
+        assert stored_rows(cluster, leader, COUNT) == [(11,)]
+
+
+def test_a_node_warns_then_rejects_a_snapshot_then_writes_and_recovers(volumes):
+    with LocalCluster(SERVER, volumes, size=1, flags=["--commands"]) as cluster:
+        call_blocking(cluster, "run", f"INSERT INTO postings (amount) {select_megabytes(20)}")
+        assert (volumes / "a/disk-fsm/state.db-wal").stat().st_size < MIB
+        leave_free(volumes / "a", FLOOR + 5 * MIB)
+        wait_for_status(cluster, "healthy", "disk space is low on a")
+        assert "the snapshot needs" in admin(cluster.addresses, "backup", volumes / "backup").stderr
+        leave_free(volumes / "a", FLOOR - MIB)
+        wait_for_status(cluster, "unavailable for writes")
+        for method in ("submit", "run", "alter"):
+            with pytest.raises(CallError, match="too full for writes"):
+                call_blocking(cluster, method, INSERT, attempts=1)
+        (volumes / "a/filler").unlink()
+        call_blocking(cluster, "submit", INSERT)
+        assert admin(cluster.addresses, "backup", volumes / "backup").returncode == 0
+
+
+def test_a_leader_gives_way_to_a_voter_with_room_which_respects_its_floor_once_low(volumes):
+    with LocalCluster(SERVER, volumes, flags=FLAGS) as cluster:
+        first = cluster.leader()
+        leave_free(volumes / first, FLOOR - MIB)
+        wait_for_status(cluster, "degraded", f"below the floor on {first}")
+        call_blocking(cluster, "submit", INSERT)
+        leave_free(volumes / cluster.leader(), FLOOR + 10 * MIB)
+        wait_for_status(cluster, "unavailable for writes")
+        with pytest.raises(CallError, match=f"too full for writes on {first}"):
+            call_blocking(cluster, "submit", INSERT, attempts=1)
