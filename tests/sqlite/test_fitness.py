@@ -100,9 +100,11 @@ async def test_a_corrupt_leader_gives_way(cluster):
 async def test_without_execute_an_outvoted_leader_gives_way_even_to_a_restarted_voter(cluster, monkeypatch):
     monkeypatch.setattr(Scripts, "execute", SqliteFSM.execute)
     await cluster.form("abc")
-    cluster.edit("a", INSERT)
-    assert await run_round(cluster) == {"a": "different", "b": "equal", "c": "equal"}
-    await until(lambda: cluster.nodes["a"].raft.state is State.FOLLOWER)
+    cluster.edit("b", INSERT)
+    assert await run_round(cluster) == {"a": "equal", "b": "different", "c": "equal"}
+    await cluster.stop("c")
+    await cluster.restart("a")  # Transfers the leadership to b.
+    await until(lambda: cluster.nodes["a"].raft.state is State.LEADER)
     assert await cluster.stores[await cluster.leader()].transaction(run, "SELECT * FROM parent") == []
 
 
@@ -110,6 +112,10 @@ async def test_with_execute_restarted_voters_are_no_successors_and_get_the_snaps
     monkeypatch.setattr(handover, "SNAPSHOT_DELAY", 0.5)
     await cluster.form("abc")
     leader = cluster.nodes["a"].raft
+    for old, new in "ab", "ba":  # As in a rolling deploy, the term is younger than the voters.
+        await cluster.nodes[old].raft.barrier()
+        await cluster.nodes[old].raft.leadership_transfer(new)
+        assert await cluster.leader() == new
     cluster.edit("a", INSERT)
     await leader.snapshot()
     await run_round(cluster)

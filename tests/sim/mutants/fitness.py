@@ -47,7 +47,7 @@ def a_healthy_leader_gives_way(patch):
 @fitness_mutant(profile="restarted_voters")
 def a_restarted_voter_takes_over(patch):
     """An outvoted leader gives way to a voter that may have a bad deploy of ``execute``."""
-    patch.setattr(Handover, "_note_role", lambda self, change: setattr(self, "_elected_at", inf))
+    patch.setattr(Handover, "_note_role", lambda self, change: setattr(self, "_joined_at", inf))
 
 
 @fitness_mutant(profile="failed_transfer")
