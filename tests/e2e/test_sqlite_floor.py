@@ -54,13 +54,13 @@ def wait_for_status(cluster, *phrases):
     cluster.wait_for(has_phrases, f"the status says {phrases}")
 
 
-async def fill(cluster, method):
+async def fill(cluster, method, statement=INSERT):
     """Writes in bursts until a whole one is rejected. Returns the number of acknowledged rows."""
     rows = 0
     async with LeaderChannel(cluster.addresses) as channel:
         await call(channel, "run", COUNT)
         while True:
-            calls = [call(channel, method, INSERT, attempts=1) for _ in range(200)]
+            calls = [call(channel, method, statement, attempts=1) for _ in range(200)]
             outcomes = await asyncio.gather(*calls, return_exceptions=True)
             codes = {grpc.StatusCode.OK if each == [] else each.code() for each in outcomes}
             if codes == {grpc.StatusCode.RESOURCE_EXHAUSTED}:
@@ -98,6 +98,12 @@ def test_three_nodes_stop_at_the_floor_and_an_operator_deletes_rows(volumes, met
             cluster.operate(name, "Snapshot")
         wait_until_verified(cluster)
         assert stored_rows(cluster, leader, COUNT) == [(11,)]
+
+
+def test_a_burst_of_short_commands_with_large_rows_stops_at_the_floor(volumes):
+    with LocalCluster(SERVER, volumes, size=1, flags=["--commands"]) as cluster:
+        assert asyncio.run(fill(cluster, "submit", "INSERT INTO postings (amount) VALUES (zeroblob(1000000))")) > 50
+        assert shutil.disk_usage(volumes / "a").free > FLOOR - 2 * MIB
 
 
 def test_a_node_warns_then_rejects_a_snapshot_then_writes_and_recovers(volumes):
