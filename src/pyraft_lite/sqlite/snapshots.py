@@ -2,24 +2,14 @@
 
 import sqlite3
 from collections.abc import Iterator
-from contextlib import closing
 
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.runtime.fsm import Sink
-from pyraft_lite.sqlite.connection import Session
 from pyraft_lite.sqlite.content import read_content
 from pyraft_lite.sqlite.database import Database
-from pyraft_lite.sqlite.errors import code_of, is_corruption
+from pyraft_lite.sqlite.errors import code_of
+from pyraft_lite.sqlite.integrity import check_integrity
 from pyraft_lite.sqlite.pages import Extent
-
-MAX_PROBLEMS = 2**31 - 1
-"""No limit, since problems that do not count could use it up."""
-
-_NO_CORRUPTION = " value in ", "inverted index", "fts5: "
-"""Parts of problems that an intact file can have, and that would then prevent the snapshots of all nodes.
-
-SQLite 3.40 reports NULL values in intact tables without rowids. Commands can leave a full-text index out of step.
-"""
 
 
 class View:
@@ -57,18 +47,3 @@ class View:
 
     def release(self) -> None:
         self._database.give_back(self._file, self._reader, may_reuse=False)
-
-
-def check_integrity(session: Session) -> str:
-    """Returns the first problem in the structure of a database or in its indexes, or ""."""
-    session.sql("PRAGMA ignore_check_constraints = ON")  # They may use the time, or a function that has changed.
-    try:
-        with closing(sqlite3.Cursor(session.db)) as cursor:
-            for (line,) in cursor.execute(f"PRAGMA integrity_check({MAX_PROBLEMS})"):
-                if line != "ok" and not any(each in line for each in _NO_CORRUPTION):
-                    return str(line.removeprefix("*** in database main ***\n").partition("\n")[0])
-    except sqlite3.DatabaseError as error:
-        if not is_corruption(error):
-            raise
-        return str(error)
-    return ""
