@@ -3,8 +3,9 @@
 from functools import partial
 
 from pyraft_lite.core.errors import RaftError
-from pyraft_lite.runtime import Raft
+from pyraft_lite.runtime import Raft, State
 from pyraft_lite.sqlite import migrations, tables
+from pyraft_lite.sqlite.reads import ReadPool
 from pyraft_lite.sqlite.recording import trial
 from pyraft_lite.sqlite.recording.trial import Trials
 from pyraft_lite.sqlite.transactions import Transactions
@@ -70,6 +71,17 @@ def a_batch_without_writes_is_not_confirmed(patch):
             transactions._raft = WithoutReadIndex(transactions._raft)
 
     run_before(patch, Transactions, "_commit", skip_read_index)
+
+
+@transaction_mutant()
+def a_leader_reads_without_a_quorum(patch):
+    """A deposed leader answers ``read`` and ``query`` from its stale database."""
+    start = ReadPool.start
+
+    def trust_own_state(pool, job, *, local):
+        return start(pool, job, local=local or pool._raft.state is State.LEADER)
+
+    patch.setattr(ReadPool, "start", trust_own_state)
 
 
 @transaction_mutant(budget=20)

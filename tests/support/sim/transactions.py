@@ -188,7 +188,7 @@ class TransactionSimulation(SqliteSimulation):
         tasks.create_task(transfer_leadership(raft))  # The next leader writes before this one's lease expires.
         for _ in range(10):
             await asyncio.sleep(0.05)
-            self._start_call(tasks, raft, store, random.choice(["read-only", "raise"]))
+            self._start_call(tasks, raft, store, random.choice(["read-only", "raise", "read"]))
 
     def _start_call(self, tasks, raft, store, kind):
         number = len(self._calls)
