@@ -16,23 +16,27 @@ from typing import Any, NamedTuple
 import msgspec
 
 from grpc_lite import system
-from pyraft_lite.core.errors import CommandFailedError, DiskFullError
+from pyraft_lite.core.errors import CommandFailedError, DiskFullError, OverloadedError
 from pyraft_lite.runtime.fsm_checks import LAZY_TYPES, PLAIN_DEF
 from pyraft_lite.runtime.managed_fsm import ManagedFSM
 from pyraft_lite.runtime.state_thread import Outcome, outcome_of
 from pyraft_lite.runtime.watchdog import CallInterrupted, Watchdog
-from pyraft_lite.sqlite import migrations, tables
+from pyraft_lite.sqlite import computed, migrations, tables
 from pyraft_lite.sqlite.database import Database, prepare_for_writing
-from pyraft_lite.sqlite.errors import Failure, is_local
+from pyraft_lite.sqlite.errors import Failure, is_corruption, is_local
 from pyraft_lite.sqlite.recording import results
 from pyraft_lite.sqlite.recording.classifier import stores_dates
 from pyraft_lite.sqlite.recording.entry import Batch, Record
 from pyraft_lite.sqlite.recording.recorder import Recorder, check_size
 from pyraft_lite.sqlite.recording.replay import replay
 from pyraft_lite.sqlite.statements import tokens
+from pyraft_lite.sqlite.temporary import TemporaryStore, has_room_for, log_fallback
 
 FULL_BATCH_BYTES, FULL_BATCH_SECONDS = 256 * 1024, 0.05
 """Beyond either, a batch takes no further function."""
+
+MEMORY_SECONDS = 600
+"""For so long after a temporary file has failed, trials use memory instead."""
 
 
 @dataclass(eq=False, slots=True)
@@ -63,6 +67,7 @@ class Trials:
     """
 
     _recorder: Recorder
+    _temporary: TemporaryStore
 
     def __init__(self, database: Database, max_time: float, stopping: threading.Event, machine: ManagedFSM) -> None:
         self._database = database
@@ -75,6 +80,7 @@ class Trials:
         self._is_spent = False  # The connection must not run a further function.
         self._results: dict[bytes, bytes | None] = {}  # Those of this batch, by request id.
         self._batch_bytes = 0
+        self._avoids_files_until = 0.0
 
     def run(self, calls: Sequence[Call], batch: Batch) -> None:
         """Gives the first calls their outcomes, and adds their records to the batch."""
@@ -105,6 +111,7 @@ class Trials:
             self._recorder = Recorder(self._database.file, self._database.configure)
             opened.callback(self._recorder.close)
             prepare_for_writing(self._recorder)
+            self._temporary = TemporaryStore(self._recorder)
             self._recorder.sql(f"PRAGMA cache_size = -{migrations.TRIAL_CACHE_KIB}")
             opened.enter_context(self._watchdog.watching(self._max_time))
             self._opened = opened.pop_all()
@@ -113,6 +120,9 @@ class Trials:
         recorder = self._recorder
         if batch.is_schema:
             migrations.prepare(recorder)
+        needs_memory = system.monotonic() < self._avoids_files_until or not has_room_for(self._database.file)
+        if needs_memory != self._temporary.is_in_memory:
+            self._temporary.choose(is_in_memory=needs_memory)
         recorder.begin_writing(self._stopping)
         recorder.functions.time = batch.time
         self._results, self._batch_bytes = {}, 0
@@ -137,12 +147,25 @@ class Trials:
             if call.is_abandoned():
                 continue
             call.outcome = _, error = outcome_of((self._try, (call, batch)))
+            if error is not None:
+                call.outcome = None, self._explain(error)
             # A rollback does not restore the statistics by which the connection plans its queries.
             if recorder.has_analyzed or recorder.local_error or (error is not None and is_local(error)):
                 self._is_spent = True
             is_full = self._batch_bytes > FULL_BATCH_BYTES or system.monotonic() > deadline
             if is_full or self._is_spent or not recorder.db.in_transaction:
                 return
+
+    def _explain(self, error: BaseException) -> BaseException:
+        """Returns the error for the caller of a function that has failed."""
+        cause = self._recorder.local_error or error
+        if self._temporary.may_have_caused(cause):  # One call runs its function at most once, so the caller retries.
+            log_fallback(cause)
+            self._avoids_files_until = system.monotonic() + MEMORY_SECONDS
+            return OverloadedError(f"a temporary file of the transaction may have failed ({cause}): retry it")
+        if is_corruption(cause) and isinstance(self._recorder.collation_error, Exception):
+            return self._recorder.collation_error
+        return error
 
     def _try(self, call: Call, batch: Batch) -> Any:
         """Returns the result of a function, or that of an earlier call with its request id."""
@@ -156,10 +179,13 @@ class Trials:
                 return results.decode(outcome)
         tables.reset_counters(recorder)
         recorder.sql("SAVEPOINT _raft_command")
+        started_at = system.monotonic()
         try:
             result, record = recorder.record(partial(self._call, call), is_schema=call.is_schema)
         finally:
-            if recorder.db.in_transaction:
+            if system.monotonic() - started_at > FULL_BATCH_SECONDS:
+                recorder.roll_back()  # ROLLBACK TO would load every changed page into memory.
+            elif recorder.db.in_transaction:
                 recorder.sql("ROLLBACK TO _raft_command")
                 recorder.sql("RELEASE _raft_command")
         stored = results.encode(result) if call.request_id else None
@@ -197,10 +223,15 @@ class Trials:
         check_size(size)
         started_at = system.monotonic()
         try:
+            if not self._recorder.db.in_transaction:  # A slow function was undone together with its batch.
+                self._recorder.begin_writing(self._stopping)
+                for each in batch.records:
+                    replay(self._recorder, each)
             if difference := replay(self._recorder, record):
                 raise sqlite3.NotSupportedError(f"the SQL is not deterministic: in a second run, {difference}")
             if batch.is_schema:
                 migrations.check_foreign_keys(self._recorder)
+                computed.check_generated_columns(self._recorder)
             may_be_large = batch.is_schema or system.monotonic() - started_at > FULL_BATCH_SECONDS
             if may_be_large or not self._machine.space.is_ample:
                 self._require_room(size, passes_floor)
