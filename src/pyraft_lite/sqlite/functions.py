@@ -34,7 +34,7 @@ _CURRENT = {"current_timestamp": "%Y-%m-%d %H:%M:%S", "current_date": "%Y-%m-%d"
 
 DATE_FUNCTIONS = "date", "datetime", "julianday", "strftime", "time", "timediff", "unixepoch"
 
-_NOW = {"now", "subsec", "subsecond"}
+NOW = {"now", "subsec", "subsecond"}
 """As a time value, each of these reads the clock."""
 
 
@@ -98,7 +98,7 @@ class Functions:
         """Calls the built-in function on a second connection, without the clock or the time zone of this node."""
         words = [_word(each) for each in (arguments[1:] if name == "strftime" else arguments)]
         times = words if name == "timediff" else words[:1]
-        if not times or _NOW.intersection(times):
+        if not times or NOW.intersection(times):
             arguments = self._replace_now(name, arguments)
         for zone in ("localtime", "utc"):
             if zone in words[1:] and self.mode is not Mode.UNRECORDED:
@@ -115,7 +115,7 @@ class Functions:
             self._reject(f"{usage} is not allowed in a write, {reason}: pass CURRENT_TIMESTAMP")
         now = f"{self._current('current_timestamp')}.{self.time % NANOSECONDS // 1_000_000:03}Z"
         if name == "timediff":
-            return tuple(now if _word(each) in _NOW else each for each in arguments)
+            return tuple(now if _word(each) in NOW else each for each in arguments)
         at = 1 if name == "strftime" else 0
         if len(arguments) < at:
             return arguments

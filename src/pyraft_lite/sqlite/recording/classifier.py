@@ -86,7 +86,7 @@ class Classifier:
         return statement
 
     def _find_addition(self, words: Sequence[str]) -> str:
-        for name in _called_functions(words):
+        for name in called_functions(words):
             if name in self._functions:
                 return f"the function {name}()"
         for before, word in pairwise(words):
@@ -104,7 +104,7 @@ def stores_dates(words: Sequence[str]) -> bool:
         expressions = [_through_closing_parenthesis(words[start:]) for start in starts]
     else:
         return False
-    return any(name in DATE_FUNCTIONS for each in expressions for name in _called_functions(each))
+    return any(name in DATE_FUNCTIONS for each in expressions for name in called_functions(each))
 
 
 def _kind_of(words: Sequence[str]) -> Kind:
@@ -128,12 +128,22 @@ def _is_index(words: Sequence[str]) -> bool:
     return words[:2] in (["create", "index"], ["create", "unique"])
 
 
-def _called_functions(words: Sequence[str]) -> Iterator[str]:
+def called_functions(words: Sequence[str]) -> Iterator[str]:
     """Yields each word that may call a function. A table with a list of columns looks similar."""
+    return (words[at] for at in _call_positions(words))
+
+
+def function_calls(words: Sequence[str]) -> Iterator[tuple[str, Sequence[str]]]:
+    """Like :func:`called_functions`, with the tokens between each call's parentheses."""
+    for at in _call_positions(words):
+        yield words[at], _through_closing_parenthesis(words[at + 1 :])[1:-1]
+
+
+def _call_positions(words: Sequence[str]) -> Iterator[int]:
     before_table = {"on"} if _is_index(words) else _BEFORE_TABLE
-    for before, word, after in zip(words, words[1:], words[2:], strict=False):
+    for at, (before, word, after) in enumerate(zip(words, words[1:], words[2:], strict=False), 1):
         if before not in before_table and (after == "(" or word in _OPERATORS):
-            yield word
+            yield at
 
 
 def _through_closing_parenthesis(words: Sequence[str]) -> Sequence[str]:
