@@ -11,7 +11,7 @@ from grpc_lite.status import CallError
 from pyraft_lite.core.configuration import Server
 from pyraft_lite.core.entry import Entry
 from pyraft_lite.core.messages import Peer
-from pyraft_lite.node.replicas.tally import Answer
+from pyraft_lite.node.replicas.tally import REVISED_VERSION, Answer
 from pyraft_lite.pb.private.raft_status_pb2 import Findings
 from pyraft_lite.pb.private.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.runtime import Raft
@@ -71,7 +71,8 @@ class Exchange:
         if response.state == Findings.Digests.PENDING:
             return self._is_progressing(server.id, response.progress)
         if response.state == Findings.Digests.FINISHED and response.term == self._marker.term:
-            self.answers[server.id] = Answer(response.version, dict(response.parts), response.is_outvoted)
+            version = response.version.removesuffix(REVISED_VERSION)
+            self.answers[server.id] = Answer(version, dict(response.parts), response.is_outvoted)
             self.seconds = max(self.seconds, response.seconds)
         return False
 
