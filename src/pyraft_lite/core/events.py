@@ -143,9 +143,14 @@ class ReadIndex(Event):
 
 
 class SnapshotTaken(Event):
-    """The driver stored a snapshot of this node's state machine."""
+    """The driver stored a snapshot of this node's state machine.
+
+    Attributes:
+        spares_followers: Whether a leader keeps the entries that a follower lacks until its next snapshot.
+    """
 
     meta: SnapshotMeta
+    spares_followers: bool = False
 
 
 class SnapshotReceived(Event):

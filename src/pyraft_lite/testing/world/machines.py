@@ -94,6 +94,7 @@ def simulated(seed: int) -> Iterator[NetworkedLoop]:
             "new_socket": loop.network.new_socket,
         },
         "pyraft_lite.runtime.writer": {"Worker": Writing},
+        "pyraft_lite.runtime.gil_share": {"run": loop.run_in_executor},
         "pyraft_lite.node.node": {"JournaledStore": _Store, "Raft": _Raft},
         "pyraft_lite.objects.hosting.serving": {"StateThread": SimulatedStateThread},
         Node: {"__init__": _new_node},

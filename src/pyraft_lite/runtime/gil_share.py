@@ -1,0 +1,50 @@
+"""Shares the GIL between the event loop and a long job on a database's thread.
+
+``sqlite3`` releases the GIL for each statement and row. Regaining it from a busy event loop can take a whole switch
+interval each time, so a job with many rows would hardly advance.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable
+from concurrent.futures import Executor, Future, wait
+from typing import Any, TypeVar
+
+from pyraft_lite.runtime import switch_interval
+
+T = TypeVar("T")
+
+LONG_JOB = 0.02
+"""Seconds after which a job gets its share. An ordinary batch finishes sooner, and costs only a cancelled timer."""
+
+TURN = 0.005
+"""Seconds between two waits of the event loop, and the longest wait."""
+
+
+def run(executor: Executor, function: Callable[..., T], *arguments: object) -> asyncio.Future[T]:
+    """Works like ``run_in_executor``, but a busy event loop leaves up to half of its time to a long job."""
+    job = executor.submit(function, *arguments)
+    timer = asyncio.get_running_loop().call_later(LONG_JOB, _share, job)
+    result = asyncio.wrap_future(job)
+    result.add_done_callback(lambda _: timer.cancel())
+    return result
+
+
+def switch_often(job: Future[Any]) -> None:
+    """Shortens the switch interval until a job finishes."""
+    if not job.done():
+        switch_interval.shorten(job)
+        job.add_done_callback(switch_interval.restore)
+
+
+def _share(job: Future[Any]) -> None:
+    switch_often(job)
+    _take_turns(job, time.thread_time())
+
+
+def _take_turns(job: Future[Any], cpu_time: float) -> None:
+    """Blocks the event loop for as long as it has computed since ``cpu_time``. An idle loop hardly waits."""
+    if job.running():  # Otherwise each queued job would add a wait.
+        wait([job], min(time.thread_time() - cpu_time, TURN))
+    if not job.done():
+        asyncio.get_running_loop().call_later(TURN, _take_turns, job, time.thread_time())

@@ -1,0 +1,129 @@
+"""Background work and long jobs do not stall a node."""
+
+import asyncio
+import sqlite3
+import sys
+import threading
+
+import pytest
+
+from pyraft_lite.core.events import SnapshotTaken
+from pyraft_lite.runtime import gil_share
+from pyraft_lite.runtime.space import Space
+from pyraft_lite.sqlite import database, snapshots, suspicions, upkeep
+from tests.sqlite.stores import FAMILY, run, script, zero_page
+from tests.support.timing import WAIT_TIMEOUT, until
+
+STALE_INDEX = """
+    CREATE VIRTUAL TABLE words USING fts5(body, content='');
+    INSERT INTO words (rowid, body) VALUES (1, 'apples'), (2, 'plums');
+    INSERT INTO words (words, rowid, body) VALUES ('delete', 1, 'pears');
+"""
+SEARCH = "SELECT rowid FROM words('apples') ORDER BY rank"
+
+
+@pytest.fixture(autouse=True)
+def _frequent_upkeep(monkeypatch):
+    monkeypatch.setattr(upkeep, "INTERVAL", 0.01)
+    monkeypatch.setattr(suspicions, "BACKOFF_PER_CHECK", 0)
+
+
+async def test_the_check_of_a_snapshot_neither_pins_the_wal_nor_stops_checkpoints(cluster, monkeypatch):
+    store = await cluster.form("a", FAMILY + STALE_INDEX)
+    started, finish = threading.Event(), threading.Event()
+
+    def slow_check(*_):
+        started.set()
+        finish.wait(2 * WAIT_TIMEOUT)
+        return ""
+
+    monkeypatch.setattr(snapshots, "check_integrity", slow_check)
+    with pytest.raises(sqlite3.DatabaseError, match="malformed"):
+        await store.query(SEARCH)
+    try:
+        await until(started.is_set)
+        await store.submit(script("INSERT INTO parent (id) VALUES (1)"))
+        monkeypatch.setattr(upkeep, "LARGE_WAL", 0)
+        await until(lambda: (cluster.directory / "a/disk-fsm/state.db-wal").stat().st_size == 0)
+    finally:
+        finish.set()
+    await until(lambda: cluster.nodes["a"].raft.latest_snapshot)
+    assert not list(cluster.directory.glob("a/snapshots/*/state.bin-*"))
+
+
+async def test_automatic_checkpoints_are_suspended_while_a_reader_pins_a_large_wal(cluster, monkeypatch):
+    monkeypatch.setattr(database, "USUAL_WAL", 100_000)
+    monkeypatch.setattr(database, "CHECKPOINT_PAGES", 20)
+    store = await cluster.form("a")
+    raft = cluster.nodes["a"].raft
+    on_thread, writer = raft.runner.between_batches, raft.managed.database._writer()
+
+    async def wait_for_threshold(pages):
+        async with asyncio.timeout(WAIT_TIMEOUT):
+            while await on_thread(lambda: writer.sql("PRAGMA wal_autocheckpoint")) != [(pages,)]:  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
+
+    view = await on_thread(raft.managed.snapshot)
+    await store.submit(script("INSERT INTO parent VALUES (1, zeroblob(200000))"))
+    await wait_for_threshold(0)
+    view.release()
+    await wait_for_threshold(20)
+
+
+@pytest.mark.parametrize("method", ["read", "transaction"])
+async def test_a_recurring_failure_causes_one_check_and_hides_no_corruption(cluster, method):
+    store = await cluster.form("a", FAMILY + STALE_INDEX + "INSERT INTO parent VALUES (1, 'nee' || 'dle');")
+    raft = cluster.nodes["a"].raft
+
+    async def fail(statement):
+        with pytest.raises(sqlite3.DatabaseError, match="malformed"):
+            await getattr(store, method)(lambda db: run(db, statement))
+
+    await fail(SEARCH)
+    await until(lambda: raft.latest_snapshot)
+    checked = raft.latest_snapshot
+    for _ in range(10):
+        await fail(SEARCH)
+        await asyncio.sleep(2 * upkeep.INTERVAL)
+    assert raft.latest_snapshot == checked
+
+    zero_page(cluster.directory / "a/disk-fsm/state.db", b"needle")
+    await fail("SELECT * FROM parent NOT INDEXED")
+    await until(lambda: "its database is corrupt" in raft.snapshot_error)
+    assert raft.managed.is_corrupt
+    assert raft.latest_snapshot == checked
+
+
+@pytest.mark.parametrize("is_low", [False, True])
+async def test_entries_stay_for_followers_unless_space_is_low(cluster, monkeypatch, is_low):
+    store = await cluster.form("a")
+    await store.submit(script())
+    raft, events = cluster.nodes["a"].raft, []
+    monkeypatch.setattr(Space, "is_low", is_low)
+    monkeypatch.setattr(raft._snapshots, "_post", events.append)
+    await raft.snapshot()
+    assert [each.spares_followers for each in events if isinstance(each, SnapshotTaken)] == [not is_low]
+
+
+@pytest.mark.parametrize("method", ["read", "transaction"])
+async def test_a_long_job_gets_a_share_of_the_gil(cluster, monkeypatch, method):
+    usual, finish, turns = sys.getswitchinterval(), threading.Event(), []
+    store = await cluster.form("a")
+    await store.transaction(lambda db: None)
+    monkeypatch.setattr(gil_share, "wait", lambda _, seconds: turns.append(seconds))
+    job = asyncio.create_task(getattr(store, method)(lambda db: finish.wait(WAIT_TIMEOUT)))
+    await until(lambda: sys.getswitchinterval() < usual and (method == "read" or len(turns) > 1))
+    finish.set()
+    assert await job
+    await until(lambda: sys.getswitchinterval() == pytest.approx(usual))
+
+
+async def test_short_jobs_leave_the_switch_interval_alone(cluster, monkeypatch):
+    shared = []
+    monkeypatch.setattr(gil_share, "LONG_JOB", WAIT_TIMEOUT)
+    monkeypatch.setattr(gil_share, "switch_often", shared.append)
+    store = await cluster.form("a")
+    await store.submit(script())
+    await store.transaction(lambda db: None)
+    await store.query("SELECT 1")
+    assert shared == []
