@@ -35,7 +35,7 @@ from bench.workloads.objects import ObjectCluster, records
 from bench.workloads.overload import overload
 from bench.workloads.snapshot import LargeStateCluster, snapshot
 from bench.workloads.sqlite_kv import SqliteCluster, SubmitCluster, TransactionCluster, sqlite_writes
-from bench.workloads.sqlite_size import sqlite_size
+from bench.workloads.sqlite_size import RowsCluster, sqlite_size
 from bench.workloads.takeover import Workers, takeover
 from bench.workloads.values import MSGSPEC, PICKLE, ValueCluster, values
 from bench.workloads.web import LOCAL_READS, NoStore, StoreCluster, web
@@ -64,7 +64,7 @@ WORKLOADS: dict[str, tuple[Workload, Sequence[Any]]] = {
     "idle-clients": (idle_clients, [BenchCluster]),
     "log-size": (log_size, [BenchCluster]),
     "sqlite-writes": (sqlite_writes, [SqliteCluster, EtcdCluster, SubmitCluster, TransactionCluster]),
-    "sqlite-size": (sqlite_size, [SqliteCluster]),
+    "sqlite-size": (sqlite_size, [RowsCluster]),
     "classes": (classes, [CounterCluster, SyncObjCluster]),
     "class-failover": (class_failover, [CounterCluster, SyncObjCluster]),
     "takeover": (takeover, [Workers]),

@@ -34,7 +34,7 @@ class Store(SqliteFSM):
 
 
 class KeyValue:
-    def __init__(self, store: Store, method: str) -> None:
+    def __init__(self, store: SqliteFSM, method: str) -> None:
         self._store = store
         self._method = method
 

@@ -25,9 +25,6 @@ CASES = {
 
 SLICE_SECONDS = 1.0
 
-VALUE_SIZES = 16, 17
-"""The slices alternate between these. Each sends the same numbers, and SQLite skips a write that changes no byte."""
-
 
 class SqliteCluster(BenchCluster):
     """Nodes of the example with default settings."""
@@ -65,15 +62,14 @@ def sqlite_writes(
             active = [each for each in clusters if not (reads and isinstance(each, SubmitCluster))]
             slices: dict[str, list[dict[str, float]]] = {cluster.title: [] for cluster in active}
             for number in range(count):
-                size = VALUE_SIZES[number % 2]
                 for cluster in reversed(active) if number % 2 else active:
-                    slices[cluster.title].append(_measure_slice(cluster, callers, reads, size, seconds / count))
+                    slices[cluster.title].append(_measure_slice(cluster, callers, reads, seconds / count))
             for title, measured in slices.items():
                 means = {name: statistics.mean(each[name] for each in measured) for name in measured[0]}
                 yield title, (case, means)
 
 
-def _measure_slice(cluster: BenchCluster, callers: int, reads: bool, size: int, seconds: float) -> dict[str, float]:
+def _measure_slice(cluster: BenchCluster, callers: int, reads: bool, seconds: float) -> dict[str, float]:
     leader = cluster.nodes[cluster.leader()]
     is_example = isinstance(cluster, SqliteCluster)
     authorization = AUTHORIZATION if is_example else ""  # etcd rejects an unknown token.
@@ -81,7 +77,7 @@ def _measure_slice(cluster: BenchCluster, callers: int, reads: bool, size: int, 
     if reads:
         request = "kv_get" if is_example else "etcd_range"
     cpu_before = cpu_seconds(leader)
-    result = run_load([leader.address], request, seconds, concurrency=callers, size=size, authorization=authorization)
+    result = run_load([leader.address], request, seconds, concurrency=callers, authorization=authorization)
     return {
         "ops/s": result.per_second,
         "p50 ms": result.p50_ms,

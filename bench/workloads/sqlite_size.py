@@ -1,89 +1,149 @@
-"""Restart time, memory, disk space and write latency of ``examples/sqlite_kv`` with a large state."""
+"""Write latency, CPU time, memory and disk space of a large SQLite database during its background work."""
 
 import asyncio
 import contextlib
 import os
-import random
+import sqlite3
+import subprocess
+import sys
+import tempfile
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
+from bench.programs.sqlite_rows import BODY_BYTES, INDEXES, KEY_BYTES, TABLE
+from bench.programs.sqlite_writer import SERVICE
 from bench.report.results import Measurement
-from bench.systems.processes import memory_mib
-from bench.workloads.sqlite_kv import AUTHORIZATION, SqliteCluster
-from examples.sqlite_kv.kv_pb2 import PutRequest
+from bench.systems.clusters import BenchCluster
+from bench.systems.processes import cpu_seconds, memory_mib
 from pyraft_lite import CallError, LeaderChannel
 from pyraft_lite.testing.processes import LocalClusterError
+from tests.support.example_cluster import program
 
 SIZES = {"100 MB": 10**8, "1 GB": 10**9}
-VALUE_BYTES = 10_000
-FILLERS = 32
-WRITE_PAUSE = 0.005
+
+ROW_BYTES = 170
+"""The share of one row in the file, with its index entries."""
+
+WRITES_PER_SECOND = 200
 WRITE_TIMEOUT = 60.0
+WORK_TIMEOUT = 1200
 SAMPLE_INTERVAL = 0.1
 
-SNAPSHOTS = 4
-"""The disk usage peaks during each, while the previous one still exists."""
+QUIET_SECONDS = 10.0
+
+AFTERMATH = 3.0
+"""Seconds for which the writes outlast the work, since they may wait for the checkpoint that follows it."""
 
 
-def sqlite_size(system: type[SqliteCluster], directory: Path, _seconds: float) -> Iterator[Measurement]:
-    """Fills a cluster to each size, takes snapshots on the leader under writes, and then kills and restarts it."""
-    with system(directory) as cluster:
-        cluster.form()
-        filled = 0
-        for case, size in SIZES.items():
-            keys = size // VALUE_BYTES
-            with _peaks(cluster) as peaks:
-                asyncio.run(_fill(cluster, range(filled, keys)))
-                cluster.wait_until_equal()
-                leader = cluster.leader()
-                snapshots = asyncio.run(_snapshots_under_writes(cluster, leader, keys))
-            filled = keys
-            disk = {"disk MiB": _disk_mib(directory / leader)}
-            restart = _restart(cluster, leader)
-            peaks["peak resident MiB"] = max(peaks["peak resident MiB"], memory_mib(cluster.nodes[leader], "VmHWM"))
-            yield case, restart | peaks | disk | snapshots
+class RowsCluster(BenchCluster):
+    """Nodes that insert a row in each command, with a request id."""
+
+    title = "SqliteFSM"
+    program = (sys.executable, "-m", "bench.programs.sqlite_rows")
 
 
-async def _put(channel: LeaderChannel, key: int) -> None:
-    request = PutRequest(key=f"{key:08}", value=os.urandom(VALUE_BYTES))
-    put = channel.unary_unary("/kv.v1.KeyValue/Put")
+def sqlite_size(system: type[RowsCluster], directory: Path, _seconds: float) -> Iterator[Measurement]:
+    """Forms a cluster of each size, writes to it through a snapshot and a round, and restarts its leader."""
+    for label, size in SIZES.items():
+        with tempfile.TemporaryDirectory(dir=directory) as data, system(Path(data)) as cluster:
+            _restore(cluster, _build(Path(data, "import.db"), size // ROW_BYTES))
+            phases = {
+                "only writes": partial(time.sleep, QUIET_SECONDS),
+                "snapshot": partial(_ask_leader, cluster, "snapshot"),
+                "round": partial(_ask_leader, cluster, "verify"),
+            }
+            for phase, work in phases.items():
+                with _peaks(cluster) as peaks:
+                    figures = asyncio.run(_write_during(cluster, work))
+                yield f"{label}, {phase}", figures | peaks
+            yield f"{label}, restart", _restart(cluster, cluster.leader())
+
+
+def _build(file: Path, rows: int) -> Path:
+    """Returns a new database. Indexing last is much faster than inserting into the indexes at random."""
+    with contextlib.closing(sqlite3.connect(file, isolation_level=None)) as db:
+        db.executescript(f"PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; {TABLE}")
+        db.execute(
+            "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < ?) "
+            "INSERT INTO events SELECT i, randomblob(?), randomblob(?), randomblob(?) FROM n",
+            (rows, KEY_BYTES, KEY_BYTES, BODY_BYTES),
+        )
+        db.executescript(INDEXES)
+    return file
+
+
+def _restore(cluster: RowsCluster, file: Path) -> None:
+    """Forms the cluster from a file, and waits until all nodes have its rows."""
+    for name in cluster.nodes:
+        cluster.launch(name, "--peers", cluster.addresses, "--restore", str(file))
+    deadline = time.monotonic() + WORK_TIMEOUT
+    while not all(cluster.applied_index(name) for name in cluster.nodes):
+        _require_running(cluster)
+        if time.monotonic() > deadline:
+            raise LocalClusterError(f"the nodes did not restore {file} within {WORK_TIMEOUT} s")
+        time.sleep(1)
+    cluster.wait_until_equal()
+    os.sync()  # Otherwise the first writes would share the disk with the import.
+
+
+def _require_running(cluster: RowsCluster) -> None:
+    for node in cluster.nodes.values():
+        if not node.is_running:
+            raise LocalClusterError(f"{node.name} exited:\n{node.log.read_text()}")
+
+
+def _ask_leader(cluster: RowsCluster, command: str) -> None:
+    address = cluster.nodes[cluster.leader()].address
+    arguments = [*program("raftadmin"), f"--timeout={WORK_TIMEOUT}s", address, command]
+    result = subprocess.run(arguments, capture_output=True, text=True, timeout=WORK_TIMEOUT, check=False)
+    if result.returncode:
+        raise LocalClusterError(f"raftadmin {command} failed:\n{result.stdout}{result.stderr}")
+
+
+async def _put(channel: LeaderChannel, due: float) -> float | None:
+    """Returns the seconds from ``due`` until a row was inserted, or None if that failed."""
     try:
-        await put(request.SerializeToString(), metadata=[("authorization", AUTHORIZATION)], timeout=WRITE_TIMEOUT)
-    except CallError as error:
-        raise LocalClusterError(f"Put failed: {error}") from error
+        await channel.unary_unary(f"/{SERVICE}/Put")(os.urandom(2 * KEY_BYTES + BODY_BYTES), timeout=WRITE_TIMEOUT)
+    except CallError:
+        return None
+    return time.perf_counter() - due
 
 
-async def _fill(cluster: SqliteCluster, keys: Sequence[int]) -> None:
-    remaining = iter(keys)
+async def _write_during(cluster: RowsCluster, work: Callable[[], None]) -> dict[str, float]:
+    """Sends writes at a fixed rate, without waiting for responses, so that a pause counts for each write in it."""
+    leader = cluster.nodes[cluster.leader()]
 
-    async def write() -> None:
-        for key in remaining:
-            await _put(channel, key)
+    def run() -> dict[str, float]:
+        started, cpu_before = time.perf_counter(), cpu_seconds(leader)
+        work()
+        cost = {"s": time.perf_counter() - started, "leader CPU s": cpu_seconds(leader) - cpu_before}
+        time.sleep(AFTERMATH)
+        return cost
 
-    async with LeaderChannel(cluster.addresses) as channel:
-        await asyncio.gather(*(write() for _ in range(FILLERS)))
-
-
-async def _snapshots_under_writes(cluster: SqliteCluster, leader: str, keys: int) -> dict[str, float]:
-    latencies = []
     async with LeaderChannel(cluster.addresses) as channel:
         await _put(channel, 0)  # Connects.
-        started = time.perf_counter()
-        for _ in range(SNAPSHOTS):
-            snapshot = asyncio.create_task(asyncio.to_thread(cluster.operate, leader, "Snapshot"))
-            while not snapshot.done():
-                sent = time.perf_counter()
-                await _put(channel, random.randrange(keys))
-                latencies.append(time.perf_counter() - sent)
-                await asyncio.sleep(WRITE_PAUSE)
-            await snapshot
-        return {"snapshot s": (time.perf_counter() - started) / SNAPSHOTS, "slowest write ms": 1000 * max(latencies)}
+        working = asyncio.create_task(asyncio.to_thread(run))
+        writes, due = [], time.perf_counter()
+        while not working.done():
+            writes.append(asyncio.create_task(_put(channel, due)))
+            due += 1 / WRITES_PER_SECOND
+            await asyncio.sleep(due - time.perf_counter())
+        outcomes = [await each for each in writes]
+    latencies = sorted(each for each in outcomes if each is not None)
+    if not latencies:
+        raise LocalClusterError("no write succeeded")
+    return working.result() | {
+        "p99 ms": 1000 * latencies[len(latencies) * 99 // 100],
+        "slowest write ms": 1000 * latencies[-1],
+        "failed writes": outcomes.count(None),
+    }
 
 
-def _restart(cluster: SqliteCluster, name: str) -> dict[str, float]:
+def _restart(cluster: RowsCluster, name: str) -> dict[str, float]:
     """Measures the time until a killed node has its state again, and checks that it needed no restore."""
     index = cluster.wait_until_equal()
     cluster.kill(name)
@@ -95,22 +155,21 @@ def _restart(cluster: SqliteCluster, name: str) -> dict[str, float]:
     seconds = time.perf_counter() - started
     # After a restore, the node would log "restored from snapshot" instead.
     cluster.wait_for(lambda: b"verified snapshot" in log.read_bytes()[log_size:], f"{name} starts without a restore")
-    return {"restart s": seconds}
+    return {"s": seconds}
 
 
 @contextlib.contextmanager
-def _peaks(cluster: SqliteCluster) -> Iterator[dict[str, float]]:
+def _peaks(cluster: RowsCluster) -> Iterator[dict[str, float]]:
     """Samples memory and disk usage during the block. Yields a dict with the highest values of any node."""
     peaks: dict[str, float] = {}
     finished = threading.Event()
 
     def sample() -> None:
+        _require_running(cluster)
         for node in cluster.nodes.values():
-            if not node.is_running:
-                raise LocalClusterError(f"{node.name} exited:\n{node.log.read_text()}")
             usage = {
-                "peak resident MiB": memory_mib(node, "VmHWM"),
                 "peak anonymous MiB": memory_mib(node, "RssAnon"),
+                "peak WAL MiB": (cluster.directory / node.name / "disk-fsm/state.db-wal").stat().st_size / 2**20,
                 "peak disk MiB": _disk_mib(cluster.directory / node.name),
             }
             for name, value in usage.items():

@@ -93,11 +93,14 @@ def test_writes_of_the_sqlite_example_are_measured(tmp_path):
     assert [case for case, metrics in measured if metrics["ops/s"] > 0] == [*CASES]
 
 
-def test_each_size_of_the_sqlite_example_is_measured(tmp_path, monkeypatch):
-    monkeypatch.setattr(sqlite_size, "SIZES", {"small": 10**5, "large": 10**6})
-    measured = dict(sqlite_size.sqlite_size(SqliteCluster, tmp_path, 0))
-    assert measured["large"]["disk MiB"] > measured["small"]["disk MiB"]
+def test_each_phase_of_a_large_database_is_measured(tmp_path, monkeypatch):
+    monkeypatch.setattr(sqlite_size, "SIZES", {"1 MB": 10**6})
+    monkeypatch.setattr(sqlite_size, "QUIET_SECONDS", 0.5)
+    monkeypatch.setattr(sqlite_size, "AFTERMATH", 0)
+    measured = dict(sqlite_size.sqlite_size(sqlite_size.RowsCluster, tmp_path, 0))
+    assert [*measured] == ["1 MB, only writes", "1 MB, snapshot", "1 MB, round", "1 MB, restart"]
     for case, metrics in measured.items():
+        assert metrics.pop("failed writes", 0) == 0
         assert all(value > 0 for value in metrics.values()), case
 
 

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"sort"
 	"strconv"
+	"time"
 )
 
 // kind is a method that can be called; encode returns the request for a value of size bytes.
@@ -35,6 +36,9 @@ func names() []string {
 	sort.Strings(all)
 	return all
 }
+
+// firstValue keeps a run from repeating the values of a previous one: SQLite skips a write that changes no byte.
+var firstValue = uint64(time.Now().UnixMicro())
 
 // value is number, padded or cut to size bytes.
 func value(number uint64, size int) []byte {
@@ -68,5 +72,5 @@ func etcdRange(number uint64, _ int) []byte { return field(nil, 1, value(number%
 
 // etcdPut writes to one of a thousand keys, so that only the log grows.
 func etcdPut(number uint64, size int) []byte {
-	return field(field(nil, 1, value(number%1000, 8)), 2, value(number, size))
+	return field(field(nil, 1, value(number%1000, 8)), 2, value(firstValue+number, size))
 }
