@@ -110,7 +110,7 @@ def test_a_node_warns_then_rejects_a_snapshot_then_writes_and_recovers(volumes):
     with LocalCluster(SERVER, volumes, size=1, flags=["--commands"]) as cluster:
         call_blocking(cluster, "run", f"INSERT INTO postings (amount) {select_megabytes(20)}")
         assert (volumes / "a/disk-fsm/state.db-wal").stat().st_size < MIB
-        leave_free(volumes / "a", FLOOR + 5 * MIB)
+        leave_free(volumes / "a", FLOOR + 2 * MIB)
         wait_for_status(cluster, "healthy", "disk space is low on a")
         assert "the snapshot needs" in admin(cluster.addresses, "backup", volumes / "backup").stderr
         leave_free(volumes / "a", FLOOR - MIB)
@@ -126,7 +126,9 @@ def test_a_node_warns_then_rejects_a_snapshot_then_writes_and_recovers(volumes):
 def test_a_leader_gives_way_to_a_voter_with_room_which_respects_its_floor_once_low(volumes):
     with LocalCluster(SERVER, volumes, flags=FLAGS) as cluster:
         first = cluster.leader()
-        leave_free(volumes / first, FLOOR - MIB)
+        leave_free(volumes / first, 2 * FLOOR - MIB)  # Until the node notices, its log may take a further reserve.
+        wait_for_status(cluster, f"disk space is low on {first}")
+        leave_free(volumes / first, FLOOR // 2)
         wait_for_status(cluster, "degraded", f"below the floor on {first}")
         call_blocking(cluster, "submit", INSERT)
         leave_free(volumes / cluster.leader(), FLOOR + 10 * MIB)

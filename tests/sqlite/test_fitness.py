@@ -7,11 +7,12 @@ from contextlib import closing
 
 import pytest
 
-from pyraft_lite import State
+from pyraft_lite import OverloadedError, State
 from pyraft_lite.node.members import ask_other_members
 from pyraft_lite.node.replicas import fitness, handover
 from pyraft_lite.pb.private.raft_status_pb2 import NodeResponse
-from pyraft_lite.sqlite import SqliteFSM
+from pyraft_lite.runtime.space import Space
+from pyraft_lite.sqlite import SqliteFSM, floor
 from tests.sqlite.stores import Scripts, run, script, zero_page
 from tests.support.timing import WAIT_TIMEOUT, until
 
@@ -32,6 +33,13 @@ async def run_round(cluster):
     leader.guard.verify()
     await until(lambda: all(each.findings().index > since for each in guards.values()))
     return {name: guard.findings().outcome for name, guard in guards.items()}
+
+
+async def start_new_term(cluster):
+    for old, new in "ab", "ba":  # As in a rolling deploy, the term is younger than the voters.
+        await cluster.nodes[old].raft.barrier()
+        await cluster.nodes[old].raft.leadership_transfer(new)
+        assert await cluster.leader() == new
 
 
 async def deploy(cluster, name, version):
@@ -112,10 +120,7 @@ async def test_with_execute_restarted_voters_are_no_successors_and_get_the_snaps
     monkeypatch.setattr(handover, "SNAPSHOT_DELAY", 0.5)
     await cluster.form("abc")
     leader = cluster.nodes["a"].raft
-    for old, new in "ab", "ba":  # As in a rolling deploy, the term is younger than the voters.
-        await cluster.nodes[old].raft.barrier()
-        await cluster.nodes[old].raft.leadership_transfer(new)
-        assert await cluster.leader() == new
+    await start_new_term(cluster)
     cluster.edit("a", INSERT)
     await leader.snapshot()
     await run_round(cluster)
@@ -157,3 +162,29 @@ async def test_a_lone_node_takes_one_snapshot_for_each_new_version_of_execute(cl
         raft = await deploy(cluster, "a", version)
         await until(lambda: not any("snapshot of a deploy" in each.get_name() for each in asyncio.all_tasks()))
         assert raft.latest_snapshot.id == snapshot.id
+
+
+async def test_with_versions_any_voter_from_before_the_term_is_a_successor(cluster):
+    await cluster.form("a", version="1", bootstrap=True)
+    first = cluster.nodes["a"].raft
+    for name in "bc":
+        await cluster.start(name, version="1")
+        await first.add_voter(name, cluster.addresses[name])
+    await start_new_term(cluster)
+    cluster.edit("a", INSERT)
+    await run_round(cluster)
+    await until(lambda: first.state is State.FOLLOWER)
+    assert await cluster.stores[await cluster.leader()].query("SELECT * FROM parent") == []
+
+
+async def test_commands_that_wait_for_disk_space_are_limited(monkeypatch):
+    monkeypatch.setattr(floor, "MAX_WAITING", 1)
+    machine = Scripts()._pyraft_machine()
+    machine.space = Space(volume=8, free=1)
+    throttle = floor.Throttle(machine)
+    async with throttle:
+        waiting = asyncio.create_task(throttle.__aenter__())
+        await asyncio.sleep(0)
+        with pytest.raises(OverloadedError, match="wait for disk space"):
+            await throttle.__aenter__()
+    await waiting

@@ -208,7 +208,9 @@ NODE_METRICS: Sequence[Definition[NodeMetrics]] = (
         lambda node: node.tolerated_failures(),
     ),
     Definition(
-        "raft_disk_full", "1 while the disk is full and the node rejects commands.", lambda node: node.raft.disk_full
+        "raft_disk_full",
+        "1 while the disk is full and the node rejects commands.",
+        lambda node: node.raft.disk_full or bool(node.raft.managed and node.raft.managed.space.is_below_floor),
     ),
     Definition(
         "raft_disk_hangs",
