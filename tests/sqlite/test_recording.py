@@ -19,45 +19,18 @@ from zoneinfo import ZoneInfo
 import pytest
 from google.protobuf.wrappers_pb2 import StringValue
 
-from pyraft_lite import Entry, EntryType, request_id
+from pyraft_lite import request_id
 from pyraft_lite.core.errors import CommandTooLargeError, IncompatibleError
-from pyraft_lite.sqlite import CommandFailedError, SqliteFSM, migrations
+from pyraft_lite.sqlite import CommandFailedError, SqliteFSM
 from pyraft_lite.sqlite.local_service import LocalService
 from pyraft_lite.sqlite.recording import classifier
-from pyraft_lite.sqlite.recording.entry import Batch
 from pyraft_lite.sqlite.recording.trial import Call
 from pyraft_lite.sqlite.testing import LocalDatabase
+from tests.sqlite.batches import NOON, VALUES, apply, calls_of, local, try_batch
 from tests.sqlite.stores import ENDLESS, FAMILY, Scripts, entries, opened, rows, run, script
 from tests.support.sizes import size
 
-VALUES = "CREATE TABLE t (v)"
-NOON = 1_700_049_600_250_000_000
 DEFERRED = "CREATE TABLE p (id INTEGER PRIMARY KEY); CREATE TABLE c (p REFERENCES p DEFERRABLE INITIALLY DEFERRED)"
-
-
-def local(schema=VALUES, **attributes):
-    store = Scripts(schema)
-    vars(store).update(attributes)
-    return LocalDatabase(store)
-
-
-def try_batch(machine, calls):
-    batch = Batch(1, NOON, False, [])
-    machine.try_calls(calls, batch)
-    return batch
-
-
-def apply(machine, batch, term=1):
-    fence = migrations.Migration(migrations.FENCE, "", 0, 0).encode()
-    logged = [
-        Entry(index, term, EntryType.COMMAND, data, migrations.EXTENSIONS)
-        for index, data in enumerate([fence, batch.encode()], 1)
-    ]
-    return machine.apply_batch(logged, "mark")[1]
-
-
-def calls_of(*scripts):
-    return [Call(lambda db, each=each: run(db, *each.split(";")), b"", False) for each in scripts]
 
 
 # -- compared with plain sqlite3 --------------------------------------------------------------------------------------
