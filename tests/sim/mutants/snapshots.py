@@ -57,7 +57,7 @@ def an_older_snapshot_is_installed(patch: pytest.MonkeyPatch) -> None:
 def compaction_beyond_the_snapshot(patch: pytest.MonkeyPatch) -> None:
     """Compaction deletes committed entries that no snapshot contains."""
 
-    def compact(node: RawNode) -> None:
+    def compact(node: RawNode, keep_from: int | None = None) -> None:
         to_index = min(node.commit_index, node.log.last_index - 1)
         if to_index >= node.log.first_index:
             node.log.compact(to_index)
