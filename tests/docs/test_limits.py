@@ -26,6 +26,7 @@ from pyraft_lite.objects.services.json_methods import MAX_RESULT_BYTES
 from pyraft_lite.runtime.config import Config
 from pyraft_lite.runtime.operations import MAX_QUEUED
 from pyraft_lite.runtime.raft import LAST_SNAPSHOT_TIME
+from pyraft_lite.runtime.space import MAX_FLOOR
 from pyraft_lite.runtime.state_thread import STUCK
 from pyraft_lite.sqlite import SqliteFSM, transactions
 from pyraft_lite.sqlite.recording import recorder
@@ -58,6 +59,7 @@ CONSTANTS = {
     "CPU time of a function": [SqliteFSM.max_transaction_time],
     "writes of a function, with their values and its stored result": [recorder.MAX_BYTES],
     "waiting transactions": [transactions.MAX_WAITING],
+    "free disk space, also for commands": [MAX_FLOOR],
     "word": [MAX_WORD_BYTES],
     "encoded result": [messages.MAX_MESSAGE_BYTES, MAX_RESULT_BYTES],
     "nesting of an argument or result": [MAX_DEPTH],

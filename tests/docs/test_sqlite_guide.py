@@ -51,10 +51,11 @@ def test_sqlalchemy_core_undoes_a_part_of_a_command_and_nothing_else():
     class Careful(guide["AlchemyBank"]):
         def execute(self, db, entry):
             super().execute(db, entry)
-            with suppress(sa.exc.IntegrityError), db.core.begin_nested():
+            with db.core.begin(), suppress(sa.exc.IntegrityError), db.core.begin_nested():
                 db.core.execute(guide["accounts"].delete())
                 db.core.execute(guide["accounts"].insert().values(name="no cents"))
-            assert sa.inspect(db.core).has_table("accounts")
+            with db.core.begin():
+                assert sa.inspect(db.core).has_table("accounts")
             gc.collect()
 
     with LocalDatabase(Careful()) as database:
