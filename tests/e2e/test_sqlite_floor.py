@@ -131,7 +131,7 @@ def test_a_leader_gives_way_to_a_voter_with_room_which_respects_its_floor_once_l
         leave_free(volumes / first, FLOOR // 2)
         wait_for_status(cluster, "degraded", f"below the floor on {first}")
         call_blocking(cluster, "submit", INSERT)
-        leave_free(volumes / cluster.leader(), FLOOR + 10 * MIB)
+        leave_free(volumes / cluster.leader(), 2 * FLOOR - MIB)
         wait_for_status(cluster, "unavailable for writes")
         with pytest.raises(CallError, match=f"too full for writes on {first}"):
             call_blocking(cluster, "submit", INSERT, attempts=1)

@@ -10,7 +10,7 @@ from typing import Any, Self, TypeVar
 import msgspec
 
 from pyraft_lite.core.errors import CommandTooLargeError
-from pyraft_lite.sqlite.connection import ROLLED_BACK, Cursor, Session
+from pyraft_lite.sqlite.connection import ROLLED_BACK, SCHEMA_CHANGES, Cursor, Session
 from pyraft_lite.sqlite.functions import Functions, Mode
 from pyraft_lite.sqlite.recording.classifier import Classifier, Kind, Statement
 from pyraft_lite.sqlite.recording.entry import COMMIT, ROLLBACK, VIOLATION, Record, Step
@@ -23,12 +23,6 @@ MAX_BYTES = 3_800_000
 """The limit for one record. An entry also has room for the earlier records of its batch."""
 
 _UNRECORDED = "a change could not be recorded: get cursors from db.cursor(), and catch only a write's IntegrityError"
-
-_SCHEMA_ACTIONS = {
-    value
-    for name, value in vars(sqlite3).items()
-    if name.startswith(("SQLITE_ALTER_", "SQLITE_CREATE_", "SQLITE_DROP_"))
-}
 
 _total_changes = vars(sqlite3.Connection)["total_changes"].__get__
 
@@ -73,11 +67,13 @@ class RecordingCursor(Cursor):
         recorder = self.connection._session
         assert isinstance(recorder, Recorder)
         self._rows = None
+        self._statement = sql
         recorder.before_statement()
         recorder.track(self)
         try:
             rows = recorder.run(self, sql, parameters, is_many=is_many)
         except (sqlite3.Error, MemoryError) as error:
+            vars(error)["_statement"] = sql
             recorder.raise_for(error)
         if rows:
             self._rows = iter([self._convert(row) for row in rows])
@@ -284,7 +280,7 @@ class Recorder(Session):
     def _authorize(self, action: int, first: str | None, second: str | None, database: str | None, _: object) -> int:
         """Also rejects the statements of a bare ``sqlite3.Cursor`` that change no rows, and would go unnoticed."""
         is_unrecorded = self.is_in_call and self.functions.mode is Mode.UNRECORDED
-        if is_unrecorded and (action in _SCHEMA_ACTIONS or action == sqlite3.SQLITE_SAVEPOINT):
+        if is_unrecorded and (action in SCHEMA_CHANGES or action == sqlite3.SQLITE_SAVEPOINT):
             return sqlite3.SQLITE_DENY
         return super()._authorize(action, first, second, database, _)
 
