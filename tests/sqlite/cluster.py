@@ -20,6 +20,7 @@ class Cluster:
     def __init__(self, directory):
         self.directory = directory
         self.config = {}
+        self.new_store = Scripts
         self.method = self.interceptors = None
         self.addresses = dict(zip("abc", (f"127.0.0.1:{port}" for port in free_ports(3)), strict=True))
         self.nodes, self.stores, self._exits = {}, {}, {}
@@ -32,7 +33,7 @@ class Cluster:
         return replace(options, owns_process=False, **changes)
 
     async def start(self, name, *migrations, **changes):
-        store = self.stores[name] = Scripts(*migrations)
+        store = self.stores[name] = self.new_store(*migrations)
 
         store.versions_in_calls = set()
 

@@ -488,6 +488,32 @@ class NodeResponse(_message.Message):
         DESCRIPTOR: _descriptor.Descriptor
 
         @_typing.final
+        class Revisions(_message.Message):
+            DESCRIPTOR: _descriptor.Descriptor
+
+            PENDING_FIELD_NUMBER: _builtins.int
+            ERROR_FIELD_NUMBER: _builtins.int
+            UNKNOWN_FIELD_NUMBER: _builtins.int
+            pending: _builtins.str
+            """The program's last revision, while the database lacks it. The node serves no calls meanwhile."""
+            error: _builtins.str
+            """Why the upgrade to it has failed on this node; otherwise empty."""
+            unknown: _builtins.str
+            """The stored revision, if the program lacks it."""
+            def __init__(
+                self,
+                *,
+                pending: _builtins.str = ...,
+                error: _builtins.str = ...,
+                unknown: _builtins.str = ...,
+            ) -> None: ...
+            _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+            def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+            _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "pending", b"pending", "unknown", b"unknown"]  # noqa: Y015
+            def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+            def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+        @_typing.final
         class Failing(_message.Message):
             """Background work that keeps failing on this node."""
 
@@ -520,6 +546,7 @@ class NodeResponse(_message.Message):
         LOW_SPACE_FIELD_NUMBER: _builtins.int
         BELOW_FLOOR_FIELD_NUMBER: _builtins.int
         REJECTS_WRITES_FIELD_NUMBER: _builtins.int
+        REVISIONS_FIELD_NUMBER: _builtins.int
         keys_full: _builtins.bool
         """Calls with a new idempotency key are rejected."""
         transactions_wait: _builtins.bool
@@ -542,6 +569,10 @@ class NodeResponse(_message.Message):
         def silent_after_snapshot(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
             """On the leader: the ids of members that have stopped answering right after it sent them a snapshot."""
 
+        @_builtins.property
+        def revisions(self) -> Global___NodeResponse.Trouble.Revisions:
+            """Absent if the Alembic revision of an OrmFSM's database is that of its program."""
+
         def __init__(
             self,
             *,
@@ -554,10 +585,11 @@ class NodeResponse(_message.Message):
             low_space: _builtins.bool = ...,
             below_floor: _builtins.bool = ...,
             rejects_writes: _builtins.bool = ...,
+            revisions: Global___NodeResponse.Trouble.Revisions | None = ...,
         ) -> None: ...
-        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        _HasFieldArgType: _TypeAlias = _typing.Literal["revisions", b"revisions"]  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["below_floor", b"below_floor", "differing_entry", b"differing_entry", "failing", b"failing", "is_corrupt", b"is_corrupt", "keys_full", b"keys_full", "low_space", b"low_space", "rejects_writes", b"rejects_writes", "silent_after_snapshot", b"silent_after_snapshot", "transactions_wait", b"transactions_wait"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["below_floor", b"below_floor", "differing_entry", b"differing_entry", "failing", b"failing", "is_corrupt", b"is_corrupt", "keys_full", b"keys_full", "low_space", b"low_space", "rejects_writes", b"rejects_writes", "revisions", b"revisions", "silent_after_snapshot", b"silent_after_snapshot", "transactions_wait", b"transactions_wait"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 

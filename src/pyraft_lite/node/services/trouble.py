@@ -1,10 +1,12 @@
 """The trouble of an application: what a node reports, and what that adds to the verdict."""
 
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import asdict
 
 from pyraft_lite.pb.private.raft_status_pb2 import ClusterResponse, Member, NodeResponse
 from pyraft_lite.runtime import Raft, State
 from pyraft_lite.status.migrations import describe_pending, describe_refusal
+from pyraft_lite.status.revisions import revision_problems, revision_remarks
 from pyraft_lite.status.verdict import LONGEST_SILENCE
 
 LOAD_TIME = 30.0
@@ -25,16 +27,21 @@ def trouble_of(raft: Raft) -> NodeResponse.Trouble | None:
         trouble.low_space = raft.managed.space.is_low
         trouble.below_floor = raft.managed.space.is_below_floor
         trouble.rejects_writes = raft.managed.rejects_writes and raft.state is State.LEADER
+        if raft.managed.revisions.pending or raft.managed.revisions.unknown:
+            trouble.revisions.CopyFrom(NodeResponse.Trouble.Revisions(**asdict(raft.managed.revisions)))
         if raft.managed.differing_entry > raft.guard.equal_index:
             trouble.differing_entry = raft.managed.differing_entry
     return trouble if trouble.ListFields() else None
 
 
 def failing_tasks(raft: Raft) -> Mapping[str, str]:
-    """Returns the error of each background task that keeps failing, and of a migration that has failed."""
+    """Returns the error of each background task that keeps failing, and of a failed migration or revision."""
     if raft.application is not None:
         return raft.application.failures.lasting()
-    return {} if raft.managed is None else raft.managed.failures()
+    if raft.managed is None:
+        return {}
+    revisions = raft.managed.revisions
+    return {f"revision {revisions.pending}": revisions.error} if revisions.error else raft.managed.failures()
 
 
 def _silent_after_snapshot(raft: Raft) -> Iterator[str]:
@@ -54,7 +61,8 @@ def add_trouble(status: ClusterResponse) -> None:
         if status.health == ClusterResponse.HEALTHY and not has_difference:
             status.only_application_trouble = True
         _add_problem(status, problems)
-    for remark in filter(None, (describe_pending(status.members), describe_refusal(status.members))):
+    remarks = describe_pending(status.members), describe_refusal(status.members), *revision_remarks(status.members)
+    for remark in filter(None, remarks):
         status.verdict += f"; {remark}"
     troubles = {member.id: member.node.trouble for member in status.members}
     if low := [name for name, each in troubles.items() if each.low_space and not each.below_floor]:
@@ -90,7 +98,10 @@ def _add_problem(status: ClusterResponse, problem: str) -> None:
 def _problems(members: Sequence[Member]) -> Iterator[str]:
     """Yields each kind of problem, followed by the next step."""
     nodes: dict[str, list[str]] = {}
+    yield from revision_problems(members)
     for member in members:
+        if member.node.trouble.revisions.error:
+            continue
         for each in member.node.trouble.failing:
             if member.node.migrations:
                 yield f'{each.task} has failed with {each.error}; see the runbook "Failed migration"'

@@ -2,6 +2,8 @@
 
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
 from threading import get_ident
@@ -15,7 +17,7 @@ from pyraft_lite.sqlite.functions import Functions, Mode
 from pyraft_lite.sqlite.recording.classifier import Classifier, Kind, Statement
 from pyraft_lite.sqlite.recording.entry import COMMIT, ROLLBACK, VIOLATION, Record, Step
 from pyraft_lite.sqlite.recording.parameters import Values, bindable, resolve
-from pyraft_lite.sqlite.recording.replay import Row, run_statement
+from pyraft_lite.sqlite.recording.replay import Row, run_statement, run_steps
 
 T = TypeVar("T")
 
@@ -24,7 +26,16 @@ MAX_BYTES = 3_800_000
 
 _UNRECORDED = "a change could not be recorded: get cursors from db.cursor(), and catch only a write's IntegrityError"
 
+_LOCKED = "database is locked: a different session has uncommitted writes; commit it first, or write through it"
+
 _total_changes = vars(sqlite3.Connection)["total_changes"].__get__
+
+
+@dataclass(slots=True)
+class WriteLock:
+    """Reserves the uncommitted writes for one session of an ORM. Once it is abandoned, the recorder rolls them back."""
+
+    is_abandoned: bool = False
 
 
 class RecordingCursor(Cursor):
@@ -48,6 +59,10 @@ class RecordingCursor(Cursor):
             return super().executescript(script)
         finally:
             self._is_in_script = False
+
+    def buffer_rows(self) -> None:
+        """Runs a read to its end, so that it sees no later write."""
+        self._rows = iter(self.fetchall())
 
     def fetchone(self) -> Any:
         return super().fetchone() if self._rows is None else next(self._rows, None)
@@ -96,6 +111,7 @@ class Recorder(Session):
 
     Attributes:
         stores_dates: Whether an index or a generated column names a date function.
+        lock: While this is set, writes, commits and rollbacks fail. Its holder clears it for its own.
     """
 
     functions: Functions
@@ -103,10 +119,11 @@ class Recorder(Session):
     def __init__(self, file: Path, configure: Callable[[sqlite3.Connection], object]) -> None:
         self._thread: int | None = None  # That of the running function.
         super().__init__(file, configure, is_writer=True)
-        self._classifier = Classifier(self.python_functions, self.python_collations)
+        self.classifier = Classifier(self.python_functions, self.python_collations)
         self._steps: list[Step] = []
         self._kinds: set[Kind] = set()
-        self._size = self._changes = 0
+        self._size = self._changes = self._committed_steps = 0
+        self.lock: WriteLock | None = None
         self._may_change_schema = self._has_begun = self.stores_dates = False
         self.enable_interruption()
 
@@ -117,8 +134,9 @@ class Recorder(Session):
         self._may_change_schema, self._has_begun = is_schema, False
         self._thread, self.functions.mode = get_ident(), Mode.UNRECORDED
         try:
-            result = self.call(function)
+            result = self.call(self._call_and_unlock, function)
         finally:
+            self.lock = None
             self._thread, self.functions.mode = None, Mode.RECORDED
         if self.local_error is not None:
             raise self.local_error
@@ -133,6 +151,37 @@ class Recorder(Session):
         return result, Record([step for step in self._steps if step.sql != COMMIT])
 
     # -- called during a function -------------------------------------------------------------------------------------
+
+    def _call_and_unlock(self, db: sqlite3.Connection, function: Callable[[sqlite3.Connection], T]) -> T:
+        result = function(db)
+        if self.lock is not None:  # As on a file, a session that never commits has no effect.
+            self.lock.is_abandoned = True
+            self._undo_abandoned()
+        return result
+
+    def is_locked(self) -> bool:
+        self._undo_abandoned()
+        return self.lock is not None
+
+    def _undo_abandoned(self) -> None:
+        if self.lock is not None and self.lock.is_abandoned:
+            self.lock = None
+            self.roll_back_within_command()
+
+    @contextmanager
+    def hiding_uncommitted(self) -> Iterator[None]:
+        """Undoes the writes of the lock's holder for the reads in the block, and then replays them."""
+        self._require_complete()
+        super().roll_back_within_command()
+        try:
+            yield
+        finally:
+            self._changes = -1  # Unless the replay finishes, the function fails.
+            self.before_statement()
+            text_factory, self.functions.mode = self.db.text_factory, Mode.RECORDED
+            run_steps(self.db, self._steps[self._committed_steps :])
+            self.db.text_factory, self.functions.mode = text_factory, Mode.UNRECORDED
+            self._changes = _total_changes(self.db)
 
     def new_cursor(self) -> Cursor:
         return sqlite3.Connection.cursor(self.db, RecordingCursor)
@@ -151,8 +200,9 @@ class Recorder(Session):
     def run(self, cursor: RecordingCursor, sql: str, parameters: Any, *, is_many: bool) -> list[Row]:
         """Starts a statement. If it is recorded, returns all its rows."""
         if self._thread is not None and isinstance(sql, str):
+            self._undo_abandoned()
             sql = str.__str__(sql)
-            statement = self._classifier.classify(sql)
+            statement = self.classifier.classify(sql)
             if statement.kind in (Kind.WRITE, Kind.SCHEMA, Kind.SAVEPOINT):
                 return self._record(cursor, Step(sql, parameters, is_many), statement)
             if self._emulate(statement.kind):
@@ -190,6 +240,8 @@ class Recorder(Session):
         return rows
 
     def _admit(self, statement: Statement) -> None:
+        if self.is_locked():
+            raise sqlite3.OperationalError(_LOCKED)
         if self.functions.mode is not Mode.UNRECORDED:
             raise sqlite3.NotSupportedError("an SQL function cannot write during a write: use a trigger")
         if statement.kind is Kind.SCHEMA and not self._may_change_schema:  # DROP TABLE would delete child rows.
@@ -205,11 +257,14 @@ class Recorder(Session):
         if self._thread is None:
             method()
             return
+        if self.is_locked():
+            raise sqlite3.OperationalError(_LOCKED)
         is_complete = _total_changes(self.db) == self._changes
         method()
         self._has_begun = False
         if is_complete:  # Otherwise the function fails later. An error here would hide the cause of a rollback.
             self._add(Step(sql), kind)
+        self._committed_steps = len(self._steps)
 
     def _record_one(self, cursor: sqlite3.Cursor, step: Step, kind: Kind) -> list[Row]:
         self._start_write()

@@ -42,13 +42,14 @@ def replay(session: Session, record: Record) -> str:
     tables.reset_counters(session)
     if record.has_savepoints:
         session.sql("SAVEPOINT _raft_command")
-    difference = session.call(_run_steps, record.steps)
+    difference = session.call(run_steps, record.steps)
     if record.has_savepoints:
         session.sql("RELEASE _raft_command")
     return difference
 
 
-def _run_steps(db: sqlite3.Connection, steps: Sequence[Step]) -> str:
+def run_steps(db: sqlite3.Connection, steps: Sequence[Step]) -> str:
+    """Like :func:`replay`, within a call of the session. Changes the connection's ``text_factory``."""
     difference = ""
     db.text_factory = bytearray
     cursor = sqlite3.Cursor(db)

@@ -1,0 +1,154 @@
+"""Makes one connection look like several to SQLAlchemy, each with its own transaction.
+
+As on a file, only one checkout at a time may have uncommitted writes. Its first write sets the point to which its
+``rollback()`` returns, so it never undoes the writes of another. Meanwhile the others read the state at that point.
+"""
+
+import sqlite3
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from threading import get_ident
+from typing import Any, Self
+
+from pyraft_lite.sqlite.connection import Session
+from pyraft_lite.sqlite.recording.classifier import Kind
+from pyraft_lite.sqlite.recording.recorder import Recorder, RecordingCursor, WriteLock
+
+_ENDED = "a session works only within its function for transaction or read, and on that thread: open a new one there"
+
+_SETTERS = {"create_aggregate", "create_collation", "create_window_function", "enable_load_extension", "load_extension"}
+
+
+class Checkout:
+    """A DB-API connection that lasts as long as the function that has opened it."""
+
+    __class__ = sqlite3.Connection  # type: ignore[assignment]  # Listeners often test for it.
+
+    isolation_level: str | None = ""  # With None, each statement outside BEGIN commits by itself.
+    autocommit = -1
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._owner = session.calls, get_ident()
+        self._is_reconnecting = session.is_configured  # The listeners have had their effect during configure.
+        self._has_begun = False
+        self._lock: WriteLock | None = None
+
+    def __getattr__(self, name: str) -> Any:
+        if name not in _SETTERS:
+            raise AttributeError(f"the connection of a session has no {name}: use the function's db")
+        return (lambda *_: None) if self._is_reconnecting else getattr(self._session.db, name)
+
+    def finish_connecting(self) -> None:
+        self._is_reconnecting = False
+
+    def create_function(self, name: str, *arguments: Any, **keywords: Any) -> None:
+        if self._is_reconnecting:
+            return
+        if name == "floor":  # SQLAlchemy adds it. Unlike a function in Python, SQLite's own works in writes.
+            with suppress(sqlite3.OperationalError):
+                self._session.sql("SELECT floor(1)")
+                return
+        self._session.db.create_function(name, *arguments, **keywords)
+
+    def cursor(self) -> "_Cursor":
+        self._require_owner()
+        return _Cursor(self, self._session.db.cursor())
+
+    def execute(self, sql: str, parameters: Any = (), /) -> "_Cursor":
+        return self.cursor().execute(sql, parameters)
+
+    def commit(self) -> None:
+        if self._lock is not None:
+            self._require_owner()
+            assert isinstance(self._session, Recorder)
+            self._lock = self._session.lock = None
+            self._session.db.commit()
+        self._has_begun = False
+
+    def rollback(self) -> None:
+        """Only asks for the rollback, since the garbage collector calls this on any thread, and at any time."""
+        lock, self._lock, self._has_begun = self._lock, None, False
+        if lock is not None:
+            lock.is_abandoned = True
+
+    close = rollback
+
+    def run(self, cursor: sqlite3.Cursor, sql: str, parameters: Any, *, is_many: bool) -> None:
+        """Starts a statement within the transaction of this checkout."""
+        self._require_owner()
+        start, session = cursor.executemany if is_many else cursor.execute, self._session
+        if self._emulate(sql):
+            cursor.execute("SELECT 0")
+        elif not (session.is_configured and isinstance(session, Recorder)):
+            start(sql, parameters)
+        elif (kind := session.classifier.classify(sql).kind) not in (Kind.READ, Kind.FOREIGN_KEYS):
+            with self._writing(session, kind):
+                start(sql, parameters)
+        elif self._lock is None and session.is_locked():
+            assert isinstance(cursor, RecordingCursor)
+            with session.hiding_uncommitted():
+                start(sql, parameters)
+                cursor.buffer_rows()
+        else:
+            start(sql, parameters)
+
+    def _emulate(self, sql: str) -> bool:
+        """Stands in for a statement that concerns only this checkout. Returns False for all others."""
+        match sql[:40].lower().replace(";", " ").split():
+            case ["begin", *_]:
+                self._has_begun = True
+            case ["commit" | "end", *_]:
+                self.commit()
+            case ["rollback"] | ["rollback", "transaction"]:
+                self.rollback()
+            case ["pragma", name, *_]:
+                return self._is_reconnecting or name == "read_uncommitted"
+            case _:
+                return False
+        return True
+
+    @contextmanager
+    def _writing(self, recorder: Recorder, kind: Kind) -> Iterator[None]:
+        if self._lock is None:
+            recorder.db.execute("BEGIN")  # Fails if a different checkout has the lock.
+            self._lock = WriteLock()
+        if kind is Kind.SAVEPOINT or (kind is Kind.WRITE and self.isolation_level is not None):
+            self._has_begun = True
+        recorder.lock = None
+        try:
+            yield
+        finally:
+            recorder.lock = self._lock
+            if not self._has_begun and recorder.db.in_transaction:
+                self.commit()
+
+    def _require_owner(self) -> None:
+        session = self._session
+        if not session.is_configured:
+            return
+        if not session.is_in_call or self._owner != (session.calls, get_ident()) or session.caller != get_ident():
+            raise sqlite3.ProgrammingError(_ENDED)
+        if session.functions is not None and not isinstance(session, Recorder):
+            raise sqlite3.NotSupportedError("execute runs on every node, and cannot use a session: use transaction")
+
+
+class _Cursor:
+    def __init__(self, checkout: Checkout, cursor: sqlite3.Cursor) -> None:
+        self.connection = checkout
+        self._cursor = cursor
+        cursor.row_factory = None  # SQLAlchemy needs tuples, whatever configure has chosen.
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._cursor, name)
+
+    def __iter__(self) -> Iterator[Any]:
+        return self._cursor
+
+    def execute(self, sql: str, parameters: Any = (), /) -> Self:
+        self.connection.run(self._cursor, sql, parameters, is_many=False)
+        return self
+
+    def executemany(self, sql: str, parameters: Any, /) -> Self:
+        self.connection.run(self._cursor, sql, parameters, is_many=True)
+        return self

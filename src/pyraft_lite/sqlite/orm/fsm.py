@@ -1,0 +1,93 @@
+"""The base class of a state machine on SQLAlchemy."""
+
+import os
+import sqlite3
+from collections.abc import Callable, Mapping
+from functools import partial
+from pathlib import Path
+from types import MappingProxyType
+from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple, cast
+
+from pyraft_lite.node.node import Node
+from pyraft_lite.sqlite.fsm import Parameters, SqliteFSM
+from pyraft_lite.sqlite.local_service import LocalService
+from pyraft_lite.sqlite.machine import SqliteMachine
+from pyraft_lite.sqlite.orm.connection import OrmConnection, configure_with_engine
+from pyraft_lite.sqlite.orm.rollout import Rollout
+from pyraft_lite.sqlite.service import Service
+
+if TYPE_CHECKING:
+    from pyraft_lite.sqlite.orm.revisions import Revisions
+
+T = TypeVar("T")
+Arguments = TypeVarTuple("Arguments")
+
+
+class OrmFSM(SqliteFSM):
+    """A ``SqliteFSM`` whose functions get an :class:`OrmConnection`, and whose schema Alembic may manage.
+
+    Attributes:
+        revisions: Alembic's directory, which contains ``versions/``. The first node that has a new revision runs it.
+        revision_options: The arguments that your ``env.py`` passes to ``context.configure``, and that the revisions
+            need, such as ``version_table``, or ``target_metadata`` for its naming convention.
+        engine_options: Arguments for ``create_engine``, such as ``json_serializer``.
+    """
+
+    revisions: str | os.PathLike[str] | None = None
+    revision_options: Mapping[str, Any] = MappingProxyType({})
+    engine_options: Mapping[str, Any] = MappingProxyType({})
+
+    __revisions: "Revisions | None" = None
+    __rollout: Rollout | None = None
+
+    def configure(self, db: OrmConnection, /) -> None:  # type: ignore[override]
+        """As for a ``SqliteFSM``. It may also add event listeners to ``db.engine``."""
+
+    async def transaction(
+        self,
+        function: Callable[[OrmConnection, *Arguments], T],
+        /,
+        *args: *Arguments,
+        request_id: bytes = b"",
+        schema: bool = False,
+    ) -> T:
+        await self.__admit(local=False)
+        return await super().transaction(cast(Any, function), *args, request_id=request_id, schema=schema)
+
+    async def submit(self, command: bytes, request_id: bytes = b"") -> bytes | None:
+        await self.__admit(local=False)
+        return await super().submit(command, request_id)
+
+    async def query(self, sql: str, parameters: Parameters = (), local: bool = False) -> list[Any]:
+        await self.__admit(local=local)
+        return await super().query(sql, parameters, local)
+
+    async def read(self, function: Callable[[OrmConnection], T], local: bool = False) -> T:
+        await self.__admit(local=local)
+        return await super().read(cast(Callable[[sqlite3.Connection], T], function), local)
+
+    async def __admit(self, *, local: bool) -> None:
+        if self.__rollout is not None:
+            await self.__rollout.admit(local=local)
+
+    def _pyraft_machine(self) -> SqliteMachine:
+        self.__revisions = self.__rollout = None
+        if self.revisions is not None:
+            from pyraft_lite.sqlite.orm.revisions import Revisions  # Alembic is optional.
+
+            self.__revisions = Revisions(Path(self.revisions).expanduser(), self.revision_options)
+        machine = super()._pyraft_machine()
+        configure = partial(configure_with_engine, self.configure, self.engine_options)
+        machine.program = machine.program._replace(configure=configure)
+        return machine
+
+    def _pyraft_attach(self, node: Node) -> Service:
+        service = super()._pyraft_attach(node)
+        if self.__revisions is not None:
+            self.__rollout = Rollout(node, cast(SqliteMachine, node.raft.managed), service, self.__revisions)
+        return service
+
+    def _pyraft_attach_locally(self, service: LocalService | None) -> None:
+        if service is not None and self.__revisions is not None:
+            service.transact(self.__revisions.upgrade, b"", is_schema=True)
+        super()._pyraft_attach_locally(service)

@@ -1,0 +1,68 @@
+"""Reads and runs an application's Alembic revisions. Never runs its ``env.py``, which opens a different database."""
+
+import sqlite3
+import threading
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from pyraft_lite.sqlite.orm.connection import OrmConnection
+from pyraft_lite.sqlite.statements import quote
+
+try:
+    from alembic.config import Config
+    from alembic.runtime.environment import EnvironmentContext
+    from alembic.runtime.migration import MigrationStep
+    from alembic.script import Script, ScriptDirectory
+except ModuleNotFoundError as error:
+    raise ModuleNotFoundError("OrmFSM.revisions needs Alembic: install pyraft-lite[orm]", name=error.name) from error
+
+_running = threading.Lock()
+"""Alembic keeps its context in global variables, and a process may have several nodes."""
+
+
+class Revisions:
+    """Loads all scripts at once, so that a faulty one prevents the start, and the next deploy cannot change them.
+
+    Args:
+        options: Further arguments for Alembic's ``context.configure``.
+    """
+
+    def __init__(self, directory: Path, options: Mapping[str, Any]) -> None:
+        if not any((directory / "versions").rglob("*.py")):
+            raise ValueError(f"revisions is {str(directory)!r}: want Alembic's directory, with scripts in versions/")
+        self._scripts = ScriptDirectory(str(directory), recursive_version_locations=True)
+        self._known = {each.revision for each in self._scripts.walk_revisions()}
+        self._options = options
+
+    def read_stored(self, db: sqlite3.Connection) -> tuple[str, ...]:
+        """Returns the current revision of each branch."""
+        db.row_factory, db.text_factory = None, str
+        table = self._options.get("version_table", "alembic_version")
+        if not db.execute("SELECT 1 FROM sqlite_schema WHERE name = ?", (table,)).fetchall():
+            return ()
+        return tuple(str(each) for (each,) in db.execute(f"SELECT version_num FROM {quote(table)}"))
+
+    def unknown(self, stored: Sequence[str]) -> list[str]:
+        """Returns the stored revisions that the program lacks, as it does during a deploy and after its rollback."""
+        return sorted(set(stored) - self._known)
+
+    def pending(self, stored: Sequence[str]) -> list[Script]:
+        """Returns the scripts to run, in order. There are none after an unknown revision."""
+        if self.unknown(stored):
+            return []
+        return list(self._scripts.iterate_revisions("heads", tuple(stored), implicit_base=True))[::-1]
+
+    def upgrade(self, db: sqlite3.Connection) -> None:
+        """Runs the pending scripts, as the function of a transaction with ``schema=True``."""
+        assert isinstance(db, OrmConnection)
+        scripts = self.pending(self.read_stored(db))
+        if not scripts:
+            return
+        steps = [MigrationStep.upgrade_from_script(self._scripts.revision_map, each) for each in scripts]
+        environment = EnvironmentContext(Config(), self._scripts, fn=lambda *_: steps)
+        with _running, environment, db.engine.connect() as connection:
+            environment.configure(connection, **self._options)
+            with environment.begin_transaction():
+                environment.run_migrations()
+            connection.commit()

@@ -1,0 +1,126 @@
+"""Alembic's revisions run by themselves: in a LocalDatabase, and at the first new voter of a deploy."""
+
+import asyncio
+import sqlite3
+from contextlib import closing
+from textwrap import dedent, indent
+
+import pytest
+import sqlalchemy as sa
+
+from pyraft_lite import NotLeaderError, State
+from pyraft_lite.sqlite.orm import OrmFSM
+from pyraft_lite.sqlite.testing import LocalDatabase
+from tests.sqlite.stores import FAMILY, run
+from tests.support.timing import until
+
+CREATE = "op.create_table('users', sa.Column('name', sa.Text))"
+ADD_COLUMN = "op.add_column('users', sa.Column('mail', sa.Text))"
+UNIQUE = "op.create_index('one_name', 'users', ['name'], unique=True)"
+TWINS = "INSERT INTO users (name) VALUES ('ada'), ('ada')"
+
+
+@pytest.fixture
+def new_store(tmp_path_factory):
+    def new_store(*bodies):
+        store = OrmFSM()
+        store.revisions = tmp_path_factory.mktemp("alembic")
+        (store.revisions / "versions").mkdir()
+        (store.revisions / "env.py").write_text("raise SystemExit")
+        for number, body in enumerate(bodies, 1):
+            previous = f"r{number - 1}" if number > 1 else None
+            (store.revisions / f"versions/r{number}.py").write_text(
+                "import sqlalchemy as sa\nfrom alembic import context, op\n"
+                f"revision, down_revision = 'r{number}', {previous!r}\ndef upgrade():\n{indent(dedent(body), '  ')}"
+            )
+        return store
+
+    return new_store
+
+
+@pytest.fixture
+def cluster(cluster, new_store):
+    cluster.new_store = new_store
+    return cluster
+
+
+def test_an_import_gets_its_batch_operations_and_data_migrations(new_store, tmp_path):
+    with closing(sqlite3.connect(tmp_path / "app.db")) as db:
+        db.executescript(f"{FAMILY}; INSERT INTO parent VALUES (1, 'ada'); INSERT INTO child VALUES (1, 1)")
+        db.executescript("CREATE TABLE history (version_num); INSERT INTO history VALUES ('r1')")
+    rebuild = """
+        with op.get_context().autocommit_block():
+            op.execute("PRAGMA foreign_keys=OFF")
+        with op.batch_alter_table("parent", recreate="always") as batch:
+            batch.alter_column("name", new_column_name="title", nullable=False)
+    """
+    backfill = """
+        assert not context.is_offline_mode()
+        session, tables = sa.orm.Session(bind=op.get_bind()), sa.MetaData()
+        tables.reflect(op.get_bind())
+        for row in session.execute(tables.tables["parent"].select()):
+            session.execute(tables.tables["parent"].update().values(title=row.title.title()))
+        session.commit()
+    """
+    store = new_store("raise SystemExit", rebuild, backfill)
+    store.revision_options = {"version_table": "history"}
+    with LocalDatabase(store, restore=tmp_path / "app.db") as database:
+        assert database.query("SELECT title, child.id, version_num FROM parent, child, history") == [("Ada", 1, "r3")]
+
+
+def test_a_local_database_raises_the_error_of_a_revision(new_store):
+    failing = new_store(CREATE, f"op.execute({TWINS!r})", UNIQUE)
+    with pytest.raises(sa.exc.IntegrityError, match="UNIQUE"), LocalDatabase(failing):
+        pass
+    with pytest.raises(ValueError, match="want Alembic's directory"):
+        LocalDatabase(new_store())
+
+
+async def test_only_the_first_new_voter_takes_the_leadership_and_a_rollback_works(cluster):
+    old = await cluster.form("abc", CREATE)
+    await old.transaction(run, TWINS)
+    await cluster.wait_for_verdict("healthy")
+    term = cluster.nodes["a"].raft.term
+    await cluster.stop("c")
+    for start, name in (cluster.restart, "b"), (cluster.start, "c"):
+        new = await start(name, CREATE, ADD_COLUMN)
+        assert await new.query("SELECT mail FROM users", local=True) == [(None,), (None,)]
+    assert (await cluster.leader(), cluster.nodes["b"].raft.term) == ("b", term + 1)
+    old = await cluster.restart("c", CREATE)
+    assert await old.query("SELECT count(*) FROM users", local=True) == [(2,)]
+    await cluster.wait_for_verdict(
+        "healthy, tolerates 1 failure; the stored revision r2 is unknown to the program of a and c"
+    )
+
+
+async def test_a_failed_revision_changes_nothing_and_its_node_gives_way(cluster):
+    old = await cluster.form("abc", CREATE)
+    await old.transaction(run, TWINS)
+    first = cluster.nodes["a"].raft
+    for name in "bc":
+        new = await cluster.restart(name, CREATE, ADD_COLUMN, UNIQUE)
+        with pytest.raises(NotLeaderError, match="revision r3 failed"):
+            await new.query("SELECT 1", local=True)
+        await until(lambda: first.state is State.LEADER)
+    await cluster.wait_for_verdict(
+        "degraded, tolerates 1 failure: b serves no calls: its upgrade to revision r3 raised Integ"
+    )
+    await first.leadership_transfer("b")  # Even within a minute of its last handover.
+    await until(lambda: first.state is State.LEADER)
+    assert await old.transaction(run, "DELETE FROM users WHERE rowid = 2", "SELECT * FROM users") == [("ada",)]
+    await cluster.restart("b", CREATE, ADD_COLUMN, UNIQUE)
+    await cluster.wait_for_verdict("healthy")
+    assert await new.query("SELECT * FROM users", local=True) == [("ada", None)]
+
+
+async def test_a_nonvoter_waits_for_a_voter_without_stopping_the_deploy(cluster):
+    await (await cluster.form("ab", CREATE)).transaction(run, TWINS)
+    await cluster.nodes["a"].raft.demote_voter("b")
+    new = await cluster.restart("b", CREATE, ADD_COLUMN)
+    reading = asyncio.create_task(new.read(lambda db: run(db, "SELECT count(mail) FROM users"), local=True))
+    with pytest.raises(NotLeaderError):
+        await new.transaction(run, TWINS)
+    status = await cluster.wait_for_verdict("b waits for a voter to run revision r2")
+    assert status.verdict.startswith("healthy")
+    await cluster.restart("a", CREATE, ADD_COLUMN)
+    assert await reading == [(0,)]
