@@ -60,6 +60,48 @@ def call_without_event_loop() -> None:
         assert_type(token, int)
         locks.hold("name", second=3)  # type: ignore[call-arg]
 """)
+    assert_passes_mypy(calls)
+
+
+def test_code_on_the_orm_keeps_its_types(tmp_path: Path) -> None:
+    calls = tmp_path / "orm_calls.py"
+    calls.write_text("""
+from pathlib import Path
+from typing import assert_type
+from sqlalchemy import Engine
+from sqlalchemy.orm import Session, sessionmaker
+from examples.sqlite_orm import devices
+from pyraft_lite import Node, NodeOptions
+from pyraft_lite.sqlite.orm import OrmConnection, OrmFSM
+from pyraft_lite.sqlite.testing import LocalDatabase
+class Store(OrmFSM):
+    revisions = Path("alembic")
+    revision_options = {"version_table": "history"}
+    def configure(self, db: OrmConnection) -> None:
+        assert_type(db.engine, Engine)
+class StoreWithString(OrmFSM):
+    revisions = "alembic"
+class Custom(Session): ...
+def register(db: OrmConnection, name: str) -> int:
+    with db.session(autoflush=False) as session:
+        return devices.register(assert_type(session, Session), name)
+def find(db: OrmConnection) -> int | None:
+    with db.session(Custom) as custom, db.session(sessionmaker(class_=Custom)) as made:
+        assert_type(made, Custom)
+        return devices.find(assert_type(custom, Custom), "printer")
+async def call(options: NodeOptions, store: Store) -> None:
+    Node(options, store)
+    assert_type(await store.transaction(register, "printer", request_id=b"1"), int)
+    assert_type(await store.read(find, local=True), int | None)
+    await store.transaction(register, 1)  # type: ignore[arg-type]
+with LocalDatabase(Store()) as database:
+    assert_type(database.transaction(register, "printer"), int)
+    assert_type(database.read(find), int | None)
+""")
+    assert_passes_mypy(calls)
+
+
+def assert_passes_mypy(calls: Path) -> None:
     # A compiled mypy cannot start under the simulation of macOS, which PYTHONPATH turns on.
     result = run("env", "PYTHONPATH=", "MYPYPATH=.", sys.executable, "-m", "mypy", str(calls))
     assert result.returncode == 0, result.stdout
