@@ -76,6 +76,25 @@ def test_a_local_database_raises_the_error_of_a_revision(new_store):
         LocalDatabase(new_store())
 
 
+def test_subfolders_count_only_on_request(new_store):
+    store = new_store(CREATE, ADD_COLUMN)
+    (store.revisions / "versions/archive").mkdir()
+    (store.revisions / "versions/r2.py").rename(store.revisions / "versions/archive/r2.py")
+    for options, revision in ({}, "r1"), ({"recursive_version_locations": True}, "r2"):
+        store.revision_options = options
+        with LocalDatabase(store) as database:
+            assert database.query("SELECT * FROM alembic_version") == [(revision,)]
+
+
+@pytest.mark.parametrize("stored", ["('reverted')", "('r1'), ('r2')"])
+def test_an_unknown_or_contradictory_stamp_runs_nothing_and_warns(new_store, tmp_path, stored):
+    with closing(sqlite3.connect(tmp_path / "app.db")) as db:
+        db.executescript(f"CREATE TABLE alembic_version (version_num); INSERT INTO alembic_version VALUES {stored}")
+    store = new_store("1 / 0", "1 / 0", "1 / 0")
+    with pytest.warns(UserWarning, match="no revisions run"), LocalDatabase(store, restore=tmp_path / "app.db"):
+        pass
+
+
 async def test_only_the_first_new_voter_takes_the_leadership_and_a_rollback_works(cluster):
     old = await cluster.form("abc", CREATE)
     await old.transaction(run, TWINS)
@@ -89,7 +108,7 @@ async def test_only_the_first_new_voter_takes_the_leadership_and_a_rollback_work
     old = await cluster.restart("c", CREATE)
     assert await old.query("SELECT count(*) FROM users", local=True) == [(2,)]
     await cluster.wait_for_verdict(
-        "healthy, tolerates 1 failure; the stored revision r2 is unknown to the program of a and c"
+        "healthy, tolerates 1 failure; the stored revision r2 is unknown to the program of a, c"
     )
 
 

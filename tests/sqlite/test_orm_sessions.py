@@ -8,7 +8,7 @@ from contextlib import suppress
 
 import pytest
 import sqlalchemy as sa
-from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, relationship, sessionmaker
+from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, relationship, scoped_session, sessionmaker
 
 from pyraft_lite.sqlite import CommandFailedError
 from pyraft_lite.sqlite.errors import describe_violation
@@ -213,6 +213,33 @@ def test_the_usual_listeners_work():
 
     with LocalDatabase(Listening()) as database:
         assert database.transaction(write) == database.read(read) == [(4, 0, 1)]
+
+
+def test_a_scoped_session_works_repeatedly_and_a_foreign_engine_is_rejected(database):
+    def function(db, factory, name):
+        with db.session(factory) as session:
+            session.add(Device(name=name))
+
+    own_engine = sa.create_engine("sqlite://")
+    Base.metadata.create_all(own_engine)
+    scoped = scoped_session(sessionmaker(own_engine))
+    for name in "ab":
+        database.transaction(function, scoped, name)
+    with pytest.raises(sqlite3.NotSupportedError, match="not replicated"):
+        database.transaction(function, sessionmaker(binds={Base: own_engine}), "lost")
+    assert database.read(names) == ["a", "b"]
+    own_engine.dispose()
+
+
+def test_a_script_commits_as_in_sqlite3(database):
+    def function(db):
+        with db.engine.connect() as connection:
+            connection.execute(sa.insert(Device).values(name="a"))
+            connection.connection.executescript("PRAGMA foreign_keys = ON; INSERT INTO devices (name) VALUES ('b')")
+            connection.execute(sa.insert(Device).values(name="rolled back"))
+
+    database.transaction(function)
+    assert database.read(names) == ["a", "b"]
 
 
 def test_autocommit_needs_no_commit(database):

@@ -451,3 +451,10 @@ async def test_a_servicer_works_within_a_local_database(caplog):
             await insert()
     with pytest.raises(RuntimeError, match="has no node"):
         await insert()
+
+
+def test_a_schema_change_does_not_depend_on_legacy_alter_table():
+    schema = "CREATE TABLE t (v); CREATE VIEW seen AS SELECT * FROM t"
+    with local(schema, configure=lambda db: db.execute("PRAGMA legacy_alter_table = ON")) as database:
+        assert database.transaction(run, "ALTER TABLE t RENAME TO u", "SELECT * FROM seen", schema=True) == []
+        assert database.query("SELECT * FROM seen") == []

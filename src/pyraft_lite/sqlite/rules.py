@@ -54,4 +54,6 @@ def _pragma_objection(name: str, has_value: bool, database: str, *, is_writer: b
         return "PRAGMA foreign_keys is not allowed here: they are always on, so rebuild a table in a migration"
     if name == "defer_foreign_keys":
         return "PRAGMA defer_foreign_keys is not allowed: declare the key DEFERRABLE INITIALLY DEFERRED"
+    if name == "legacy_alter_table":
+        return "PRAGMA legacy_alter_table is not allowed: drop and recreate the views and triggers that use the table"
     return f"PRAGMA {name} depends on or changes one node's connection: set pragmas in configure"

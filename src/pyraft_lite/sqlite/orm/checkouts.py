@@ -13,6 +13,7 @@ from typing import Any, Self
 from pyraft_lite.sqlite.connection import Session
 from pyraft_lite.sqlite.recording.classifier import Kind
 from pyraft_lite.sqlite.recording.recorder import Recorder, RecordingCursor, WriteLock
+from pyraft_lite.sqlite.statements import split
 
 _ENDED = "a session works only within its function for transaction or read, and on that thread: open a new one there"
 
@@ -58,6 +59,15 @@ class Checkout:
     def execute(self, sql: str, parameters: Any = (), /) -> "_Cursor":
         return self.cursor().execute(sql, parameters)
 
+    def executescript(self, script: str, /) -> None:
+        self.commit()
+        level, self.isolation_level = self.isolation_level, None
+        try:
+            for statement in split(script):
+                self.execute(statement).fetchall()
+        finally:
+            self.isolation_level = level
+
     def commit(self) -> None:
         if self._lock is not None:
             self._require_owner()
@@ -95,13 +105,15 @@ class Checkout:
 
     def _emulate(self, sql: str) -> bool:
         """Stands in for a statement that concerns only this checkout. Returns False for all others."""
-        match sql[:40].lower().replace(";", " ").split():
+        match sql.lstrip()[:40].lower().replace(";", " ").replace("=", " ").split():
             case ["begin", *_]:
                 self._has_begun = True
             case ["commit" | "end", *_]:
                 self.commit()
             case ["rollback"] | ["rollback", "transaction"]:
                 self.rollback()
+            case ["pragma", "foreign_keys", "on" | "1"]:
+                return True
             case ["pragma", name, *_]:
                 return self._is_reconnecting or name == "read_uncommitted"
             case _:
@@ -136,6 +148,7 @@ class Checkout:
 class _Cursor:
     def __init__(self, checkout: Checkout, cursor: sqlite3.Cursor) -> None:
         self.connection = checkout
+        self.executescript = checkout.executescript
         self._cursor = cursor
         cursor.row_factory = None  # SQLAlchemy needs tuples, whatever configure has chosen.
 

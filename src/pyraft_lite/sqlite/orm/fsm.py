@@ -40,7 +40,7 @@ class OrmFSM(SqliteFSM):
     __revisions: "Revisions | None" = None
     __rollout: Rollout | None = None
 
-    def configure(self, db: OrmConnection, /) -> None:  # type: ignore[override]
+    def configure(self, db: OrmConnection, /) -> None:
         """As for a ``SqliteFSM``. It may also add event listeners to ``db.engine``."""
 
     async def transaction(

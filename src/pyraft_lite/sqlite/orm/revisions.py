@@ -2,6 +2,7 @@
 
 import sqlite3
 import threading
+import warnings
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -14,6 +15,7 @@ try:
     from alembic.runtime.environment import EnvironmentContext
     from alembic.runtime.migration import MigrationStep
     from alembic.script import Script, ScriptDirectory
+    from alembic.script.revision import RevisionError
 except ModuleNotFoundError as error:
     raise ModuleNotFoundError("OrmFSM.revisions needs Alembic: install pyraft-lite[orm]", name=error.name) from error
 
@@ -29,9 +31,10 @@ class Revisions:
     """
 
     def __init__(self, directory: Path, options: Mapping[str, Any]) -> None:
-        if not any((directory / "versions").rglob("*.py")):
+        is_recursive = bool(options.get("recursive_version_locations"))
+        if not any(directory.glob("versions/**/*.py" if is_recursive else "versions/*.py")):
             raise ValueError(f"revisions is {str(directory)!r}: want Alembic's directory, with scripts in versions/")
-        self._scripts = ScriptDirectory(str(directory), recursive_version_locations=True)
+        self._scripts = ScriptDirectory(str(directory), recursive_version_locations=is_recursive)
         self._known = {each.revision for each in self._scripts.walk_revisions()}
         self._options = options
 
@@ -45,18 +48,28 @@ class Revisions:
 
     def unknown(self, stored: Sequence[str]) -> list[str]:
         """Returns the stored revisions that the program lacks, as it does during a deploy and after its rollback."""
-        return sorted(set(stored) - self._known)
+        if unknown := set(stored) - self._known:
+            return sorted(unknown)
+        try:
+            self._scripts_after(stored)
+        except RevisionError:  # A stamp by hand has left revisions that contradict each other.
+            return sorted(stored)
+        return []
 
     def pending(self, stored: Sequence[str]) -> list[Script]:
         """Returns the scripts to run, in order. There are none after an unknown revision."""
-        if self.unknown(stored):
-            return []
+        return [] if self.unknown(stored) else self._scripts_after(stored)
+
+    def _scripts_after(self, stored: Sequence[str]) -> list[Script]:
         return list(self._scripts.iterate_revisions("heads", tuple(stored), implicit_base=True))[::-1]
 
     def upgrade(self, db: sqlite3.Connection) -> None:
         """Runs the pending scripts, as the function of a transaction with ``schema=True``."""
         assert isinstance(db, OrmConnection)
-        scripts = self.pending(self.read_stored(db))
+        stored = self.read_stored(db)
+        if unknown := self.unknown(stored):
+            warnings.warn(f"no revisions run, since the stored revision {', '.join(unknown)} is unknown", stacklevel=1)
+        scripts = self.pending(stored)
         if not scripts:
             return
         steps = [MigrationStep.upgrade_from_script(self._scripts.revision_map, each) for each in scripts]

@@ -120,6 +120,7 @@ class Trials:
         recorder = self._recorder
         if batch.is_schema:
             migrations.prepare(recorder)
+            recorder.sql("PRAGMA legacy_alter_table = OFF")  # Other nodes may have a different configure.
         needs_memory = system.monotonic() < self._avoids_files_until or not has_room_for(self._database.file)
         if needs_memory != self._temporary.is_in_memory:
             self._temporary.choose(is_in_memory=needs_memory)
