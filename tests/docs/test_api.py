@@ -15,6 +15,7 @@ MODULES = [
     "pyraft_lite.locks",
     "pyraft_lite.store",
     "pyraft_lite.sqlite",
+    "pyraft_lite.sqlite.orm",
     "pyraft_lite.sqlite.testing",
     "pyraft_lite.testing",
 ]

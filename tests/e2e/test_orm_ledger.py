@@ -165,7 +165,7 @@ async def test_a_rolling_deploy_its_rollback_and_a_kill_during_a_revision_fail_n
             for name in *ledger.followers(), ledger.cluster.leader():
                 await ledger.deploy(name, columns)
                 await ledger.wait_for_calls()
-        assert ledger.count_in_logs("upgraded the database to revision owner") == 1
+        assert ledger.count_in_logs("the database has revision owner") == 1
 
         victim, marker = ledger.followers()[0], tmp_path / "halfway"
         await ledger.deploy(victim, {"owner": "", "note": f"{REBUILD}    os.mkdir({str(marker)!r}); time.sleep(120)"})

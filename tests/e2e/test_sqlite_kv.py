@@ -70,7 +70,7 @@ def kill_during_restores(cluster, name):
     die_at("check")
     assert stored_items(cluster, name) == before
     die_at("rename")
-    assert [each.name for each in directory.iterdir()] == ["copy-new"]
+    assert {each.name for each in directory.iterdir() if not each.name.endswith("-version")} == {"copy-new"}
     die_at("open")
     assert int(stored_items(cluster, name)["n"]) > int(before["n"])
     cluster.kind = SERVER

@@ -75,6 +75,16 @@ def test_a_ranked_search_hides_no_corruption(tmp_path, has_searched):
             machine.apply_batch(entries(command), "mark")
 
 
+def test_a_different_ranked_search_gets_its_own_check(tmp_path):
+    with opened(Scripts(STALE), tmp_path) as machine:
+        assert machine.apply_batch(entries(script(SEARCH)), "mark") == [STALE_FAILURE]
+        machine.database.checkpoint()
+        zero_page(machine.database.file, b"needle")
+        machine._session.sql("PRAGMA shrink_memory")
+        with pytest.raises(StorageError, match="Corrupt database"):
+            machine.apply_batch(entries(script(f"INSERT INTO other {SEARCH}")), "mark")
+
+
 def numbers():
     store = Scripts(NUMBERS + STALE)
     store.configure = lambda db: db.create_collation("numeric", lambda a, b: int(a) - int(b))

@@ -49,7 +49,7 @@ def test_restore_rebuilds_an_index_on_computed_values(tmp_path, schema):
         assert rows(machine, "SELECT name FROM offers WHERE round(price) = 3") == [("lamp",)]
 
 
-@pytest.mark.parametrize("condition", ["", "WHERE price IN (2.7, 3) AND (price > 0)"])
+@pytest.mark.parametrize("condition", ["", "WHERE price IN (2.7, 3) AND (price > -1)"])
 def test_restore_rejects_a_mismatch_in_an_ordinary_index(tmp_path, condition):
     schema = f"{BY_WHOLE} CREATE INDEX by_name ON offers (name) {condition};"
     inserts = INSERT.replace("lamp", "desk") + INSERT

@@ -44,10 +44,11 @@ def cluster(cluster, new_store):
     return cluster
 
 
-def test_an_import_gets_its_batch_operations_and_data_migrations(new_store, tmp_path):
+def test_an_import_gets_its_batch_operations_and_data_migrations(new_store, tmp_path, caplog):
     with closing(sqlite3.connect(tmp_path / "app.db")) as db:
         db.executescript(f"{FAMILY}; INSERT INTO parent VALUES (1, 'ada'); INSERT INTO child VALUES (1, 1)")
         db.executescript("CREATE TABLE history (version_num); INSERT INTO history VALUES ('r1')")
+        db.execute("CREATE TRIGGER noted AFTER DELETE ON parent BEGIN SELECT 1; END")
     rebuild = """
         with op.get_context().autocommit_block():
             op.execute("PRAGMA foreign_keys=OFF")
@@ -66,6 +67,7 @@ def test_an_import_gets_its_batch_operations_and_data_migrations(new_store, tmp_
     store.revision_options = {"version_table": "history"}
     with LocalDatabase(store, restore=tmp_path / "app.db") as database:
         assert database.query("SELECT title, child.id, version_num FROM parent, child, history") == [("Ada", 1, "r3")]
+    assert "drop the triggers noted" in caplog.text
 
 
 def test_a_local_database_raises_the_error_of_a_revision(new_store):

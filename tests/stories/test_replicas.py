@@ -332,7 +332,7 @@ def test_a_transfer_prefers_an_equal_node_but_honours_a_named_one(number):
             assert world.leader is not bad
         await world.leader.raft.leadership_transfer(bad.id)
         await asyncio.sleep(1)
-        assert world.leader is bad
+        assert any(bad.raft.elections.values())  # It may have given way again (G27).
 
     play_shelf(story, shelf(interval=None))
 
@@ -345,8 +345,9 @@ def test_a_transfer_falls_back_to_a_node_that_differs():
         good.kill()
         await world.leader.raft.apply(b"pear")
         await world.leader.raft.leadership_transfer()
-        await asyncio.sleep(1)
-        assert world.leader is bad
+        await asyncio.sleep(2)
+        assert any(bad.raft.elections.values())
+        assert world.leader not in (bad, None)  # It has given way again (G27).
 
     play_shelf(story)
 

@@ -143,7 +143,7 @@ def _checked_verb(statement: str) -> str:
     """Returns the first keyword of a statement that may be part of a write."""
     verb = tokens(statement)[0].upper()
     if verb in ("CREATE", "ALTER", "DROP"):
-        raise _rejection(f"{verb} is not allowed: change the schema with a migration of the application")
+        raise _rejection(f"{verb} is not allowed: change the schema with a migration or revision")
     if verb in ("BEGIN", "COMMIT", "END", "ROLLBACK", "SAVEPOINT", "RELEASE"):
         raise _rejection(f"{verb} is not allowed: omit it, since all statements already form one transaction")
     if verb not in ("INSERT", "REPLACE", "UPDATE", "DELETE", "WITH"):

@@ -24,6 +24,7 @@ from pyraft_lite.sqlite import migrations, tables
 from pyraft_lite.sqlite.connection import ROLLED_BACK, Session
 from pyraft_lite.sqlite.errors import Failure, code_of, is_corruption, is_local
 from pyraft_lite.sqlite.integrity import check_integrity
+from pyraft_lite.sqlite.statements import tokens
 from pyraft_lite.sqlite.tables import Outcome
 from pyraft_lite.sqlite.temporary import TemporaryStore
 
@@ -65,7 +66,7 @@ class CommandWriter:
         self._running: Sequence[Entry] = ()
         self._has_deferred_keys = migrations.has_deferred_keys(session)
         self._temporary = TemporaryStore(session)
-        self._has_passed_check = False
+        self._checked_searches: set[int] = set()
         self._commits = 0
 
     def _apply_commands(self, entries: Sequence[Entry], mark_of: Callable[[Entry], str]) -> list[Outcome]:
@@ -127,7 +128,7 @@ class CommandWriter:
     def _apply_alone(self, entry: Entry, mark: str, *, is_in_memory: bool = False) -> _Attempt:
         """Commits one command, or its failure."""
         self._begin()
-        attempt = self._run(entry, mark, is_in_memory=is_in_memory)
+        attempt = self._run(entry, mark, is_alone=True, is_in_memory=is_in_memory)
         if self._session.db.in_transaction:
             try:
                 self._commit(mark)
@@ -142,7 +143,7 @@ class CommandWriter:
         self._commit(mark)
         return attempt
 
-    def _run(self, entry: Entry, mark: str, *, is_in_memory: bool = False) -> _Attempt:
+    def _run(self, entry: Entry, mark: str, *, is_alone: bool = False, is_in_memory: bool = False) -> _Attempt:
         """Runs a command in the open transaction, which it may end. Raises only local failures."""
         session = self._session
         self._running = (entry,)
@@ -161,6 +162,8 @@ class CommandWriter:
         for each in (session.local_error, error):
             if each is not None and is_local(each) and not (is_in_memory and code_of(each) == sqlite3.SQLITE_FULL):
                 raise each
+        if error is not None and is_alone:
+            session.roll_back()  # ROLLBACK TO would load every changed page into memory.
         if not session.db.in_transaction:
             error = error or sqlite3.OperationalError(ROLLED_BACK)
             return _Attempt(Failure.of(error), error)
@@ -181,11 +184,13 @@ class CommandWriter:
             return session.collation_error
         if not session.has_ranked:
             raise error
-        # The check blocks all writes, so it runs once. Other statements, snapshots and rounds find later corruption.
-        if not self._has_passed_check:
+        # The check blocks all writes, so it runs once for each statement, whatever its literal values.
+        words = tokens(getattr(error, "_statement", ""))
+        search = hash(frozenset(each for each in words if each.isidentifier()))
+        if search not in self._checked_searches:
             if check_integrity(session):
                 raise error
-            self._has_passed_check = True
+            self._checked_searches.add(search)
         return sqlite3.DatabaseError(STALE_INDEX)
 
     def _execute(self, entry: Entry) -> tuple[bytes | None, BaseException | None]:

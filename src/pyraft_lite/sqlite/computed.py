@@ -7,6 +7,7 @@ then misses rows for another, which reports it as corrupt.
 import logging
 import sqlite3
 from collections.abc import Sequence
+from itertools import pairwise
 
 from pyraft_lite.sqlite.connection import Session
 from pyraft_lite.sqlite.database import Database
@@ -23,8 +24,8 @@ VERSION_FILE = "sqlite-version"
 _NO_FUNCTIONS = {"(", "and", "in", "not", "or"}
 """In a condition, these precede a parenthesis without computing a value."""
 
-_COMPUTING_OPERATORS = {"|", "*", "/", "+", "-"}
-"""As tokens, these include ``||`` and ``->>``."""
+_COMPUTING_OPERATORS = {"|", "*", "/"}
+"""As tokens, these include ``||``. Signs and sums are the same in all versions."""
 
 logger = logging.getLogger("node")
 
@@ -72,6 +73,8 @@ def find_indexes(session: Session) -> list[str]:
 
 
 def _computes(condition: Sequence[str]) -> bool:
+    if ("-", ">") in pairwise(condition):  # A JSON operator.
+        return True
     return bool(set(called_functions(condition)) - _NO_FUNCTIONS or _COMPUTING_OPERATORS.intersection(condition))
 
 

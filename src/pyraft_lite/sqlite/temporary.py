@@ -14,8 +14,8 @@ from pyraft_lite.sqlite.connection import Session
 from pyraft_lite.sqlite.database import TEMPORARY_DIRECTORIES
 from pyraft_lite.sqlite.errors import code_of
 
-SPARE_BYTES = 64 * 1024 * 1024
-"""Room for the pages that are still in the WAL, and for those that a transaction adds."""
+SPARE_BYTES = 16 * 1024 * 1024
+"""With less room for temporary files, a trial starts in memory, since it cannot run its function again."""
 
 logger = logging.getLogger("node")
 
@@ -39,10 +39,10 @@ class TemporaryStore:
 
 
 def has_room_for(database: Path) -> bool:
-    """Returns whether SQLite's temporary directory could hold a journal of the whole database."""
+    """Returns whether SQLite's temporary directory has room for an ordinary write to a database."""
     for each in (*TEMPORARY_DIRECTORIES, database.parent):
         if each and os.path.isdir(each) and os.access(each, os.W_OK | os.X_OK):
-            return shutil.disk_usage(each).free > database.stat().st_size + SPARE_BYTES
+            return shutil.disk_usage(each).free > SPARE_BYTES
     return False
 
 

@@ -27,4 +27,4 @@ def revision_remarks(members: Sequence[Member]) -> Iterator[str]:
         if revisions.unknown:
             lacking.setdefault(revisions.unknown, []).append(member.id)
     for revision, names in lacking.items():
-        yield f"the stored revision {revision} is unknown to the program of {', '.join(names)}"
+        yield f"the stored revision {revision} is unknown to the program of {', '.join(names)}, which runs none"

@@ -1,5 +1,6 @@
 """Reads and runs an application's Alembic revisions. Never runs its ``env.py``, which opens a different database."""
 
+import logging
 import sqlite3
 import threading
 import warnings
@@ -21,6 +22,8 @@ except ModuleNotFoundError as error:
 
 _running = threading.Lock()
 """Alembic keeps its context in global variables, and a process may have several nodes."""
+
+logger = logging.getLogger("node")
 
 
 class Revisions:
@@ -74,8 +77,16 @@ class Revisions:
             return
         steps = [MigrationStep.upgrade_from_script(self._scripts.revision_map, each) for each in scripts]
         environment = EnvironmentContext(Config(), self._scripts, fn=lambda *_: steps)
+        triggers = _read_triggers(db)
         with _running, environment, db.engine.connect() as connection:
             environment.configure(connection, **self._options)
             with environment.begin_transaction():
                 environment.run_migrations()
             connection.commit()
+        if dropped := sorted(triggers - _read_triggers(db)):
+            text = "the revisions drop the triggers %s: if batch mode has rebuilt their table, create them again"
+            logger.warning(text, ", ".join(dropped))
+
+
+def _read_triggers(db: sqlite3.Connection) -> set[str]:
+    return {name for (name,) in db.execute("SELECT name FROM sqlite_schema WHERE type = 'trigger'")}
