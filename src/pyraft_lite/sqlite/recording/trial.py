@@ -35,6 +35,9 @@ from pyraft_lite.sqlite.temporary import TemporaryStore, has_room_for, log_fallb
 FULL_BATCH_BYTES, FULL_BATCH_SECONDS = 256 * 1024, 0.05
 """Beyond either, a batch takes no further function."""
 
+ROOM_INTERVAL = 1.0
+"""Seconds between two looks at the temporary directory, which take several system calls."""
+
 MEMORY_SECONDS = 600
 """For so long after a temporary file has failed, trials use memory instead."""
 
@@ -80,7 +83,8 @@ class Trials:
         self._is_spent = False  # The connection must not run a further function.
         self._results: dict[bytes, bytes | None] = {}  # Those of this batch, by request id.
         self._batch_bytes = 0
-        self._avoids_files_until = 0.0
+        self._avoids_files_until = self._next_room_check = 0.0
+        self._has_room = True
 
     def run(self, calls: Sequence[Call], batch: Batch) -> None:
         """Gives the first calls their outcomes, and adds their records to the batch."""
@@ -121,7 +125,10 @@ class Trials:
         if batch.is_schema:
             migrations.prepare(recorder)
             recorder.sql("PRAGMA legacy_alter_table = OFF")  # Other nodes may have a different configure.
-        needs_memory = system.monotonic() < self._avoids_files_until or not has_room_for(self._database.file)
+        now = system.monotonic()
+        if now >= self._next_room_check:
+            self._has_room, self._next_room_check = has_room_for(self._database.file), now + ROOM_INTERVAL
+        needs_memory = now < self._avoids_files_until or not self._has_room
         if needs_memory != self._temporary.is_in_memory:
             self._temporary.choose(is_in_memory=needs_memory)
         recorder.begin_writing(self._stopping)
