@@ -225,6 +225,7 @@ def test_a_scoped_session_works_repeatedly_and_a_foreign_engine_is_rejected(data
     scoped = scoped_session(sessionmaker(own_engine))
     for name in "ab":
         database.transaction(function, scoped, name)
+        scoped.close()
     with pytest.raises(sqlite3.NotSupportedError, match="not replicated"):
         database.transaction(function, sessionmaker(binds={Base: own_engine}), "lost")
     assert database.read(names) == ["a", "b"]
@@ -236,6 +237,7 @@ def test_a_script_commits_as_in_sqlite3(database):
         with db.engine.connect() as connection:
             connection.execute(sa.insert(Device).values(name="a"))
             connection.connection.executescript("PRAGMA foreign_keys = ON; INSERT INTO devices (name) VALUES ('b')")
+            connection.connection.executescript("-- Never committed.\nBEGIN; DELETE FROM devices")
             connection.execute(sa.insert(Device).values(name="rolled back"))
 
     database.transaction(function)

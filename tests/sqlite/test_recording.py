@@ -21,9 +21,8 @@ from google.protobuf.wrappers_pb2 import StringValue
 
 from pyraft_lite import request_id
 from pyraft_lite.core.errors import CommandTooLargeError, IncompatibleError
-from pyraft_lite.sqlite import CommandFailedError, SqliteFSM
+from pyraft_lite.sqlite import CommandFailedError, SqliteFSM, classifier
 from pyraft_lite.sqlite.local_service import LocalService
-from pyraft_lite.sqlite.recording import classifier
 from pyraft_lite.sqlite.recording.trial import Call
 from pyraft_lite.sqlite.testing import LocalDatabase
 from tests.sqlite.batches import NOON, VALUES, apply, calls_of, local, try_batch

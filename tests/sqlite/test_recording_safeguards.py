@@ -12,8 +12,8 @@ from pyraft_lite import Entry, EntryType
 from pyraft_lite.core.errors import DiskFullError
 from pyraft_lite.runtime.space import Space
 from pyraft_lite.sqlite import CommandFailedError, migrations
+from pyraft_lite.sqlite.classifier import Classifier, Kind
 from pyraft_lite.sqlite.recording import trial
-from pyraft_lite.sqlite.recording.classifier import Classifier, Kind
 from pyraft_lite.sqlite.recording.entry import PREFIX, VIOLATION, Batch, Record, Step, decode_batch
 from pyraft_lite.sqlite.recording.replay import run_statement
 from pyraft_lite.sqlite.recording.trial import Call

@@ -64,6 +64,7 @@ def test_a_trial_fails_retriably_and_then_uses_memory(database, caplog, schema):
 
 def test_a_trial_uses_memory_if_the_directory_is_short_of_room(database, monkeypatch):
     monkeypatch.setattr(temporary, "SPARE_BYTES", 2**62)
+    database._machine._trials._next_room_check = 0
     with no_new_files():
         database.transaction(update)
     assert database.query(SEEN) == [(2,)]

@@ -9,12 +9,12 @@ import sqlite3
 from collections.abc import Sequence
 from itertools import pairwise
 
+from pyraft_lite.sqlite.classifier import called_functions
 from pyraft_lite.sqlite.connection import Session
 from pyraft_lite.sqlite.database import Database
 from pyraft_lite.sqlite.errors import is_corruption, is_local
 from pyraft_lite.sqlite.functions import Mode
 from pyraft_lite.sqlite.integrity import using_pragmas
-from pyraft_lite.sqlite.recording.classifier import called_functions
 from pyraft_lite.sqlite.statements import quote, tokens
 from pyraft_lite.storage.files import write_file
 

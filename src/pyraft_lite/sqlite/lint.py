@@ -3,9 +3,9 @@
 import logging
 from collections.abc import Iterator, Sequence
 
+from pyraft_lite.sqlite.classifier import function_calls, stores_dates
 from pyraft_lite.sqlite.connection import Session
 from pyraft_lite.sqlite.functions import DATE_FUNCTIONS, NOW
-from pyraft_lite.sqlite.recording.classifier import function_calls, stores_dates
 from pyraft_lite.sqlite.statements import tokens
 
 logger = logging.getLogger("node")

@@ -10,10 +10,10 @@ from contextlib import contextmanager, suppress
 from threading import get_ident
 from typing import Any, Self
 
+from pyraft_lite.sqlite.classifier import Kind
 from pyraft_lite.sqlite.connection import Session
-from pyraft_lite.sqlite.recording.classifier import Kind
 from pyraft_lite.sqlite.recording.recorder import Recorder, RecordingCursor, WriteLock
-from pyraft_lite.sqlite.statements import split
+from pyraft_lite.sqlite.statements import split, tokens
 
 _ENDED = "a session works only within its function for transaction or read, and on that thread: open a new one there"
 
@@ -105,6 +105,8 @@ class Checkout:
 
     def _emulate(self, sql: str) -> bool:
         """Stands in for a statement that concerns only this checkout. Returns False for all others."""
+        if sql.lstrip().startswith(("--", "/*")):
+            sql = " ".join(tokens(sql))
         match sql.lstrip()[:40].lower().replace(";", " ").replace("=", " ").split():
             case ["begin", *_]:
                 self._has_begun = True

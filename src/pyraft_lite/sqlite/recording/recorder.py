@@ -12,9 +12,9 @@ from typing import Any, Self, TypeVar
 import msgspec
 
 from pyraft_lite.core.errors import CommandTooLargeError
+from pyraft_lite.sqlite.classifier import Classifier, Kind, Statement
 from pyraft_lite.sqlite.connection import ROLLED_BACK, SCHEMA_CHANGES, Cursor, Session
 from pyraft_lite.sqlite.functions import Functions, Mode
-from pyraft_lite.sqlite.recording.classifier import Classifier, Kind, Statement
 from pyraft_lite.sqlite.recording.entry import COMMIT, ROLLBACK, VIOLATION, Record, Step
 from pyraft_lite.sqlite.recording.parameters import Values, bindable, resolve
 from pyraft_lite.sqlite.recording.replay import Row, run_statement, run_steps

@@ -22,10 +22,10 @@ from pyraft_lite.runtime.managed_fsm import ManagedFSM
 from pyraft_lite.runtime.state_thread import Outcome, outcome_of
 from pyraft_lite.runtime.watchdog import CallInterrupted, Watchdog
 from pyraft_lite.sqlite import computed, migrations, tables
+from pyraft_lite.sqlite.classifier import stores_dates
 from pyraft_lite.sqlite.database import Database, prepare_for_writing
 from pyraft_lite.sqlite.errors import Failure, is_corruption, is_local
 from pyraft_lite.sqlite.recording import results
-from pyraft_lite.sqlite.recording.classifier import stores_dates
 from pyraft_lite.sqlite.recording.entry import Batch, Record
 from pyraft_lite.sqlite.recording.recorder import Recorder, check_size
 from pyraft_lite.sqlite.recording.replay import replay
