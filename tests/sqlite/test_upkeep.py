@@ -4,6 +4,8 @@ import asyncio
 import sqlite3
 import sys
 import threading
+import time
+from concurrent.futures import Future
 
 import pytest
 
@@ -127,3 +129,18 @@ async def test_short_jobs_leave_the_switch_interval_alone(cluster, monkeypatch):
     await store.transaction(lambda db: None)
     await store.query("SELECT 1")
     assert shared == []
+
+
+@pytest.mark.parametrize(("share", "expected"), [(0, 0), (0.001, 2), (1000, 0)])
+async def test_the_loop_waits_a_few_turns_for_a_read_only_if_it_starves(monkeypatch, share, expected):
+    job, waits, looks = Future(), [], []
+
+    def read_cpu_time():
+        looks.append(share * time.thread_time())
+        return looks[-1]
+
+    monkeypatch.setattr(gil_share, "wait", lambda _, seconds: waits.append(seconds))
+    gil_share.assist_read(job, read_cpu_time, turns=2)
+    await until(lambda: len(waits) == 2 or len(looks) > 10)
+    job.set_result(None)
+    assert len(waits) == expected

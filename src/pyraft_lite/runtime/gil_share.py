@@ -20,6 +20,12 @@ LONG_JOB = 0.02
 TURN = 0.005
 """Seconds between two waits of the event loop, and the longest wait."""
 
+READ_TURNS = 50
+"""The most waits for one read, which may be slow because of the disk instead."""
+
+STARVED = 0.75
+"""A read that advances with less than this share of the event loop's CPU time probably waits for the GIL."""
+
 
 def run(executor: Executor, function: Callable[..., T], *arguments: object) -> asyncio.Future[T]:
     """Works like ``run_in_executor``, but a busy event loop leaves up to half of its time to a long job."""
@@ -35,6 +41,22 @@ def switch_often(job: Future[Any]) -> None:
     if not job.done():
         switch_interval.shorten(job)
         job.add_done_callback(switch_interval.restore)
+
+
+def assist_read(job: Future[Any], read_cpu_time: Callable[[], float], turns: int = READ_TURNS) -> None:
+    """Makes the event loop wait only for a read that starves. A scan within SQLite must not slow the writes."""
+    if job.done() or not turns:
+        return
+    loop_before, read_before = time.thread_time(), read_cpu_time()
+
+    def take_turn() -> None:
+        computed = time.thread_time() - loop_before
+        is_starved = not job.done() and 0 < read_cpu_time() - read_before < STARVED * computed
+        if is_starved:
+            wait([job], min(computed, TURN))
+        assist_read(job, read_cpu_time, turns - 1 if is_starved else turns)
+
+    asyncio.get_running_loop().call_later(TURN, take_turn)
 
 
 def _share(job: Future[Any]) -> None:
