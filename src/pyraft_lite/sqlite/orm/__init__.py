@@ -1,8 +1,8 @@
 """SQLAlchemy and Alembic on a ``SqliteFSM``. ``docs/services/orm.md`` is the guide."""
 
-from importlib.util import find_spec
+from importlib.util import find_spec as _find_spec
 
-if find_spec("sqlalchemy") is None:
+if _find_spec("sqlalchemy") is None:
     raise ModuleNotFoundError("OrmFSM needs SQLAlchemy 2: install pyraft-lite[orm]", name="sqlalchemy")
 
 from pyraft_lite.sqlite.orm.connection import OrmConnection
