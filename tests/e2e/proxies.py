@@ -37,8 +37,8 @@ def is_listening(port):
 
 
 @contextmanager
-def running(command, cluster, port):
-    with subprocess.Popen(command) as process:
+def running(command, cluster, port, stderr=None):
+    with subprocess.Popen(command, stderr=stderr) as process:
         try:
             cluster.wait_for(lambda: is_listening(port), "the proxy listens")
             yield process
@@ -98,12 +98,13 @@ class Nginx:
 
 @contextmanager
 def haproxy(cluster, directory, changes):
-    """Yields the address of the leader's port."""
+    """Yields the address of the leader's port. The log is ``haproxy.log``."""
     (port,) = free_ports(1)
     changes = {":6000": f"127.0.0.1:{port}", **changes}
     for number, node in enumerate(cluster.nodes.values(), 1):
         changes[f"node{number}:50051 port 808{number}"] = f"{node.address} port {cluster.http_ports[node.name]}"
     configuration = directory / "haproxy.cfg"
     configuration.write_text(from_manual("text", changes))
-    with running([find_program("haproxy"), "-n", "100", "-f", configuration], cluster, port):
+    command = [find_program("haproxy"), "-n", "100", "-f", configuration]
+    with (directory / "haproxy.log").open("w") as log, running(command, cluster, port, log):
         yield f"127.0.0.1:{port}"

@@ -189,12 +189,11 @@ def test_client_follows_the_leader_through_haproxy(shops, tmp_path, monkeypatch,
         assert shop.increment("moved") == next(values) == 1
 
 
-def test_haproxy_waits_for_a_stalled_leader_but_not_forever(shops, tmp_path, capfd):
-    leader, log = shops.leader(), ""
+def test_haproxy_waits_for_a_stalled_leader_but_not_forever(shops, tmp_path):
+    leader = shops.leader()
 
     def has_probed_all_nodes():
-        nonlocal log
-        log += capfd.readouterr().err
+        log = (tmp_path / "haproxy.log").read_text()
         return "succeeded" in log and log.count("is DOWN") >= 2
 
     with haproxy(shops, tmp_path, {"mode tcp": "mode tcp\noption log-health-checks"}) as address:
