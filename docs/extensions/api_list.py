@@ -1,10 +1,5 @@
 """Expands the names that ``docs/reference/api.md`` lists into their signatures and docstrings.
 
-An entry is a list item that starts with a qualified name. It may go on to name members that are not public, among
-them the constructor::
-
-    - `pyraft_lite.Raft`, except `__init__`, `handle`
-
 The entries are in the comments that open the page's generated sections. The site omits the signatures that
 ``scripts/generate`` writes into those sections.
 """
@@ -14,14 +9,13 @@ import inspect
 import re
 from pkgutil import resolve_name
 
+from api_entries import ENTRY, LIBRARIES, internal_members
 from docutils import nodes
 from sphinx import addnodes
 from sphinx.application import Sphinx
 from sphinx.environment import BuildEnvironment
 
-ENTRY = re.compile(r"^- `([\w.]+)`(?:, except (.+(?:\n  .+)*))?$", re.MULTILINE)
 SECTION = re.compile(r"^<!-- generated:\n(.+?)^-->$.*?^<!-- end generated -->$", re.MULTILINE | re.DOTALL)
-LIBRARIES = ("pyraft_lite.", "grpc_lite.")
 
 hidden_members: dict[str, set[str]] = {}
 
@@ -34,7 +28,7 @@ def section(title: str, docstring: str) -> str:
 
 def expand(entry: re.Match[str]) -> str:
     """Returns the autodoc directive for an entry."""
-    name, hidden = entry[1], set(re.findall(r"`(\w+)`", entry[2] or ""))
+    name, hidden = entry["name"], internal_members(entry)
     module, _, short_name = name.rpartition(".")
     value = resolve_name(name)
     lines = [f".. currentmodule:: {module}", ""]

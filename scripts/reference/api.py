@@ -5,7 +5,6 @@ They come from the source text, since ``inspect.signature`` prints annotations d
 
 import ast
 import inspect
-import re
 import sys
 from collections.abc import Iterator
 from functools import cache
@@ -13,14 +12,11 @@ from pathlib import Path
 from pkgutil import resolve_name
 from typing import Any
 
+from docs.extensions.api_entries import ENTRY, LIBRARIES, internal_members
 from pyraft_lite.core.settings import Default
 
-ENTRY = re.compile(r"^- `([\w.]+)`(?:, except (.+(?:\n  .+)*))?$", re.MULTILINE)
-"""A public name, and its members that are not public; see docs/extensions/api_list.py."""
-
 PAGE = Path(__file__).parents[2] / "docs/reference/api.md"
-PUBLIC = {resolve_name(name) for name, _ in ENTRY.findall(PAGE.read_text("utf-8"))}
-LIBRARIES = ("pyraft_lite.", "grpc_lite.")
+PUBLIC = {resolve_name(entry["name"]) for entry in ENTRY.finditer(PAGE.read_text("utf-8"))}
 DECORATORS = ("classmethod", "command", "contextmanager", "asynccontextmanager", "dataclass", "query")
 """The decorators that matter to a caller."""
 SPECIAL_METHODS = ("__init__", "__call__", "__enter__", "__aenter__", "__next__", "__iter__", "__aiter__")
@@ -139,7 +135,7 @@ def members(body: list[ast.stmt], module: str) -> Iterator[tuple[str, list[str]]
                     yield from instance_attributes(node, module)
 
 
-def class_lines(name: str, kind: type, node: ast.ClassDef, hidden: list[str]) -> list[str]:
+def class_lines(name: str, kind: type, node: ast.ClassDef, hidden: set[str]) -> list[str]:
     """Returns a class with its public members. An internal base class appears as the members that it adds."""
     ancestors = [base for base in kind.__mro__[1:] if base.__module__.startswith(LIBRARIES)]
     internal = {base.__name__: base for base in ancestors if base not in PUBLIC}
@@ -162,9 +158,9 @@ def render(entries: str) -> str:
     """Returns a code block with the signatures of a list of entries, below the names of their modules."""
     lines: list[str] = []
     previous_module = ""
-    for qualified_name, exceptions in ENTRY.findall(entries):
-        module, _, name = qualified_name.rpartition(".")
-        value = resolve_name(qualified_name)
+    for entry in ENTRY.finditer(entries):
+        module, _, name = entry["name"].rpartition(".")
+        value = resolve_name(entry["name"])
         node = definition(value)
         if lines:
             lines.append("")
@@ -172,7 +168,7 @@ def render(entries: str) -> str:
             lines.append(f"# {module}")
         previous_module = module
         if isinstance(node, ast.ClassDef):
-            lines += class_lines(name, value, node, re.findall(r"`(\w+)`", exceptions))
+            lines += class_lines(name, value, node, internal_members(entry))
         else:
             lines += function_lines(name, node, value.__module__)
     return "\n".join(["```python", *lines, "```"])

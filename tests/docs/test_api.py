@@ -8,6 +8,7 @@ from pkgutil import resolve_name
 
 import pytest
 
+from docs.extensions.api_entries import ENTRY, internal_members
 from tests.docs.walk_through import ROOT
 
 MODULES = [
@@ -20,10 +21,7 @@ MODULES = [
     "pyraft_lite.testing",
 ]
 REFERENCE = (ROOT / "docs/reference/api.md").read_text()
-ENTRIES = {
-    name: set(re.findall(r"`(\w+)`", hidden))
-    for name, hidden in re.findall(r"^- `([\w.]+)`(?:, except (.+(?:\n  .+)*))?$", REFERENCE, re.MULTILINE)
-}
+ENTRIES = {entry["name"]: internal_members(entry) for entry in ENTRY.finditer(REFERENCE)}
 """Each documented name, and its members that are not public."""
 DEPRECATIONS = (ROOT / "docs/reference/compatibility.md").read_text().partition("## Deprecated names")[2]
 DEPRECATED = set(re.findall(r"^\| `(pyraft_lite\.[\w.]+)` \|", DEPRECATIONS, re.MULTILINE))
@@ -64,6 +62,18 @@ def test_the_reference_lists_every_public_name(module: str) -> None:
 
 def test_the_reference_names_no_internal_module() -> None:
     assert {name.rpartition(".")[0] for name in ENTRIES} == set(MODULES)
+
+
+@pytest.mark.parametrize("name", ["pyraft_lite.Raft", "pyraft_lite.Node"])
+def test_a_new_member_is_internal_until_it_is_listed(name, monkeypatch):
+    monkeypatch.setattr(resolve_name(name), "added", None, raising=False)
+    (entry,) = (each for each in ENTRY.finditer(REFERENCE) if each["name"] == name)
+    assert internal_members(entry) == ENTRIES[name] | {"added"}
+
+
+def test_a_misspelled_member_is_an_error():
+    with pytest.raises(ValueError, match=r"\['aply'\], which pyraft_lite.Raft does not have"):
+        internal_members(ENTRY.match("- `pyraft_lite.Raft`, only `aply`"))
 
 
 def test_the_reference_lists_the_types_that_public_names_return() -> None:
