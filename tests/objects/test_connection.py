@@ -280,6 +280,7 @@ def test_odd_exceptions_of_commands_reach_the_caller() -> None:
         assert seats.guests() == {}
 
 
+@pytest.mark.filterwarnings("ignore:after the command spoil")
 def test_an_object_in_memory_that_nodes_cannot_store_is_an_error() -> None:
     with pytest.raises(TypeError, match="lock"), Seats.in_memory() as seats:
         seats.spoil()

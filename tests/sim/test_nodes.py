@@ -47,6 +47,7 @@ def test_a_seed_repeats() -> None:
 
 
 @pytest.mark.parametrize("name", size(QUICK, QUICK + SLOWER))
+@pytest.mark.filterwarnings("ignore:the command pay changed")
 def test_a_known_bug_is_found(name: str) -> None:
     mutant = MUTANTS[name]
     with mutant.put_back():

@@ -62,6 +62,7 @@ class Alarms(Replicated):
         return self.rings
 
 
+@pytest.mark.filterwarnings("ignore:the command ring changed")
 def test_errors_of_timed_commands_are_logged_and_stop_nothing(caplog: pytest.LogCaptureFixture) -> None:
     async def story(world: World) -> None:
         await world.form()

@@ -57,6 +57,7 @@ def test_calls_take_effect_once_and_are_linearizable(monkeypatch: pytest.MonkeyP
     assert len(totals) > 100
 
 
+@pytest.mark.filterwarnings("ignore:the command note_time")
 def test_a_simulation_finds_commands_that_use_a_clock() -> None:
     with pytest.raises(Violation, match=r"the state of n. differs") as found:
         simulate(Club, note_time, 7)
@@ -112,6 +113,7 @@ def test_a_command_that_uses_set_order_is_found() -> None:
         check_determinism(Club, join_and_speak)
 
 
+@pytest.mark.filterwarnings("ignore:the command note_time")
 def test_a_command_is_found_though_the_state_changes_at_a_restart(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(checks, "HASH_SEEDS", checks.HASH_SEEDS[:2])  # Any two processes read different times.
     with pytest.raises(AssertionError, match=r"outcomes in two processes:\nnote_time\(\): None; state: "):

@@ -1,6 +1,7 @@
 """What a node adds to any method of an application, and to the generators of older programs."""
 
 import re
+import warnings
 from collections.abc import AsyncIterator, Generator, Sequence
 from contextlib import asynccontextmanager
 from fractions import Fraction
@@ -152,21 +153,23 @@ async def test_clients_repeat_only_calls_without_an_effect(
         assert await status(stub.Call(b"")) == (code, str(error))
 
 
-class Generators(ReplicatedService):
-    repeatable = False
+with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
 
-    @replicated
-    def call(self, request: bytes) -> Generator[Any, Any, bytes]:
-        applied: Applied | None = None
-        if request != b"only read":
-            applied = yield request
-        read_at: int = yield READ
-        return b"%d %d" % (applied.index if applied else 0, read_at)
+    class Generators(ReplicatedService):
+        repeatable = False
 
-    @replicated_stream
-    def stream(self, request: bytes) -> Generator[Sequence[bytes], Sequence[Applied], bytes]:
-        applied = yield [request, request]
-        return b"%d" % len(applied)
+        @replicated
+        def call(self, request: bytes) -> Generator[Any, Any, bytes]:
+            applied: Applied | None = None
+            if request != b"only read":
+                applied = yield request
+            read_at: int = yield READ
+            return b"%d %d" % (applied.index if applied else 0, read_at)
+
+        @replicated_stream
+        def stream(self, request: bytes) -> Generator[Sequence[bytes], Sequence[Applied], bytes]:
+            applied = yield [request, request]
+            return b"%d" % len(applied)
 
 
 async def test_methods_that_are_generators_run() -> None:
@@ -186,6 +189,7 @@ async def test_a_generator_method_needs_no_context() -> None:
     assert await Generators(raft).call(b"x", None) == b"7 8"
 
 
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
 async def test_a_generator_method_forwards_the_requests_that_a_subclass_passes(tmp_path) -> None:
     class Base(ReplicatedService):
         stub = servers.Stub

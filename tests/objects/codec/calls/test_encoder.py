@@ -279,6 +279,7 @@ def test_a_call_warns_instead_of_repeating_a_struct_hook_that_has_effects():
         assert arrives(Registered, Registered("A")).slug == "a"
 
 
+@pytest.mark.filterwarnings("ignore:after the command echo")
 def test_the_warning_names_the_post_init_of_attrs():
     @attrs.define(slots=False)
     class Guarded:
