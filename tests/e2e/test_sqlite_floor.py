@@ -1,11 +1,10 @@
 """A database that outgrows its volume stops only writes, on real processes with small volumes."""
+# ruff: noqa: F811
 
 import asyncio
-import os
 import shutil
 import sqlite3
-import subprocess
-from contextlib import ExitStack, closing
+from contextlib import closing
 
 import grpc
 import pytest
@@ -16,34 +15,13 @@ from pyraft_lite.testing import LocalCluster
 from tests.e2e.sqlite_ledger import call, call_blocking
 from tests.e2e.test_sqlite_kv import admin
 from tests.e2e.test_sqlite_ledger import SERVER, select_megabytes, stored_rows, wait_until_verified
-from tests.support.platforms import needs_linux
+from tests.sqlite.volumes import FLOOR, leave_free, volumes  # noqa: F401
 
-VOLUME = 160 * MIB
-FLOOR = VOLUME // 8
 INSERT = f"INSERT INTO postings (amount) VALUES ('{'x' * 200_000}')"
 COUNT = "SELECT count(*) FROM postings"
 FLAGS = ["--commands", "--heartbeat_timeout=3s", "--election_timeout=3s"]
 
-pytestmark = [
-    needs_linux("tmpfs"),
-    pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small disk"),
-    pytest.mark.timeout(300),
-]
-
-
-@pytest.fixture
-def volumes(tmp_path):
-    with ExitStack() as mounts:
-        for name in "abc":
-            (tmp_path / name).mkdir()
-            subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={VOLUME}", "small", tmp_path / name], check=True)
-            mounts.callback(subprocess.run, ["umount", "--lazy", tmp_path / name], check=True)
-        yield tmp_path
-
-
-def leave_free(volume, size):
-    with (volume / "filler").open("ab") as filler:
-        filler.write(bytes(max(shutil.disk_usage(volume).free - size, 0)))
+pytestmark = pytest.mark.timeout(300)
 
 
 def wait_for_status(cluster, *phrases):
@@ -78,9 +56,9 @@ def test_three_nodes_stop_at_the_floor_and_an_operator_deletes_rows(volumes, met
             assert node.is_running
             cluster.stop(name)
             assert shutil.disk_usage(volumes / name).free > FLOOR // 2
-            leave_free(volumes / name, FLOOR - 2 * MIB)  # The volumes differ by the age of their snapshots.
         for name in cluster.nodes:
             cluster.start(name)
+            leave_free(volumes / name, FLOOR - 2 * MIB)  # The volumes differ by the age of their snapshots.
         leader = cluster.leader()
         wait_for_status(cluster, "unavailable for writes")
         [[rows]] = call_blocking(cluster, "run", COUNT)

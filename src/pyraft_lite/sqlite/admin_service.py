@@ -20,7 +20,7 @@ from pyraft_lite.node.services.origin import identify
 from pyraft_lite.pb.private import raft_sql_pb2 as pb
 from pyraft_lite.pb.private.raft_sql_pb2_grpc import RaftSqlServicer, RaftSqlStub, add_RaftSqlServicer_to_server
 from pyraft_lite.program.security import PLAINTEXT
-from pyraft_lite.sqlite.connection import Session
+from pyraft_lite.sqlite.connection import Session, total_changes
 from pyraft_lite.sqlite.errors import code_of
 from pyraft_lite.sqlite.machine import SqliteMachine
 from pyraft_lite.sqlite.reads import MAX_THREADS
@@ -86,7 +86,7 @@ class AdminService(RaftSqlServicer):
         """Returns the numbers of directly and indirectly changed rows, and the digest of the SQL."""
         statements = _statements(request.sql)
         verbs = {_checked_verb(each) for each in statements}
-        before = _total_changes(db)
+        before = total_changes(db)
         with _limited(db, request.timeout):
             changed = sum(_change_rows(db, each) for each in statements)
         if request.HasField("expect_rows") and changed != request.expect_rows:
@@ -98,7 +98,7 @@ class AdminService(RaftSqlServicer):
             )
         # The write may commit even if its call is cancelled or this node dies, so log it beforehand.
         logger.info("%s is about to commit: %s, changed rows: %d", label, ", ".join(sorted(verbs)), changed)
-        return changed, _total_changes(db) - before - changed, _digest(request.sql)
+        return changed, total_changes(db) - before - changed, _digest(request.sql)
 
 
 def _select(request: pb.SqlReadRequest, db: sqlite3.Connection) -> pb.SqlReadResponse:
@@ -155,10 +155,6 @@ def _change_rows(db: sqlite3.Connection, statement: str) -> int:
     if db.execute(statement).description:
         raise _rejection("rolled back: a write cannot return rows; omit RETURNING, and run a SELECT without --write")
     return int(db.execute("SELECT changes()").fetchone()[0])  # Python has no rowcount for a statement with WITH.
-
-
-def _total_changes(db: sqlite3.Connection) -> int:
-    return int(vars(sqlite3.Connection)["total_changes"].__get__(db))  # The subclass hides it from applications.
 
 
 @contextmanager

@@ -13,7 +13,7 @@ import msgspec
 
 from pyraft_lite.core.errors import CommandTooLargeError
 from pyraft_lite.sqlite.classifier import Classifier, Kind, Statement
-from pyraft_lite.sqlite.connection import ROLLED_BACK, SCHEMA_CHANGES, Cursor, Session
+from pyraft_lite.sqlite.connection import ROLLED_BACK, SCHEMA_CHANGES, Cursor, Session, total_changes
 from pyraft_lite.sqlite.functions import Functions, Mode
 from pyraft_lite.sqlite.recording.entry import COMMIT, ROLLBACK, VIOLATION, Record, Step
 from pyraft_lite.sqlite.recording.parameters import Values, bindable, resolve
@@ -27,8 +27,6 @@ MAX_BYTES = 3_800_000
 _UNRECORDED = "a change could not be recorded: get cursors from db.cursor(), and catch only a write's IntegrityError"
 
 _LOCKED = "database is locked: a different session has uncommitted writes; commit it first, or write through it"
-
-_total_changes = vars(sqlite3.Connection)["total_changes"].__get__
 
 
 @dataclass(slots=True)
@@ -130,7 +128,7 @@ class Recorder(Session):
     def record(self, function: Callable[[sqlite3.Connection], T], *, is_schema: bool) -> tuple[T, Record | None]:
         """Calls a function within the savepoint ``_raft_command``. Returns its result, and its record if it wrote."""
         self._steps, self._kinds, self._size = [], set(), 0
-        self._changes = _total_changes(self.db)
+        self._changes = total_changes(self.db)
         self._may_change_schema, self._has_begun = is_schema, False
         self._thread, self.functions.mode = get_ident(), Mode.UNRECORDED
         try:
@@ -181,7 +179,7 @@ class Recorder(Session):
             text_factory, self.functions.mode = self.db.text_factory, Mode.RECORDED
             run_steps(self.db, self._steps[self._committed_steps :])
             self.db.text_factory, self.functions.mode = text_factory, Mode.UNRECORDED
-            self._changes = _total_changes(self.db)
+            self._changes = total_changes(self.db)
 
     def new_cursor(self) -> Cursor:
         return sqlite3.Connection.cursor(self.db, RecordingCursor)
@@ -259,7 +257,7 @@ class Recorder(Session):
             return
         if self.is_locked():
             raise sqlite3.OperationalError(_LOCKED)
-        is_complete = _total_changes(self.db) == self._changes
+        is_complete = total_changes(self.db) == self._changes
         method()
         self._has_begun = False
         if is_complete:  # Otherwise the function fails later. An error here would hide the cause of a rollback.
@@ -324,12 +322,12 @@ class Recorder(Session):
 
     def _count(self, recorded: object) -> None:
         self._size += len(msgspec.msgpack.encode(recorded))
-        self._changes = _total_changes(self.db)
+        self._changes = total_changes(self.db)
         check_size(self._size)
 
     def _require_complete(self) -> None:
         """Raises NotSupportedError if rows have changed since the last step."""
-        if _total_changes(self.db) != self._changes:
+        if total_changes(self.db) != self._changes:
             raise sqlite3.NotSupportedError(_UNRECORDED)
 
     def _authorize(self, action: int, first: str | None, second: str | None, database: str | None, _: object) -> int:
