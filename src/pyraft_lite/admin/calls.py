@@ -26,6 +26,9 @@ from pyraft_lite.program.process import run_process
 
 RETRY_INTERVAL = 0.1
 
+LAST_ATTEMPT = 0.2
+"""Seconds that a retry needs for its response. If it timed out, a known outcome would become unknown."""
+
 NO_RESULT, OUTCOME_UNKNOWN = 3, 4
 """Exit codes."""
 
@@ -177,6 +180,11 @@ class Caller:
                     # FAILED_PRECONDITION passes when the last member of a new cluster has started.
                     if code not in (*RETRIED, StatusCode.DEADLINE_EXCEEDED, StatusCode.FAILED_PRECONDITION):
                         raise RaftError(details) from None
-                    reason = (error.had_no_effect and channel.failure) or details
+                    cause = (error.had_no_effect and channel.failure) or details
+                    if code is StatusCode.DEADLINE_EXCEEDED and reason not in cause:
+                        cause += f"; the previous attempt failed: {reason}"
+                    reason = cause
+                if deadline - monotonic() < RETRY_INTERVAL + LAST_ATTEMPT:
+                    break
                 await asyncio.sleep(RETRY_INTERVAL)
         raise RaftError(f"no result from {self._target.nodes} within {self._target.timeout:g} s: {reason}")

@@ -9,6 +9,7 @@ from grpc import StatusCode
 from examples.counter import Counter
 from grpc_lite.status import CallError
 from pyraft_lite import OutcomeUnknownError, UpgradeNeededError
+from pyraft_lite.clients.backoff import Backoff
 from pyraft_lite.clients.leader_channel import NotSentError, RefusedError
 from pyraft_lite.clients.reasons import Reason
 from pyraft_lite.objects.client.batches import with_effect
@@ -101,7 +102,7 @@ UNKNOWN = "OutcomeUnknownError: add may have taken effect: "
         ("add", [DENIED], "RuntimeError: the nodes do not serve Counter: PERMISSION_DENIED: denied"),
         ("add", [INTERNAL], UNKNOWN + "the nodes do not serve Counter: INTERNAL: bug"),
         ("read", [LOST, RESULT], "Done"),
-        ("read", [LOST, LATE], "TimeoutError: no response within 10 s: late"),
+        ("read", [LOST, LATE], "TimeoutError: no response within 10 s: late; the previous attempt failed: lost"),
         ("read", [LOST, INVALID], "ValueError: invalid"),
         ("read", [INTERNAL], "RuntimeError: the nodes do not serve Counter: INTERNAL: bug"),
     ],
@@ -175,6 +176,33 @@ async def test_retries_back_off_and_send_the_same_request():
     assert 0 < delays[0] < delays[1] < delays[2] < delays[3]
 
 
+@pytest.mark.parametrize("name", ["add", "read"])
+@pytest.mark.parametrize("seconds", [2, 3.5, 5, 10, 30])
+async def test_a_rejected_call_is_retried_until_shortly_before_its_deadline(name, seconds):
+    call = new_call(name, Client(time_limit=seconds), seconds)
+    step = Retry()
+    while isinstance(step, Retry):
+        call.deadline.at -= step.delay
+        step = play(call, UNSENT)
+    assert describe(step) == f"TimeoutError: no response within {seconds} s: no leader"
+    assert 0.19 < call.deadline.left < min(seconds / 10, 1) + 0.03
+
+
+async def test_a_last_attempt_that_would_time_out_does_not_make_the_outcome_unknown(monkeypatch):
+    monkeypatch.setattr(Backoff, "after", lambda *_: 2)
+    call = new_call("add", seconds=6)
+    call.deadline.at -= play(call, OVERLOADED).delay
+    call.deadline.at -= 1.5  # The next rejection is slow.
+    assert describe(play(call, OVERLOADED)) == "TimeoutError: no response within 10 s: overloaded: full"
+
+
+async def test_a_timeout_names_the_cluster_version_for_which_the_call_has_waited():
+    call = new_call("read")
+    assert call.restart_delay(UpgradeNeededError("needs version 2").because(Reason.AWAITS_VERSION))
+    call.begin(call.request)
+    assert describe(play(call, LATE)).endswith("late; the previous attempt failed: needs version 2")
+
+
 async def test_a_new_request_forgets_the_attempts_of_the_previous_one():
     call = new_call("add")
     assert play(call, EXPIRED) == NeedsSession()
@@ -208,7 +236,7 @@ async def test_a_rejected_call_is_retried_at_once_in_an_older_form():
     [
         ([LOST, RESULT], "Done"),
         ([LOST, INVALID], "ValueError: invalid"),
-        ([LOST, LATE], "TimeoutError: no response within 10 s: late"),
+        ([LOST, LATE], "TimeoutError: no response within 10 s: late; the previous attempt failed: lost"),
     ],
 )
 async def test_a_session_request_has_no_older_form_and_no_unknown_outcome(outcomes, expected):

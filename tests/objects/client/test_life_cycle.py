@@ -163,6 +163,7 @@ def test_a_rejected_client_reports_the_overload(tmp_path, monkeypatch):
     with node as embedded, ExitStack() as stack:
         embedded.add()
         monkeypatch.setattr(Backoff, "after", lambda *_: next(backoffs, 1000))
+        monkeypatch.setattr("pyraft_lite.objects.client.call.Call._reserve", lambda _: 1000)  # Nor is it shortened.
         with pytest.raises(TimeoutError, match="overloaded") as raised:
             add_clients(stack)
         assert "no node leads" not in str(raised.value)
