@@ -35,7 +35,7 @@ class LogReader(Protocol):
 
     def entries(self, low: int, high: int, max_bytes: int) -> Sequence[Entry]:
         """Returns the first entries of ``low..high`` (inclusive) whose sizes add up to at most ``max_bytes``, but at
-        least one entry.
+        least one entry. It may return fewer than would fit.
 
         Raises:
             StorageError: an entry of this range is missing or damaged.
