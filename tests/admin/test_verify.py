@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 import json
+import shlex
 from dataclasses import replace
 
 import pytest
@@ -95,6 +96,32 @@ async def test_verify_says_why_a_cluster_cannot_compare(nodes):
         for address in (leader.address, go_node):
             code, _, errors = await run("raftadmin", address, "verify")
             assert (code, "does not compare states" in errors) == (1, True)
+
+
+async def test_verify_under_a_leader_without_checks_advises_a_transfer_that_works(nodes):
+    leader, legacy, capable = nodes
+    leader.found = legacy.found = None
+    code, _, errors = await run("raftadmin", leader.address, "verify")
+    assert code == 1
+    assert "does not compare states, but node-c does" in errors
+    assert (await run(*shlex.split(errors.partition("transfer leadership: ")[2])))[0] == 0
+    command = await start(capable, flags=("--timeout", "1"))
+    capable.finish_round()
+    assert "node-a was not compared" in (await command)[1]
+
+
+async def test_verify_advises_no_transfer_to_a_member_that_cannot_lead_a_round(nodes):
+    leader, legacy, nonvoter = nodes
+    leader.found = legacy.found = None
+    await leader.raft.demote_voter(nonvoter.id)
+    assert "upgrade a voter to the program of node-c" in (await run("raftadmin", leader.address, "verify"))[2]
+    nonvoter.found = None
+    assert "a service needs 0.16, and must call" in (await run("raftadmin", leader.address, "verify"))[2]
+
+
+async def test_verify_sent_to_a_go_node_advises_a_different_target():
+    async with serving(ScriptedRaft(), has_status=False) as go_node:
+        assert "ask a member that runs pyraft-lite" in (await run("raftadmin", go_node, "verify"))[2]
 
 
 async def test_verify_without_a_leader_exits_as_status_does():

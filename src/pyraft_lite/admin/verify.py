@@ -1,7 +1,9 @@
 """``raftadmin TARGET verify``: compares the states of all members now."""
 
 import asyncio
+import shlex
 import sys
+from collections.abc import Sequence
 
 import click
 import grpc
@@ -16,12 +18,14 @@ from pyraft_lite.pb.private.raft_status_pb2 import ClusterResponse, Member, Veri
 from pyraft_lite.pb.private.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.program.logs import escape_control
 from pyraft_lite.program.process import run_process
+from pyraft_lite.program.security import flags_for
 from pyraft_lite.status.comparison import DIFFERENT, EQUAL, compare, find_leader
+from pyraft_lite.status.phrases import GO_VERSION
 
 INTERVAL = 0.2
 """Seconds between two status requests."""
 
-_NO_CHECKS = "does not compare states: a service must call Node.compare_replicas, and a class needs pyraft-lite 0.12"
+_REQUIREMENTS = "a class needs pyraft-lite 0.12; a service needs 0.16, and must call Node.compare_replicas"
 
 
 @click.command("raftadmin TARGET verify")
@@ -54,8 +58,10 @@ class Verification:
         while True:
             status = await ask_all(self._target)
             if status.verdict.endswith(NO_SERVICE):
-                raise RaftError(f"{self._target.nodes} {_NO_CHECKS}")
+                raise RaftError(f"{self._target.nodes} does not compare states: {NO_SERVICE}")
             leader = find_leader(status.members)
+            if leader is not None and not leader.node.HasField("findings"):
+                raise RaftError(escape_control(_explain_leader(leader, status.members, self._target)))
             is_running = leader is not None and (leader.node.term == self._term or await self._start(leader))
             compare(status.members, self._since)
             for member in status.members:
@@ -82,8 +88,6 @@ class Verification:
 
     async def _start(self, leader: Member) -> bool:
         """Starts a round. Returns False if the leader has stepped down or does not answer."""
-        if not leader.node.HasField("findings"):
-            raise RaftError(f"{leader.id} {_NO_CHECKS}")
         try:
             with await reach(leader, self._target) as channel:
                 response = await RaftStatusStub(channel).Verify(VerifyRequest(), timeout=self._target.timeout)
@@ -119,6 +123,22 @@ class Verification:
         status.health = ClusterResponse.DEGRADED if problems else ClusterResponse.HEALTHY
         status.verdict = "; ".join(problems) or f"verified: all {len(status.members)} members are equal"
         return status
+
+
+def _explain_leader(leader: Member, members: Sequence[Member], target: Target) -> str:
+    """Returns the error for a leader that cannot start a round, with the next step."""
+    problem = f"the leader {leader.id} ({leader.node.version}) does not compare states"
+    capable = [each for each in members if each.node.HasField("findings")]
+    for each in capable:
+        if each.suffrage == "Voter":
+            transfer = [target.nodes, "leadership_transfer_to_server", each.id, each.address]
+            command = shlex.join(["raftadmin", "--leader", *flags_for(target.tls), *transfer])
+            return f"{problem}, but {each.id} does; finish the upgrade, or transfer leadership: {command}"
+    if capable:
+        return f"{problem}: upgrade a voter to the program of {capable[0].id}, and transfer leadership to that voter"
+    if leader.node.version == GO_VERSION:
+        return f"{problem}: a node of pyraft-lite must lead; {_REQUIREMENTS}"
+    return f"{problem}: {_REQUIREMENTS}"
 
 
 def _never_compares(member: Member, leader: Member) -> bool:
