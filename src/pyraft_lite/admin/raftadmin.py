@@ -26,6 +26,7 @@ from pyraft_lite.admin.secret import write_secret
 from pyraft_lite.admin.status_json import output_option
 from pyraft_lite.admin.textformat import multi_line, printable
 from pyraft_lite.clients.leader_channel import RAFT_LEADER
+from pyraft_lite.clients.reasons import COMMAND_FAILURE
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.pb.private import raft_admin_pb2 as pb
 from pyraft_lite.pb.private.raft_admin_pb2_grpc import RaftAdminStub
@@ -175,7 +176,8 @@ async def invoke(
     if not quiet:
         log(f"Invoking {method.name}({multi_line(request)})")
     try:
-        response: Message = await getattr(RaftAdminStub(connection), method.name)(request, timeout=timeout)
+        call = getattr(RaftAdminStub(connection), method.name)(request, timeout=timeout)
+        response: Message = await call
     except CallError as error:
         details = error.details()
         if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
@@ -188,6 +190,8 @@ async def invoke(
         raise RaftError(f"rpc error: code = {code} desc = {details}") from error
     if not quiet:
         log(f"Response: {multi_line(response)}".rstrip())
+    if failure := (await call.trailing_metadata()).get(COMMAND_FAILURE):
+        log(escape_control(f"warning: the command is in the log, but failed: {failure.decode(errors='replace')}"))
     return response
 
 

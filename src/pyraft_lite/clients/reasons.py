@@ -1,4 +1,4 @@
-"""The reason codes that the services of a replicated class send with their errors."""
+"""The reason codes that the services of a replicated class send with their errors, and a trailer of RaftAdmin."""
 
 from enum import StrEnum
 
@@ -20,3 +20,6 @@ class Reason(StrEnum):
 
 NO_EFFECT = Reason.OVERLOADED, Reason.NOT_ACCEPTED
 """The reasons that prove that an attempt will never run, whatever its status code (G3)."""
+
+COMMAND_FAILURE = "raft-command-failure-bin"
+"""The trailer of ``Await`` that says, in UTF-8, why a committed command has failed in the state machine."""

@@ -216,6 +216,14 @@ class ExactResponse(Response, frozen=True):
 decode_response = msgspec.msgpack.Decoder(ExactResponse).decode
 
 
+def describe_failure(data: bytes) -> str:
+    """Returns the error in an encoded response, or an empty string."""
+    response = decode_response(data)
+    if not response.details:
+        return response.error
+    return f"{response.error}: {', '.join(map(str, response.details))}"
+
+
 def decode_request(request: bytes, decoder: "msgspec.msgpack.Decoder[T]") -> T:
     """Decodes the request of an RPC, or raises ValueError."""
     try:

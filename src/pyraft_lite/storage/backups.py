@@ -3,6 +3,7 @@
 import contextlib
 import logging
 import os
+import shlex
 import tarfile
 import zlib
 from collections.abc import Callable, Iterator
@@ -32,6 +33,10 @@ SQLITE_HEADER = b"SQLite format 3\0"
 HOW_TO_COPY = """to make a complete copy, stop its program, and run: sqlite3 FILE "VACUUM INTO 'copy.db'\""""
 
 logger = logging.getLogger("raft")
+
+
+class _UnknownFormatError(DamagedSnapshotError):
+    """A file is not an archive with the files of a snapshot."""
 
 
 def backup_parts(meta: SnapshotMeta, description: bytes, state: BinaryIO) -> Iterator[bytes]:
@@ -100,7 +105,7 @@ def open_backup(path: Path, warn: Callable[[str], object] = logger.warning) -> I
             check_state(state, meta, crc, path)
         except (tarfile.TarError, LookupError, AttributeError, EOFError, BadGzipFile, zlib.error, LZMAError) as error:
             expected = "a file of raftadmin backup, plain or in gzip, bzip2 or xz, or a directory in snapshots/"
-            raise DamagedSnapshotError(f"{path} is not a backup, or is corrupt: expected {expected}") from error
+            raise _UnknownFormatError(f"{path} is not a backup, or is corrupt: expected {expected}") from error
         except OSError as error:
             raise StorageError(f"cannot read {error.filename or path}: {error.strerror}") from error
         yield meta, state
@@ -119,8 +124,16 @@ def is_sqlite_file(path: Path) -> bool:
 def open_restore_source(path: Path, *, accepts_database: bool) -> Iterator[tuple[SnapshotMeta, BinaryIO]]:
     """Opens the file of ``--restore``: a backup as in :func:`open_backup`, or a plain SQLite file as its state."""
     if not (accepts_database and is_sqlite_file(path)):
-        with open_backup(path) as opened:
-            yield opened
+        try:
+            with open_backup(path) as opened:
+                yield opened
+        except _UnknownFormatError as error:
+            if not accepts_database:
+                raise
+            raise DamagedSnapshotError(
+                f"{path} is neither an intact file of raftadmin backup nor an uncompressed SQLite database; if it is "
+                f"an SQL dump, load it into a new database, and restore that: sqlite3 new.db < {shlex.quote(str(path))}"
+            ) from error
         return
     with contextlib.ExitStack() as files:
         with trying_to(f"read {path}"):

@@ -7,23 +7,36 @@ times, until ``Forget`` drops it.
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from traceback import format_exception_only
+from typing import NamedTuple
 
 import grpc
 
 from grpc_lite import system
 from grpc_lite.server.interface import CallContext
+from pyraft_lite.clients.reasons import COMMAND_FAILURE
 from pyraft_lite.core.entry import NANOSECONDS
 from pyraft_lite.core.errors import RaftError, TransferError
 from pyraft_lite.pb.private import raft_admin_pb2 as pb
 from pyraft_lite.pb.private import raft_admin_pb2_grpc
 from pyraft_lite.program.addresses import check_address
-from pyraft_lite.runtime import Raft
+from pyraft_lite.runtime import Applied, Raft
 
 MAX_OPERATIONS = 1000
 """Operations that are in flight, or whose outcome is kept. Beyond, the oldest outcome is dropped."""
 
 ELECTION_WAIT = 30.0
 """Seconds that an operation waits for its node to elect itself, which a failing disk can prevent."""
+
+MAX_FAILURE_BYTES = 1000
+"""Proxies and clients limit the size of trailers."""
+
+
+class _Outcome(NamedTuple):
+    """As in the original, a command that has failed in the state machine has no error in its response."""
+
+    response: pb.AwaitResponse
+    failure: bytes = b""
 
 
 class AdminService(raft_admin_pb2_grpc.RaftAdminServicer):
@@ -34,7 +47,7 @@ class AdminService(raft_admin_pb2_grpc.RaftAdminServicer):
 
     def __init__(self, raft: Raft) -> None:
         self._raft = raft
-        self._operations: dict[str, asyncio.Task[pb.AwaitResponse]] = {}  # By token.
+        self._operations: dict[str, asyncio.Task[_Outcome]] = {}  # By token.
 
     def close(self) -> None:
         for operation in self._operations.values():
@@ -53,7 +66,7 @@ class AdminService(raft_admin_pb2_grpc.RaftAdminServicer):
         return await self._begin(context, self._raft.remove_server, request.id, request.previous_index)
 
     async def ApplyLog(self, request: pb.ApplyLogRequest, context: CallContext) -> pb.Future:
-        return await self._begin(context, self._apply, request.data, request.extensions)
+        return await self._begin(context, self._raft.apply, request.data, request.extensions)
 
     async def Barrier(self, request: pb.BarrierRequest, context: CallContext) -> pb.Future:
         return await self._begin(context, self._raft.barrier)
@@ -79,7 +92,10 @@ class AdminService(raft_admin_pb2_grpc.RaftAdminServicer):
         operation = self._operations.get(request.operation_token)
         if operation is None:
             await context.abort(grpc.StatusCode.UNKNOWN, f'token "{request.operation_token}" unknown')
-        return await asyncio.shield(operation)
+        outcome = await asyncio.shield(operation)
+        if outcome.failure:
+            context.set_trailing_metadata([(COMMAND_FAILURE, outcome.failure)])
+        return outcome.response
 
     async def Forget(self, request: pb.Future, context: CallContext) -> pb.ForgetResponse:
         """Drops the outcome, unless the operation is in flight. An unknown token is no error."""
@@ -128,7 +144,7 @@ class AdminService(raft_admin_pb2_grpc.RaftAdminServicer):
         self._operations[token] = asyncio.create_task(self._outcome(operation, *arguments))
         return pb.Future(operation_token=token)
 
-    async def _outcome(self, operation: Callable[..., Awaitable[object]], *arguments: object) -> pb.AwaitResponse:
+    async def _outcome(self, operation: Callable[..., Awaitable[object]], *arguments: object) -> _Outcome:
         """Returns the error of an operation, or the index of its entry if it has one."""
         if operation not in (self._raft.shutdown, self._raft.snapshot):  # All others need the leader.
             with suppress(TimeoutError):
@@ -136,10 +152,13 @@ class AdminService(raft_admin_pb2_grpc.RaftAdminServicer):
                     while self._raft.is_about_to_lead:  # noqa: ASYNC110  # No single event covers all its causes.
                         await asyncio.sleep(0.05)
         try:
-            index = await operation(*arguments)
+            result = await operation(*arguments)
         except (RaftError, TypeError, ValueError) as error:
-            return pb.AwaitResponse(error=str(error))
-        return pb.AwaitResponse(index=index if isinstance(index, int) else 0)
+            return _Outcome(pb.AwaitResponse(error=str(error)))
+        if isinstance(result, Applied):
+            failure = self._describe_failure(result.response).encode(errors="replace")
+            return _Outcome(pb.AwaitResponse(index=result.index), failure[:MAX_FAILURE_BYTES])
+        return _Outcome(pb.AwaitResponse(index=result if isinstance(result, int) else 0))
 
     async def _add(
         self, add: Callable[[str, str, int], Awaitable[int]], request: pb.AddVoterRequest | pb.AddNonvoterRequest
@@ -150,8 +169,15 @@ class AdminService(raft_admin_pb2_grpc.RaftAdminServicer):
             check_address(request.address)
         return await add(request.id, request.address, request.previous_index)
 
-    async def _apply(self, data: bytes, extensions: bytes) -> int:
-        return (await self._raft.apply(data, extensions)).index
+    def _describe_failure(self, response: object) -> str:
+        """Returns the error in the state machine's response to a command, or an empty string."""
+        if isinstance(response, Exception):
+            return "".join(format_exception_only(response)).strip()
+        if self._raft.managed is not None:
+            return self._raft.managed.describe_failure(response)
+        if self._raft.application is not None and isinstance(response, bytes):
+            return self._raft.application.describe_failure(response)
+        return ""
 
     async def _transfer_to(self, server_id: str, address: str) -> None:
         if not server_id:  # Raft would choose any voter.

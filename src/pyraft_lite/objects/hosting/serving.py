@@ -25,7 +25,7 @@ from pyraft_lite.objects.execution.host import Host
 from pyraft_lite.objects.execution.linter import Linter
 from pyraft_lite.objects.inheritance import service_names
 from pyraft_lite.objects.machine.machine import ObjectMachine
-from pyraft_lite.objects.messages import CheckEntry, Member
+from pyraft_lite.objects.messages import CheckEntry, Member, describe_failure
 from pyraft_lite.objects.replica.checks.comparison import Comparison
 from pyraft_lite.objects.replica.checks.guard import StateGuard
 from pyraft_lite.objects.replica.idle_snapshots import snapshot_when_idle
@@ -160,6 +160,7 @@ class NodeHost(Host):
             machine.busy,
             machine.runner.failures,
             self._history_reach,
+            describe_failure,
         )
 
     def _history_reach(self) -> HistoryReach | None:
