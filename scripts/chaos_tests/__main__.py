@@ -22,7 +22,7 @@ from pyraft_lite.testing import check_linearizability
 from scripts.chaos_tests.bank import Bank
 from scripts.chaos_tests.clients import Load, Payments, Words
 from scripts.chaos_tests.machines import NODES, Cluster
-from scripts.chaos_tests.software import BankNodes, LedgerNodes, Software, WordNodes
+from scripts.chaos_tests.software import BankNodes, LedgerNodes, Software, TransactionNodes, WordNodes
 from scripts.chaos_tests.transfers import Transfers
 
 KINDS = {
@@ -74,14 +74,14 @@ async def play(cluster: Cluster, plan: Sequence[Fault], random: Random, load: Lo
     return counts
 
 
-def choose(go: int, sqlite: bool) -> tuple[Software, Load]:
+def choose(go: int, sqlite: bool, transactions: bool) -> tuple[Software, Load]:
     """Returns the program of the nodes, and its clients."""
-    if go and sqlite:
-        raise click.UsageError("--go and --sqlite exclude each other: Go nodes cannot run the ledger")
+    if sum((go > 0, sqlite, transactions)) > 1:
+        raise click.UsageError("--go, --sqlite and --transactions each choose the program: give at most one")
     if go:
         return WordNodes(go), Words()
-    if sqlite:
-        ledger = LedgerNodes()
+    if sqlite or transactions:
+        ledger = TransactionNodes() if transactions else LedgerNodes()
         return ledger, Transfers(ledger)
     return BankNodes(), Payments()
 
@@ -93,8 +93,9 @@ def choose(go: int, sqlite: bool) -> tuple[Software, Load]:
 @click.option("--seed", type=click.IntRange(min=0), help="Chooses the faults; random by default.")
 @click.option("--go", type=click.IntRange(0, NODES), default=0, help="So many of the nodes run hashicorp/raft.")
 @click.option("--sqlite", is_flag=True, help="The nodes run a ledger on SQLite instead of a replicated class.")
+@click.option("--transactions", is_flag=True, help="Like --sqlite, with transactions and deploys instead of commands.")
 @click.option("--keep", is_flag=True, help="Keep the logs of the nodes after a success, too.")
-def main(seconds: float, seed: int | None, go: int, sqlite: bool, keep: bool) -> None:
+def main(seconds: float, seed: int | None, go: int, sqlite: bool, transactions: bool, keep: bool) -> None:
     """Runs five nodes in network namespaces, and clients that write all the time. Kills, stops, cuts off, removes and
     wipes nodes, fills their disks, and shifts their clocks. Fails if a write is lost or counted twice, if a call has a
     wrong result, if a node reports a different state, or if the cluster does not recover.
@@ -102,7 +103,7 @@ def main(seconds: float, seed: int | None, go: int, sqlite: bool, keep: bool) ->
     Without --go, clients also take backups, each of which must have all writes that were acknowledged before it
     started. Clients of the class hold a lock, whose fencing tokens must only rise, and a replay of each node's history
     must reproduce its state and its responses. The ledger goes through migrations, and its replicas are compared."""
-    software, load = choose(go, sqlite)
+    software, load = choose(go, sqlite, transactions)
     seed = secrets.randbelow(2**32) if seed is None else seed
     random = Random(seed)
     kinds = {kind: weight for kind, weight in KINDS.items() if kind not in software.spared}
@@ -111,7 +112,9 @@ def main(seconds: float, seed: int | None, go: int, sqlite: bool, keep: bool) ->
     if software.is_upgraded:
         plan[:0] = [Fault(number, 0, Kind.UPGRADE, 0, (number,), refuses=False) for number in range(NODES)]
     directory = Path(tempfile.mkdtemp(prefix="chaos-"))
-    variant = "--sqlite" if sqlite else f"--go {go}"
+    variant = f"--go {go}"
+    if sqlite or transactions:
+        variant = "--sqlite" if sqlite else "--transactions"
     print(f"scripts/chaos --seconds {seconds:g} --seed {seed} {variant}; logs are in {directory}", flush=True)
     cluster, began = Cluster(directory, software), time.monotonic()
     cluster.form()
@@ -119,8 +122,10 @@ def main(seconds: float, seed: int | None, go: int, sqlite: bool, keep: bool) ->
         counts = asyncio.run(play(cluster, plan, random, load, seconds))
     asyncio.run(load.check_nodes([each.address for each in cluster.machines]))
     for log in directory.glob("*.log"):
-        if alarm := re.search(".*has diverged.*", log.read_text(errors="replace")):
-            raise Violation("G24" if sqlite else "G12", f"false alarm in {log}: {alarm[0]}")
+        if alarm := re.search(".*(has diverged|has had a different effect).*", log.read_text(errors="replace")):
+            raise Violation(
+                "G24" if sqlite or transactions else "G12", f"a node reports divergence in {log}: {alarm[0]}"
+            )
     last_figures = asyncio.run(load.finish(cluster, counts))
     summary = {
         "seed": seed,

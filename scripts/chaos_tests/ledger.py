@@ -49,7 +49,7 @@ class Ledger(SqliteFSM):
         self.migrations = [FIRST_MIGRATION] + [LATER_MIGRATION] * (migrations - 1)
 
     def execute(self, db: sqlite3.Connection, entry: Entry) -> bytes:
-        """Books a transfer, and returns its id and the version. An overdraft fails last, so it needs a rollback."""
+        """Books a transfer. An overdraft fails last, so it needs a rollback."""
         reference, source, target, cents = json.loads(entry.data)
         [(fee,)] = db.execute("SELECT fee FROM tariff")
         row = db.execute(
@@ -58,7 +58,8 @@ class Ledger(SqliteFSM):
         )
         for name, amount in (target, cents), (COLLECTOR, fee), (source, -cents - fee):
             db.execute("UPDATE accounts SET cents = cents + ? WHERE name = ?", (amount, name))
-        return json.dumps([row.lastrowid, self.version]).encode()
+        expected_fee = self.version - 1  # The audit compares it with the booked one.
+        return json.dumps({"id": row.lastrowid, "fee": expected_fee, "version": self.version}).encode()
 
 
 def read_totals(db: sqlite3.Connection) -> tuple[int, int]:
@@ -76,7 +77,7 @@ def read_books(db: sqlite3.Connection) -> dict[str, Any]:
 
 
 class LedgerService:
-    def __init__(self, ledger: Ledger) -> None:
+    def __init__(self, ledger: SqliteFSM) -> None:
         self._ledger = ledger
 
     async def transfer(self, request: bytes, context: grpc.aio.ServicerContext) -> bytes | None:

@@ -136,6 +136,9 @@ class Cluster:
                 machine.start()
                 self._add(machine)
         self.wait_healthy()
+        if self._software.joins_by_itself:
+            for machine in self.machines:
+                machine.flags = "--peers", self.target  # It joins again after it has lost its disk.
 
     def _add(self, machine: Machine) -> None:
         """Adds a node to the cluster."""
@@ -196,7 +199,6 @@ class Cluster:
                 case Kind.UPGRADE:
                     machines[0].signal(signal.SIGTERM)
                     machines[0].sources = Path.cwd() / "src"
-                    machines[0].flags = "--peers", self.target  # It joins again after it has lost its disk.
                     machines[0].start()
                 case Kind.LOST_DISK | Kind.REMOVAL:
                     if fault.kind is Kind.REMOVAL:
@@ -208,7 +210,15 @@ class Cluster:
                     repairs.callback(machines[0].start)
                 case Kind.TRANSFER:
                     self.raftadmin("--leader", self.target, "leadership_transfer")
+            self._deploy_during(fault, random)
             yield
+
+    def _deploy_during(self, fault: Fault, random: Random) -> None:
+        """Restarts one node that waits for a deploy, and that is not a target of the fault."""
+        if waiting := [number for number in self._software.continue_deploy() if number not in fault.nodes]:
+            machine = self.machines[random.choice(waiting)]
+            machine.signal(signal.SIGTERM)
+            machine.start()
 
     def _cut(self, links: Sequence[tuple[Machine, Machine]], repairs: ExitStack) -> None:
         """Drops all packets from the first to the second machine of each link."""

@@ -2,6 +2,8 @@
 
 import sys
 from abc import ABC, abstractmethod
+from collections.abc import Iterator
+from itertools import count
 from pathlib import Path
 
 from pyraft_lite.sim.faults import Kind
@@ -28,6 +30,10 @@ class Software(ABC):
     def command(self, number: int, address: str, data: Path) -> list[str]:
         """Returns the command for the next start of a node."""
 
+    def continue_deploy(self) -> list[int]:
+        """Returns the nodes that a rolling deploy has yet to restart."""
+        return []
+
 
 class BankNodes(Software):
     """Nodes of the replicated class ``Bank``."""
@@ -43,18 +49,53 @@ class LedgerNodes(Software):
     """Nodes of the service in ``ledger.py``.
 
     Attributes:
-        migrations: The number of migrations in the installed program. Raising it deploys a new version, which each
-            node runs from its next start on.
+        version: The number of migrations that clients have seen run. A node starts with a program that has one more.
+        stores_rejections: A rejected transfer stays rejected, even if a delayed attempt arrives afterwards.
     """
 
     exits_on_full_disk = True
+    stores_rejections = True
 
     def __init__(self) -> None:
-        self.migrations = 1
+        self.version = 0
+
+    def counts(self) -> dict[str, int]:
+        """Returns the figures for the summary."""
+        return {"migrations": self.version - 1}
 
     def command(self, number: int, address: str, data: Path) -> list[str]:
-        program = [sys.executable, "-m", "scripts.chaos_tests.ledger", "--migrations", str(self.migrations)]
+        program = [sys.executable, "-m", "scripts.chaos_tests.ledger", "--migrations", str(self.version + 1)]
         return [*program, *_node_flags(address, data)]
+
+
+class TransactionNodes(LedgerNodes):
+    """Nodes of the service in ``transaction_ledger.py``. Once all run the same release, the next deploy starts."""
+
+    is_upgraded = False  # The last release has no transactions.
+    stores_rejections = False
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._installed = 1
+        self._upcoming = _releases()
+        self._running: dict[int, int] = {}
+        self._deploys = self._rollbacks = 0
+
+    def counts(self) -> dict[str, int]:
+        return {**super().counts(), "deploys": self._deploys, "rollbacks among them": self._rollbacks}
+
+    def command(self, number: int, address: str, data: Path) -> list[str]:
+        self._running[number] = self._installed
+        program = [sys.executable, "-m", "scripts.chaos_tests.transaction_ledger", "--release", str(self._installed)]
+        return [*program, *_node_flags(address, data)]
+
+    def continue_deploy(self) -> list[int]:
+        if all(release == self._installed for release in self._running.values()):
+            previous, self._installed = self._installed, next(self._upcoming)
+            self._deploys += 1
+            if self._installed < previous:
+                self._rollbacks += 1
+        return [number for number, release in self._running.items() if release != self._installed]
 
 
 class WordNodes(Software):
@@ -72,6 +113,12 @@ class WordNodes(Software):
         if number < self._go:
             return [str(GO_PEER), "--fsm", "log", *_node_flags(address, data)]
         return [sys.executable, str(LOG_NODE), *_node_flags(address, data)]
+
+
+def _releases() -> Iterator[int]:
+    """Yields 2, 3, 2, 4, 5, 4 and so on: each release without a new migration is rolled back."""
+    for even in count(2, 2):
+        yield from (even, even + 1, even)
 
 
 def _node_flags(address: str, data: Path) -> list[str]:

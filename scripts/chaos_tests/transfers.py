@@ -5,7 +5,7 @@ import json
 import sqlite3
 import time
 import zlib
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Coroutine
 from contextlib import closing
 from dataclasses import dataclass
@@ -30,6 +30,11 @@ from scripts.chaos_tests.software import LedgerNodes
 MAX_CENTS = 500
 """Large enough that many transfers are overdrafts."""
 
+RESEND_SHARE = 0.1
+
+RECENT_TRANSFERS = 2000
+"""Clients resend only these. They span several faults, but far less than the hour after which request ids expire."""
+
 RETRIED = grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.RESOURCE_EXHAUSTED
 
 
@@ -52,7 +57,7 @@ class Transfer:
 class Transfers(Load):
     """Clients that transfer money, read the totals and take backups. Each retries until it knows the outcome.
 
-    As soon as they see that the last migration has run, they deploy the next one.
+    They also resend acknowledged transfers, as if the response had been lost.
     """
 
     def __init__(self, software: LedgerNodes) -> None:
@@ -61,7 +66,8 @@ class Transfers(Load):
         self._transfers = dict[str, Transfer]()
         self._references = count()
         self._backups = Backups()
-        self._last_id = self._version = self._retries = self._reads = 0
+        self._responses = deque[tuple[str, object]](maxlen=RECENT_TRANSFERS)
+        self._last_id = self._resent = self._retries = self._reads = 0
 
     def clients(self, cluster: Cluster, random: Random) -> list[Coroutine[Any, Any, None]]:
         return [*super().clients(cluster, random), self._take_backups(cluster, Random(random.random()))]
@@ -72,7 +78,8 @@ class Transfers(Load):
             "overdrafts": sum(each.is_rejected for each in self._transfers.values()),
             "reads": self._reads,
             "calls that the application retried": self._retries,
-            "migrations": self._version - 1,
+            "resent transfers": self._resent,
+            **self._software.counts(),
             **self._backups.counts(),
         }
 
@@ -82,6 +89,8 @@ class Transfers(Load):
                 await asyncio.sleep(PAUSE)
                 if random.random() < QUERY_SHARE:
                     await self._read_totals(channel)
+                elif self._responses and random.random() < RESEND_SHARE:
+                    await self._resend(channel, random)
                 else:
                     await self._transfer(channel, random)
 
@@ -90,18 +99,31 @@ class Transfers(Load):
         source, target = random.sample(sorted(OPENING_BALANCES), 2)
         transfer = Transfer((source, target, random.randint(1, MAX_CENTS)), after=self._last_id)
         self._transfers[reference] = transfer
+        response = await self._send(channel, reference)
+        if response is None:
+            transfer.is_rejected = True
+            return
+        transfer.booked = response["id"], response["fee"]
+        self._responses.append((reference, response))
+        self._last_id = max(self._last_id, response["id"])
+        self._software.version = max(self._software.version, response["version"])
+        self.acknowledge()
+
+    async def _resend(self, channel: LeaderChannel, random: Random) -> None:
+        reference, first = random.choice(self._responses)
+        second = await self._send(channel, reference)
+        if second != first:
+            raise Violation("Deduplication", f"transfer {reference} returned {first}, but its retry {second}")
+        self._resent += 1
+
+    async def _send(self, channel: LeaderChannel, reference: str) -> Any:
+        """Returns the response to a transfer, or None for an overdraft."""
         try:
-            row_id, version = await self._call(channel, "Transfer", [reference, *transfer.order], reference)
+            return await self._call(channel, "Transfer", [reference, *self._transfers[reference].order], reference)
         except CallError as error:
             if "CHECK constraint failed" not in error.details():
                 raise
-            transfer.is_rejected = True
-            return
-        transfer.booked = row_id, version - 1  # Each migration after the first raises the fee by a cent.
-        self._last_id = max(self._last_id, row_id)
-        self._version = max(self._version, version)
-        self._software.migrations = self._version + 1
-        self.acknowledge()
+            return None
 
     async def _read_totals(self, channel: LeaderChannel) -> None:
         seen = self._last_id
@@ -146,8 +168,8 @@ class Transfers(Load):
 
     def check(self, state: dict[str, Any]) -> None:
         self._backups.require_one()
-        if self._version < 2:
-            raise Violation("Migration", "no migration has run, although all nodes were upgraded")
+        if self._software.version < 2:
+            raise Violation("Migration", "no migration has run; if the first deploy is unfinished, raise --seconds")
         self._audit(state, self._last_id)
 
     def _audit(self, books: dict[str, Any], last_id: int) -> None:
@@ -162,7 +184,8 @@ class Transfers(Load):
         for row in books["transfers"]:
             row_id, reference, source, target, cents, fee = row
             known = self._transfers[reference]
-            if known.is_rejected or known.order != (source, target, cents) or known.booked not in (None, (row_id, fee)):
+            is_rejected = known.is_rejected and self._software.stores_rejections
+            if is_rejected or known.order != (source, target, cents) or known.booked not in (None, (row_id, fee)):
                 raise Violation("G25", f"the books have {row}, but its client has {known}")
             if row_id <= known.after:
                 raise Violation("Linearizability", f"{row} precedes transfer {known.after}, which was seen before it")
