@@ -158,7 +158,7 @@ def test_a_new_workload_gets_its_table_from_its_first_run():
 
 def test_a_partial_run_is_rejected_and_changes_nothing(tmp_path, repository):
     save_run(tmp_path, {"unary": KEPT["unary"]})
-    with pytest.raises(click.ClickException, match="no results for 'workers'"):
+    with pytest.raises(click.ClickException, match="no results for 'reads'"):
         adopt(tmp_path, repository)
     for name in (*PAGES, REFERENCE / "results.json", REFERENCE / "unary.svg"):
         assert (repository / name).read_text() == (ROOT / name).read_text()
