@@ -77,7 +77,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "In {{ $labels.job }}, {{ $labels.task }} keeps failing"
-          next_step: The leader's log has the exception. Fix its cause, or roll back.
+          next_step: The exception is in the log of the leader or, for a revision, of the node that the status names. Fix its cause, or roll back.
           runbook: runbooks.md#failing-task
 
       - alert: RaftDiskFull
