@@ -10,14 +10,13 @@ import json
 import shutil
 import subprocess
 import sys
-import tarfile
 from contextlib import suppress
 from datetime import timedelta
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from examples.kv_store import KeyValueStore
-from pyraft_lite import Replicated, idempotency_key
+from pyraft_lite import idempotency_key
 from pyraft_lite.admin.secret import write_secret
 from pyraft_lite.locks import Locks
 from pyraft_lite.store import Store
@@ -25,53 +24,27 @@ from pyraft_lite.testing import LocalCluster
 from raftexample.pb.example_pb2 import AddWordRequest, AddWordResponse
 from tests.compat import orders, reminders
 from tests.compat.orders import DuplicateError, Order, Shop
+from tests.compat.record_sqlite import record_sqlite
+from tests.compat.recorded import (
+    ADDRESS,
+    EXAMPLES,
+    FOREVER,
+    HOLDER,
+    IN_DATABASE,
+    IN_JOURNAL,
+    IN_SNAPSHOT,
+    RELEASES,
+    SOON,
+    STORED,
+    SURFACE,
+    WAITERS,
+    export_history,
+    object_cluster,
+    pack,
+)
 from tests.compat.reminders import Reminders
 from tests.compat.surface import surface
-from tests.e2e.harness import ALONE
 from tests.support.example_cluster import ExampleCluster, program
-
-SURFACE = Path(__file__).with_name("surface.txt")
-RELEASES = Path(__file__).with_name("releases")
-EXAMPLES = Path(__file__).parents[2] / "examples"
-
-IN_SNAPSHOT, IN_DATABASE, IN_JOURNAL = WORDS = ("s" * 50_000, "d" * 40_000, "j" * 100)
-"""Writes above 32 KiB go to the database at once, smaller ones to the journal."""
-
-ADDRESS = "127.77.0.1:20077"
-"""Of the nodes of replicated classes: it is their id, so it must be free whenever a test runs."""
-
-FOREVER = 1e10
-"""Seconds that do not pass before any test runs."""
-
-SOON = 2.0
-"""Seconds that pass only after the recorded node was killed."""
-
-HOLDER, *WAITERS = 11, 12, 13, 14
-"""Clients of a lock, in the order of their arrival."""
-
-STORED = {"text": "é", "bytes": b"\xff", "nested": [1, 0.5, True, {"empty": []}]}
-"""A value with each type that the store supports."""
-
-
-def object_cluster(kind: type[Replicated], directory: Path) -> LocalCluster:
-    """Returns a cluster of one node, which begins with the data in ``directory/a`` if there is any."""
-    cluster = LocalCluster(kind, directory, size=1)
-    cluster.flags = ALONE
-    cluster.nodes["a"].address = ADDRESS
-    return cluster
-
-
-def sqlite_cluster(release: Path, directory: Path) -> LocalCluster:
-    """Returns a cluster of one node of a release's SQLite service, like :func:`object_cluster`."""
-    cluster = LocalCluster(release / "sqlite_kv/server.py", directory, size=1, flags=(*ALONE, "--token", "secret"))
-    cluster.nodes["a"].address = ADDRESS
-    return cluster
-
-
-def increment(release: Path) -> int:
-    """Increments a counter with the client of a release's SQLite service, and returns the new value."""
-    client = [sys.executable, release / "sqlite_kv/client.py", "--nodes", ADDRESS, "--token", "secret"]
-    return int(subprocess.check_output([*client, "increment", "counter"]))
 
 
 def record_words(cluster: ExampleCluster) -> None:
@@ -168,11 +141,6 @@ def record_orders(cluster: LocalCluster, release: Path) -> None:
     (release / "orders.json").write_text(json.dumps(ids, default=str) + "\n")
 
 
-def export_history(cluster: LocalCluster, file: Path) -> None:
-    command = [*program("raftadmin"), cluster.nodes["a"].address, "backup", file, "--history"]
-    subprocess.run(command, check=True)
-
-
 def record_history(release: Path) -> None:
     """Leaves an export and a directory with two bases, results, an exception and a deduplicated call."""
     with TemporaryDirectory() as directory, object_cluster(Shop, Path(directory)) as cluster:
@@ -205,23 +173,6 @@ def record_leaders(release: Path) -> None:
             cluster.wait_for(lambda: cluster.leader() != first, "the other node leads")
             shop.place(Order(name="second leader"))
         export_history(cluster, release / "leaders.backup")
-
-
-def record_sqlite(release: Path) -> None:
-    """Leaves the database of a SqliteFSM with two increments. The snapshot has the first, and the log the second."""
-    unused = shutil.ignore_patterns(".*", "__pycache__", "*.md", "*.pyi", "*.js", "package*.json", "node_modules")
-    shutil.copytree(EXAMPLES / "sqlite_kv", release / "sqlite_kv", ignore=unused)
-    with TemporaryDirectory() as directory, sqlite_cluster(release, Path(directory)) as cluster:
-        increment(release)
-        cluster.operate("a", "Snapshot")
-        increment(release)
-        cluster.kill("a")
-        pack(cluster.directory, release / "sqlite.tar.xz")
-
-
-def pack(directory: Path, archive: Path) -> None:
-    with tarfile.open(archive, "w:xz") as packed:
-        packed.add(directory / "a", "a")
 
 
 def main(version: str) -> None:

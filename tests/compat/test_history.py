@@ -9,7 +9,7 @@ import pytest
 
 from pyraft_lite.testing import check_replay
 from tests.compat.orders import Order, Shop
-from tests.compat.record import ADDRESS, export_history, object_cluster
+from tests.compat.recorded import ADDRESS, export_history, object_cluster
 from tests.compat.test_compat import at_recorded_address, releases
 from tests.compat.test_mixed_cluster import PATIENT, MixedCluster, sources_of
 from tests.docs.walk_through import ROOT

@@ -16,7 +16,7 @@ from tests.compat.till import Till
 from tests.docs.walk_through import ROOT
 from tests.support.sizes import size
 
-OLDER = size(["053da39", "48d8362", "d908cee"], RELEASES[RELEASES.index("053da39") : -1])
+OLDER = size(["053da39", *RELEASES[RELEASES.index("48d8362") : -1]], RELEASES[RELEASES.index("053da39") : -1])
 WRITES_PER_STEP = size(20, 500)
 WRITES_PER_WAIT = 20
 """Each wait has its own timeout, so a slow machine passes as long as the clients make progress."""

@@ -1,6 +1,7 @@
 """A rolling upgrade of a gRPC service under load, and its rollback, lose and double no acknowledged write."""
 
 import asyncio
+import shutil
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -12,15 +13,17 @@ import grpc
 import pytest
 
 from examples.sqlite_kv import kv_pb2
+from examples.sqlite_shop import shop_pb2
 from pyraft_lite import CallError, EntryType, LeaderChannel
 from pyraft_lite.storage import JournaledStore
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import WAIT_TIMEOUT
 from raftexample.pb.example_pb2 import AddWordRequest
 from raftexample.pb.example_pb2_grpc import ExampleStub
-from tests.compat.record import RELEASES
+from tests.compat.recorded import RELEASES
 from tests.compat.test_mixed_cluster import PATIENT, sources_of
 from tests.e2e.test_sqlite_kv import call, stored_items
+from tests.e2e.test_sqlite_ledger import wait_until_verified
 from tests.support.sizes import size
 
 CALLERS = 4
@@ -86,7 +89,8 @@ def logged_words(directory):
 
 
 @pytest.mark.parametrize("release", SERVICES)
-def test_raft_example_keeps_each_word_once_at_its_index(tmp_path, release):
+@pytest.mark.parametrize("program", ["unchanged", "upgraded"])
+def test_raft_example_keeps_each_word_once_at_its_index(tmp_path, release, program):
     async def add_word(channel, number):
         """Makes one attempt, since the example has no request ids."""
         request = AddWordRequest(word=str(number))
@@ -98,9 +102,13 @@ def test_raft_example_keeps_each_word_once_at_its_index(tmp_path, release):
             return None
         return response.commit_index, request.word
 
-    old = on_sources(sources_of(release, tmp_path), "-m", "raftexample")
+    sources = sources_of(release, tmp_path)
+    old, new = on_sources(sources, "-m", "raftexample"), [sys.executable, "-m", "raftexample"]
+    if program == "unchanged":  # As for a user's copy of the example, only the library changes.
+        shutil.copytree(sources / "raftexample", tmp_path / "copy/raftexample")
+        new = on_sources(tmp_path / "copy", "-m", "raftexample")
     with LocalCluster(old, tmp_path / "nodes", flags=[*PATIENT, "--trailing_logs=100000000"]) as cluster:
-        acknowledged = upgrade_and_roll_back(cluster, [sys.executable, "-m", "raftexample"], add_word)
+        acknowledged = upgrade_and_roll_back(cluster, new, add_word)
     for name in cluster.nodes:
         words = logged_words(cluster.directory / name)
         assert {*acknowledged} <= words.items()
@@ -120,3 +128,19 @@ def test_a_sqlite_service_counts_each_increment_once(tmp_path, release, folder):
         values = upgrade_and_roll_back(cluster, server, increment)
         assert sorted(values) == [*range(1, len(values) + 1)]
         assert [stored_items(cluster, name) for name in cluster.nodes] == [{"n": b"%d" % len(values)}] * 3
+
+
+@pytest.mark.parametrize("release", [each for each in SERVICES if (RELEASES / SERVICES[each] / "sqlite_shop").exists()])
+def test_a_service_with_transactions_counts_each_delivery_once(tmp_path, release):
+    async def restock(channel, number):
+        send = channel.unary_unary("/shop.v1.Shop/Restock", response_deserializer=shop_pb2.Stock.FromString)
+        request = shop_pb2.Delivery(item="lamp", units=1).SerializeToString()
+        stock = await send(request, metadata={"raft-request-id": f"{number:016}"}, attempts=1000, timeout=WAIT_TIMEOUT)
+        return stock.units
+
+    server = RELEASES / SERVICES[release] / "sqlite_shop/server.py"
+    old = on_sources(sources_of(release, tmp_path), server)
+    with LocalCluster(old, tmp_path / "nodes", flags=PATIENT) as cluster:
+        units = upgrade_and_roll_back(cluster, server, restock)
+        assert sorted(units) == [*range(1, len(units) + 1)]
+        wait_until_verified(cluster)

@@ -1,0 +1,93 @@
+"""The paths, values and clusters that the recorder of a release shares with the tests of its recordings."""
+
+import sqlite3
+import subprocess
+import sys
+import tarfile
+from contextlib import closing
+from pathlib import Path
+
+from pyraft_lite import Replicated, grpcio_channel
+from pyraft_lite.testing import LocalCluster
+from pyraft_lite.testing.processes import WAIT_TIMEOUT
+from tests.e2e.harness import ALONE
+from tests.support.example_cluster import program
+
+SURFACE = Path(__file__).with_name("surface.txt")
+RELEASES = Path(__file__).with_name("releases")
+EXAMPLES = Path(__file__).parents[2] / "examples"
+
+IN_SNAPSHOT, IN_DATABASE, IN_JOURNAL = WORDS = ("s" * 50_000, "d" * 40_000, "j" * 100)
+"""Writes above 32 KiB go to the database at once, smaller ones to the journal."""
+
+ADDRESS = "127.77.0.1:20077"
+"""Of the nodes of replicated classes: it is their id, so it must be free whenever a test runs."""
+
+FOREVER = 1e10
+"""Seconds that do not pass before any test runs."""
+
+SOON = 2.0
+"""Seconds that pass only after the recorded node was killed."""
+
+HOLDER, *WAITERS = 11, 12, 13, 14
+"""Clients of a lock, in the order of their arrival."""
+
+STORED = {"text": "é", "bytes": b"\xff", "nested": [1, 0.5, True, {"empty": []}]}
+"""A value with each type that the store supports."""
+
+
+def object_cluster(kind: type[Replicated], directory: Path) -> LocalCluster:
+    """Returns a cluster of one node, which begins with the data in ``directory/a`` if there is any."""
+    cluster = LocalCluster(kind, directory, size=1)
+    cluster.flags = ALONE
+    cluster.nodes["a"].address = ADDRESS
+    return cluster
+
+
+def sqlite_cluster(release: Path, directory: Path) -> LocalCluster:
+    """Returns a cluster of one node of a release's SQLite service, like :func:`object_cluster`."""
+    cluster = service_cluster(release / "sqlite_kv/server.py", directory)
+    cluster.flags = *ALONE, "--token", "secret"
+    return cluster
+
+
+def increment(release: Path) -> int:
+    """Increments a counter with the client of a release's SQLite service, and returns the new value."""
+    client = [sys.executable, release / "sqlite_kv/client.py", "--nodes", ADDRESS, "--token", "secret"]
+    return int(subprocess.check_output([*client, "increment", "counter"]))
+
+
+def service_cluster(server: Path | list, directory: Path) -> LocalCluster:
+    """Returns a cluster of one node of a script or a command, like :func:`object_cluster`."""
+    cluster = LocalCluster(server, directory, size=1, flags=ALONE)
+    cluster.nodes["a"].address = ADDRESS
+    return cluster
+
+
+def send(method: str, request: str, request_id: str) -> str:
+    """Calls the node of :func:`service_cluster`. The request and the response are in hexadecimal."""
+    with grpcio_channel(ADDRESS) as channel:
+        call = channel.unary_unary(method, bytes.fromhex, bytes.hex)
+        return call(request, metadata=[("raft-request-id", request_id)], timeout=WAIT_TIMEOUT)
+
+
+def query(cluster: LocalCluster, sql: str) -> list[list]:
+    """Returns rows from the file of the node's database."""
+    with closing(sqlite3.connect(f"file:{cluster.directory}/a/disk-fsm/state.db?mode=ro", uri=True)) as db:
+        return [list(row) for row in db.execute(sql)]
+
+
+def application_rows(cluster: LocalCluster) -> dict[str, list[list]]:
+    """Returns the rows of each table, except the library's tables."""
+    tables = query(cluster, "SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT GLOB '_raft_*'")
+    return {name: query(cluster, f"SELECT * FROM {name} ORDER BY 1") for (name,) in tables}
+
+
+def export_history(cluster: LocalCluster, file: Path) -> None:
+    command = [*program("raftadmin"), cluster.nodes["a"].address, "backup", file, "--history"]
+    subprocess.run(command, check=True)
+
+
+def pack(directory: Path, archive: Path) -> None:
+    with tarfile.open(archive, "w:xz") as packed:
+        packed.add(directory / "a", "a")
