@@ -123,9 +123,10 @@ async def test_a_failed_revision_changes_nothing_and_its_node_gives_way(cluster)
         with pytest.raises(NotLeaderError, match="revision r3 failed"):
             await new.query("SELECT 1", local=True)
         await until(lambda: first.state is State.LEADER)
-    await cluster.wait_for_verdict(
+    status = await cluster.wait_for_verdict(
         "degraded, tolerates 1 failure: b serves no calls: its upgrade to revision r3 raised Integ"
     )
+    assert not status.only_application_trouble
     await first.leadership_transfer("b")  # Even within a minute of its last handover.
     await until(lambda: first.state is State.LEADER)
     assert await old.transaction(run, "DELETE FROM users WHERE rowid = 2", "SELECT * FROM users") == [("ada",)]

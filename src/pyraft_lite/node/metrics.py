@@ -209,7 +209,7 @@ NODE_METRICS: Sequence[Definition[NodeMetrics]] = (
     ),
     Definition(
         "raft_disk_full",
-        "1 while the disk is full and the node rejects commands.",
+        "1 while the disk is full and the node rejects commands, or a `SqliteFSM` is below its floor.",
         lambda node: node.raft.disk_full or bool(node.raft.managed and node.raft.managed.space.is_below_floor),
     ),
     Definition(
@@ -336,7 +336,7 @@ NODE_METRICS: Sequence[Definition[NodeMetrics]] = (
     ),
     Definition(
         "raft_task_failing",
-        "1 while a timed command, its `when`, `on_leader` or a migration keeps failing; otherwise absent.",
+        "1 while a timed command, its `when`, `on_leader`, a migration or a revision keeps failing; otherwise absent.",
         lambda node: [(task, 1) for task in failing_tasks(node.raft)],
         labels=["task"],
     ),

@@ -58,7 +58,8 @@ def add_trouble(status: ClusterResponse) -> None:
     problems = "; ".join(_problems(status.members))
     if problems:
         has_difference = any(member.node.trouble.differing_entry for member in status.members)
-        if status.health == ClusterResponse.HEALTHY and not has_difference:
+        lacks_revision = any(revision_problems(status.members))  # A deploy that ignored it would stop all calls.
+        if status.health == ClusterResponse.HEALTHY and not has_difference and not lacks_revision:
             status.only_application_trouble = True
         _add_problem(status, problems)
     remarks = describe_pending(status.members), describe_refusal(status.members), *revision_remarks(status.members)
