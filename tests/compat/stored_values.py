@@ -6,6 +6,8 @@ import sys
 from dataclasses import dataclass
 from typing import Any
 
+import msgspec
+
 from pyraft_lite import Replicated
 from pyraft_lite.objects.codec.state.digests import Round, choose_share, compare
 from tests.objects.codec.state.corpus import BEYOND_PICKLE, LIKE_PICKLE
@@ -23,9 +25,23 @@ class Box(Replicated):
     value: Any = None
 
 
+class Row(msgspec.Struct):
+    """Many rows that share a large catalog make a restore defer the hooks of Structs."""
+
+    catalog: list
+    value: Any
+
+    def __post_init__(self):
+        pass
+
+
 def snapshot_of(case):
+    return store(case.make())
+
+
+def store(value):
     machine, sink = ObjectMachine(Box), io.BytesIO()
-    machine.state = Box(case.make())
+    machine.state = Box(value)
     machine.snapshot().persist(sink)
     return sink.getvalue()
 
@@ -37,6 +53,22 @@ def digests_of(case):
 
 def read(case, snapshot):
     return case.read(ObjectMachine(Box).load(snapshot)[0].state.value)
+
+
+def store_rows(case, count):
+    catalog = [0] * 5000
+    return store([Row(catalog, case.make()) for _ in range(count)])
+
+
+def read_rows(case, snapshot):
+    return [case.read(row.value) for row in ObjectMachine(Box).load(snapshot)[0].state.value]
+
+
+def answer_with_rows(count):
+    """Writes a snapshot with ``count`` instances of each value to stdout, with this release's restore of it."""
+    snapshots = [store_rows(case, count) for case in CORPUS]
+    results = [(each, attempt(read_rows, case, each)) for case, each in zip(CORPUS, snapshots, strict=True)]
+    pickle.dump(results, sys.stdout.buffer)
 
 
 def attempt(function, *arguments):

@@ -180,6 +180,41 @@ class Index(collections.defaultdict):
         super().__init__(list)
 
 
+class Tally(collections.Counter):
+    def __init__(self, counts=()):
+        super().__init__(counts)
+        self.size, self.lock = self.total(), threading.Lock()
+
+    def __getstate__(self):
+        return {"counts": dict(self)}
+
+    def __setstate__(self, state):
+        self.__init__(state["counts"])
+
+
+class Postings(collections.defaultdict):
+    def __getstate__(self):
+        return dict(self)
+
+    def __setstate__(self, state):
+        for word, pages in state.items():
+            self[word].extend(pages)
+
+
+class Customer(msgspec.Struct, dict=True, eq=False):
+    email: str
+    prices: list
+
+    def __post_init__(self):
+        self.key = self.email.lower()
+
+    def __hash__(self):
+        return hash(self.key)
+
+    def __eq__(self, other):
+        return self.key == other.key
+
+
 class Key(PurePosixPath):
     pass
 
@@ -280,6 +315,9 @@ LIKE_PICKLE = [
     Value("Constructed(3)", "v.read()", "v.count = 4"),
     Value("WithSetter(3)", "v.read()", "v.count = 4"),
     Value("[after(Priced(), 'v.price = 2') for _ in 'ab']", "v[1].price", "v[1].price = 3"),
+    Value("Tally('aab')", "v, v.size", "v['c'] += 1"),
+    Value("Postings(list, a=[1, 2])", change="v['b'].append(3)"),
+    Value("{Customer('A', [1])}", "v, Customer('a', []) in v"),
     Value("after(Summed(), 'v[1] = 2')", "v, v.total", "v[2] = 3"),
     Value("after({'a': Priced()}, 'v[1] = Weak(*v.values())')", "v['a'] is v[1].get()"),
     Value("User(name='A').model_copy(update={'mail': 'a', 1: 2, '_x': 3})", MODEL, "v.age = 1"),

@@ -25,6 +25,7 @@ from pyraft_lite import Replicated
 from pyraft_lite.objects.codec.state import checkpoint, decoder, struct_hooks
 from pyraft_lite.objects.codec.state.checkpoint import Checkpoint, Restore
 from pyraft_lite.objects.codec.state.codec import StateCodec
+from tests.objects.codec.state.corpus import Customer
 from tests.support.sizes import size
 
 HOOKS = []
@@ -247,6 +248,42 @@ def test_a_container_can_sort_many_structs_by_what_their_hooks_compute(caplog):
     tasks = [Task(project, number) for number in range(1000)]
     _, ranking = restart((tasks, SortedKeyList(tasks, key=attrgetter("rank"))))
     assert (ranking[0].number, caplog.messages) == (999, [])
+
+
+class Guest(Customer):
+    key = ""
+
+
+@dataclass
+class Visit:
+    customer: Customer
+
+    def __hash__(self):
+        return hash(self.customer.key)
+
+
+@pytest.mark.parametrize("make", [Customer, Guest, lambda *x: (Customer(*x), 1), lambda *x: Visit(Customer(*x))])
+@pytest.mark.parametrize("collect", [set, frozenset, dict.fromkeys, OrderedDict.fromkeys, Counter])
+def test_many_keys_can_hash_what_the_hooks_of_structs_compute(monkeypatch, caplog, collect, make):
+    checkpoints = []
+    monkeypatch.setattr(struct_hooks, "Checkpoint", lambda *a: checkpoints.append(1) or Checkpoint(*a))
+    prices = [0] * 10_000
+    keys = collect(make(f"C{number}", prices) for number in range(300))
+    assert (restart(keys), caplog.messages) == (keys, [])
+    assert len(checkpoints) < 30
+
+
+def test_many_structs_can_hash_a_new_field_that_their_hooks_compute(monkeypatch):
+    def define(fields, **members):
+        kind = msgspec.defstruct("Part", fields, module=__name__, namespace=members, frozen=True)
+        monkeypatch.setitem(globals(), "Part", kind)
+        return kind
+
+    old = define(["sizes"])
+    parts = StateCodec(Shelf()).encode(Shelf({old((number,)) for number in range(9)}))
+    new = define(["sizes", ("count", int, 0)], __post_init__=lambda x: msgspec.structs.force_setattr(x, "count", 1))
+    monkeypatch.setattr(decoder, "Restore", lambda root, _: Restore(root, linear_work=0))
+    assert StateCodec(Shelf()).decode(parts).box == {new((number,)) for number in range(9)}
 
 
 def test_deferred_hooks_of_nested_structs_compute_a_new_field(monkeypatch):

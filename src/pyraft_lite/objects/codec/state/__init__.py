@@ -18,8 +18,8 @@ current ones, and gives new fields their defaults. An unknown field is dropped o
 removed, or if the writer has marked it as holding only defaults. An unknown class becomes a stand-in, and the restore
 fails only if the finished state still contains one.
 
-Hooks. A restore runs the methods of containers (``filling.py``) and the ``__post_init__`` of Structs
-(``struct_hooks.py``). A ``checkpoint`` reverts their changes to stored values.
+Hooks. A restore runs the methods of containers (``filling.py``, ``counter_hooks.py``) and the ``__post_init__`` of
+Structs (``struct_hooks.py``). A ``checkpoint`` reverts their changes to stored values.
 
 Trials. A value may encode but fail to decode, which would show only at a restart, after the log has been compacted. So
 ``trial.py`` decodes copies early: a sample after the first calls of each command, and a snapshot with a library's

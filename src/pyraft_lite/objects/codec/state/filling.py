@@ -86,7 +86,7 @@ class Filler:
                 return
         elif self._error is None:
             after = read_items(target)
-            if after and not _are_equal(before, after):
+            if after and not are_equal(before, after):
                 self._restore.warn(target, "its __setstate__ changes the stored items: change them in a command")
                 if is_intact:  # The hook may have migrated them.
                     return
@@ -153,15 +153,15 @@ def _omits_data(container: Any, stored_names: Container[str]) -> bool:
 def holds(container: Any, stored: list[Any]) -> bool:
     """Returns whether a snapshot would store the same items again, or their equals."""
     if base_of(type(container)) and not overrides(type(container), READERS):
-        return _are_equal(read_items(container), stored)
+        return are_equal(read_items(container), stored)
     parts = reduce(container)
     if not parts:  # Its reducer needs the state.
         return True
     items, pairs = (*parts, None, None, None)[3:5]
-    return _are_equal([*(items or ()), *chain.from_iterable(pairs or ())], stored)
+    return are_equal([*(items or ()), *chain.from_iterable(pairs or ())], stored)
 
 
-def _are_equal(first: list[Any], second: list[Any]) -> bool:
+def are_equal(first: list[Any], second: list[Any]) -> bool:
     """Returns whether two lists have equal items of the same classes."""
     try:
         return are_identical(first, second) or (first == second and [*map(type, first)] == [*map(type, second)])

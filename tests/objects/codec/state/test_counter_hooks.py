@@ -1,0 +1,97 @@
+"""A subclass of ``Counter`` or ``defaultdict`` keeps its items, whether or not its state contains them."""
+
+import json
+from collections import Counter, defaultdict
+
+import pytest
+
+from pyraft_lite.core.errors import StorageError
+from tests.objects.codec.state.corpus import Postings
+from tests.objects.codec.state.test_filling import define
+from tests.objects.codec.state.test_reduction import restart
+
+ITEMS = {"b": 2, "a": 1}
+WARNING = "its __setstate__ changes the stored items"
+
+
+@pytest.fixture(params=[(Counter,), (defaultdict, int)], ids=["Counter", "defaultdict"])
+def make(request, monkeypatch):
+    base, *arguments = request.param
+
+    def make(get_state, set_state):
+        hooks = {"__getstate__": lambda self: get_state(self), "__setstate__": set_state}
+        return define(monkeypatch, (base,), hooks)(*arguments, ITEMS)
+
+    return make
+
+
+def add(target, counts, factor=1):
+    for key, count in counts.items():
+        target[key] = target.get(key, 0) + factor * count
+
+
+@pytest.mark.parametrize(
+    ("pack", "unpack"),
+    [
+        (dict, dict),
+        (json.dumps, json.loads),
+        (lambda x: sorted(x.items()), dict),
+        (len, lambda _: {}),
+        (lambda _: None, lambda _: {}),
+    ],
+    ids=["items", "text", "sorted", "size", "nothing"],
+)
+@pytest.mark.parametrize("summarize", [sum, max])
+def test_a_hook_sees_each_item_once(make, caplog, pack, unpack, summarize):
+    def set_state(self, state):
+        self.__init__()
+        add(self, unpack(state.pop("packed")))
+        self.unit, self.summary = state["unit"], summarize(self.values())
+
+    value = make(lambda x: {"packed": pack(x), "unit": x.unit}, set_state)
+    value.unit = "EUR"
+    found = restart(restart(value))
+    assert ([*found.items()], found.unit, found.summary) == ([*ITEMS.items()], "EUR", summarize(ITEMS.values()))
+    assert (found["missing"], caplog.messages) == (0, [])
+
+
+@pytest.mark.parametrize(("get_state", "items"), [(dict, {}), (lambda _: {}, ITEMS)])
+def test_a_hook_runs_once_and_on_an_empty_container_only_if_it_brings_the_items(make, get_state, items):
+    runs = []
+    restart(make(get_state, lambda x, state: runs.append(dict(x)) or add(x, state)))
+    assert runs == [items]
+
+
+@pytest.mark.parametrize("get_state", [dict, lambda _: {"a": 1}])
+def test_a_hook_does_not_convert_or_add_items_again(make, caplog, get_state):
+    assert restart(make(get_state, lambda x, state: add(x, state, 100))) == ITEMS
+    assert WARNING in caplog.text
+
+
+@pytest.mark.parametrize("pack", [dict, lambda _: {}])
+def test_a_hook_can_migrate_the_items_with_the_state(make, caplog, pack):
+    def set_state(self, state):
+        dict.update(self, state["items"])
+        if state["unit"] == "euros":
+            add(self, self, 99)
+        self.unit = "cents"
+
+    value = make(lambda x: {"items": pack(x), "unit": x.unit}, set_state)
+    value.unit = "euros"
+    found = restart(restart(value))
+    assert (found, found.unit) == ({"b": 200, "a": 100}, "cents")
+    assert WARNING in caplog.text
+
+
+def test_a_hook_that_always_raises_fails_the_restore(make):
+    with pytest.raises(StorageError, match="KeyError: 'unit'"):
+        restart(make(dict, lambda _, state: state["unit"]))
+
+
+def test_nested_shared_and_cyclic_items_keep_their_identity(caplog):
+    pages = [1]
+    outer = Postings(list, pages=pages, inner=[Postings(list, pages=pages)])
+    outer["itself"].append(outer)
+    found, pages = restart((outer, pages))
+    assert found["pages"] is found["inner"][0]["pages"] is pages
+    assert (pages, [*map(id, found["itself"])], caplog.messages) == ([1], [id(found)], [])
