@@ -21,6 +21,17 @@ async def test_swapped_arguments_are_rejected(tmp_path):
         Node(Journal(), new_options(tmp_path))
 
 
+async def test_a_subclass_can_have_its_own_store(tmp_path):
+    class StoreNode(Node):
+        def __init__(self, options, store):
+            super().__init__(options, store)
+            self._store = store
+
+    journal = Journal()
+    async with StoreNode(new_options(tmp_path), journal) as node:
+        assert node._store is journal
+
+
 async def test_run_needs_the_context_and_runs_once(tmp_path):
     node = Node(new_options(tmp_path), Journal())
     with pytest.raises(RuntimeError, match="async with"):
