@@ -16,7 +16,7 @@ from pyraft_lite.core import State
 from pyraft_lite.pb import raft_admin_pb2
 from pyraft_lite.testing.processes import LocalNode
 from tests.admin.transcripts import DATA, normal
-from tests.e2e.harness import FLAGS, STEADY, Cluster, add_word, after, members, wait_until_leaderless
+from tests.e2e.harness import STEADY, Cluster, add_word, after, members, wait_until_leaderless
 from tests.support.example_cluster import ExampleCluster
 from tests.support.timing import growing_timeouts
 
@@ -269,7 +269,7 @@ def mismatch(cluster: ExampleCluster, run: Recorded) -> str | None:
 
 @pytest.mark.parametrize("transcript", TRANSCRIPTS)
 def test_every_recorded_run_ends_as_expected(tmp_path, transcript):
-    with ImpatientCluster(tmp_path, flags=FLAGS) as cluster:
+    with ImpatientCluster(tmp_path, flags=STEADY) as cluster:
         mismatches = []
         for run in TRANSCRIPTS[transcript]:
             if run.name in SETUP:
