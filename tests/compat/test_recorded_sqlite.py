@@ -31,10 +31,13 @@ pytestmark = [needs_loopback_range, at_recorded_address]
 def check_retries_and_rows(cluster, service, stages):
     """Checks that a retry of each call of the stages gets its stored result, and leaves the recorded rows."""
     recorded = json.loads(service.with_suffix(".json").read_text())
+    rows = recorded[stages[-1]]["rows"]
+    cluster.operate(cluster.leader(), "Barrier")
+    assert application_rows(cluster) == rows  # Otherwise, a retry could make up for a lost transaction.
     for stage in stages:
         for arguments, response in recorded[stage]["calls"]:
             assert send(*arguments) == response
-    assert application_rows(cluster) == recorded[stages[-1]]["rows"]
+    assert application_rows(cluster) == rows
     assert "different effect" not in cluster.nodes["a"].log.read_text()
 
 
