@@ -95,3 +95,63 @@ def test_nested_shared_and_cyclic_items_keep_their_identity(caplog):
     found, pages = restart((outer, pages))
     assert found["pages"] is found["inner"][0]["pages"] is pages
     assert (pages, [*map(id, found["itself"])], caplog.messages) == ([1], [id(found)], [])
+
+
+@pytest.mark.parametrize("items", [{"todo": [1], "done": [2]}, {"todo": [], "done": [1, 2]}])
+@pytest.mark.parametrize("default", [[], [0]])
+def test_a_hook_that_adds_a_default_item_keeps_and_sees_the_others(monkeypatch, items, default):
+    def set_state(self, _):
+        self.setdefault("todo", default)
+        self.size = sum(map(len, self.values()))
+
+    hooks = {"__getstate__": lambda _: float("nan"), "__setstate__": set_state}  # No two states are equal.
+    found = restart(define(monkeypatch, (defaultdict,), hooks)(list, items))
+    assert (found, found.size) == (items, 2)
+
+
+def test_only_one_run_of_a_hook_takes_effect(make):
+    value = make(len, lambda x, size: vars(x).setdefault("sizes", []).append(size))
+    assert restart(value).sizes == [2]
+
+
+def test_a_hook_can_append_the_items_that_are_not_empty(monkeypatch):
+    def set_state(self, state):
+        for key, values in state.items():
+            assert self[key] is not values  # The loop would never end.
+            for value in values:
+                self[key].append(value)
+
+    hooks = {"__getstate__": lambda x: {key: x[key] for key in x if x[key]}, "__setstate__": set_state}
+    value = define(monkeypatch, (defaultdict,), hooks)(list, a=[], b=[1])
+    assert [*restart(value).items()] == [("a", []), ("b", [1])]
+
+
+def test_an_index_refers_to_the_items_that_its_hook_rebuilds(monkeypatch):
+    def set_state(self, state):
+        self.update(json.loads(state))
+        self.by_id = {job["id"]: job for job in self["jobs"]}
+
+    kind = define(monkeypatch, (defaultdict,), {"__getstate__": json.dumps, "__setstate__": set_state})
+    found = restart(kind(list, jobs=[{"id": 1}]))
+    assert found.by_id[1] is found["jobs"][0]
+
+
+class Summing(Counter):
+    def __init__(self, counts=()):
+        super().__init__(counts)
+        self.sum = self.total()
+
+    def __setitem__(self, key, count):
+        self.sum += count - self[key]
+        super().__setitem__(key, count)
+
+    def __getstate__(self):
+        return dict(self)
+
+    def __setstate__(self, state):
+        for key, count in state.items():
+            self[key] = count
+
+
+def test_a_counter_adds_each_item_to_its_running_sum_once():
+    assert restart(Summing(ITEMS)).sum == 3

@@ -262,7 +262,7 @@ class Visit:
         return hash(self.customer.key)
 
 
-@pytest.mark.parametrize("make", [Customer, Guest, lambda *x: (Customer(*x), 1), lambda *x: Visit(Customer(*x))])
+@pytest.mark.parametrize("make", [Customer, Guest, lambda *x: (Guest(*x), 1), lambda *x: Visit(Customer(*x))])
 @pytest.mark.parametrize("collect", [set, frozenset, dict.fromkeys, OrderedDict.fromkeys, Counter])
 def test_many_keys_can_hash_what_the_hooks_of_structs_compute(monkeypatch, caplog, collect, make):
     checkpoints = []
@@ -284,6 +284,19 @@ def test_many_structs_can_hash_a_new_field_that_their_hooks_compute(monkeypatch)
     new = define(["sizes", ("count", int, 0)], __post_init__=lambda x: msgspec.structs.force_setattr(x, "count", 1))
     monkeypatch.setattr(decoder, "Restore", lambda root, _: Restore(root, linear_work=0))
     assert StateCodec(Shelf()).decode(parts).box == {new((number,)) for number in range(9)}
+
+
+def test_an_unrelated_new_field_of_many_keys_lets_no_hook_change_shared_objects(monkeypatch, caplog):
+    def define(*fields):
+        members = {"__post_init__": lambda x: x.made.append(1), "__hash__": lambda _: 0}
+        kind = msgspec.defstruct("Part", fields, module=__name__, namespace=members)
+        monkeypatch.setitem(globals(), "Part", kind)
+        return kind
+
+    old, made = define("made"), [0] * 5000
+    parts = StateCodec(Shelf()).encode(Shelf([made, [{old(made)} for _ in range(2000)]]))
+    define("made", ("note", str, ""))
+    assert (StateCodec(Shelf()).decode(parts).box[0], caplog.messages) == (made, [])
 
 
 def test_deferred_hooks_of_nested_structs_compute_a_new_field(monkeypatch):

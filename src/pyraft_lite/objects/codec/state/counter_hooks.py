@@ -8,7 +8,15 @@ from collections import Counter, defaultdict
 from contextlib import suppress
 from typing import Any
 
-from pyraft_lite.objects.codec.state.checkpoint import Restore, read_items, reduce, write_items
+from pyraft_lite.objects.codec.state.checkpoint import (
+    Checkpoint,
+    Restore,
+    are_identical,
+    base_of,
+    read_items,
+    reduce,
+    write_items,
+)
 from pyraft_lite.objects.codec.state.filling import are_equal
 
 
@@ -26,34 +34,58 @@ def set_counter_state(restore: Restore, target: Any, state: Any) -> None:
     """Sets the state of a filled container. It keeps its items, unless the hook migrates both them and the state."""
     if state is None:
         return
-    items = read_items(target)
-    stored_state = state.copy() if type(state) in (dict, list) else state  # The hook may pop from it.
     factory = target.default_factory if isinstance(target, defaultdict) else None
-    if not _set_state_while_empty(target, state):
-        write_items(target, items)
-        if stored_state is not state:
-            write_items(state, read_items(stored_state))
-        type(target).__setstate__(target, state)
+    # A Counter's constructor has received the items, so its own method would see them twice.
+    has_seen_items = isinstance(target, Counter) and type(target).__setitem__ is not dict.__setitem__
+    if has_seen_items or not _set_while_empty(restore, target, state):
+        _set_while_filled(restore, target, state)
     if factory is not None and target.default_factory is None:  # The hook has called ``__init__``.
         target.default_factory = factory
 
-    new_items, new_mapping = read_items(target), dict(dict.items(target))
-    write_items(target, items)
-    if not items or not new_items or are_equal([new_mapping], [dict(dict.items(target))]):
-        return
-    restore.warn(target, "its __setstate__ changes the stored items: change them in a command")
-    is_migrated = not are_equal(reduce(target)[2:3], [stored_state])
-    if is_migrated:
-        write_items(target, new_items)
 
-
-def _set_state_while_empty(target: Any, state: Any) -> bool:
-    """Empties a container, and sets the state if that may contain the items. Returns whether it has added any."""
+def _set_while_empty(restore: Restore, target: Any, state: Any) -> bool:
+    """Sets the state if its hook adds stored items to an empty container, and no others. Otherwise, changes nothing."""
+    items, stored = read_items(target), dict(dict.items(target))
     with_items = reduce(target)[2:3]
     write_items(target, ())
-    if with_items and are_equal(with_items, reduce(target)[2:3]):
+    try:
+        if with_items and are_equal(with_items, reduce(target)[2:3]):  # The state does not depend on the items.
+            return False
+        checkpoint = Checkpoint(restore, [state, getattr(target, "__dict__", None)], target)
+        added = {}
+        with suppress(Exception):  # The hook may need the items. Otherwise, its second run raises too.
+            type(target).__setstate__(target, state)
+            if any(dict.values(target)) and dict.items(target) <= stored.items():  # Reading a key adds an empty item.
+                added = dict(dict.items(target))
+        if not added:
+            checkpoint.roll_back()
+            return False
+    finally:
+        write_items(target, items)
+    for key, value in added.items():
+        if _is_rebuilt(value, stored[key]):  # The hook may have put it into an index.
+            dict.__setitem__(target, key, value)
+    return True
+
+
+def _is_rebuilt(value: Any, stored: Any) -> bool:
+    """Returns whether a value is more than a shallow copy of the stored one, which other objects may share."""
+    if type(value) is not type(stored):
         return False
-    with suppress(Exception):  # The hook may need the items. Otherwise, its second run raises too.
-        type(target).__setstate__(target, state)
-        return bool(read_items(target))
-    return False
+    return base_of(type(value)) is None or not are_identical(read_items(value), read_items(stored))
+
+
+def _set_while_filled(restore: Restore, target: Any, state: Any) -> None:
+    items, stored = read_items(target), dict(dict.items(target))
+    stored_state = state.copy() if type(state) in (dict, list) else state  # The hook may pop from it.
+    type(target).__setstate__(target, state)
+    new_items = read_items(target)
+    if are_equal(new_items, items):
+        return
+    is_changed = items and new_items and not are_equal([dict(dict.items(target))], [stored])
+    write_items(target, items)
+    if is_changed:
+        restore.warn(target, "its __setstate__ changes the stored items: change them in a command")
+        is_migrated = not are_equal(reduce(target)[2:3], [stored_state])
+        if is_migrated:
+            write_items(target, new_items)
