@@ -1,6 +1,8 @@
 """The errors for files that cannot become the database name a next step that works."""
 
+import os
 import re
+import shutil
 import sqlite3
 from contextlib import closing
 
@@ -23,6 +25,29 @@ def test_empty_database_is_not_called_foreign(tmp_path, script, problem):
     with closing(sqlite3.connect(tmp_path / "state.db")) as db:
         db.executescript(script)
     with pytest.raises(StorageError, match=f"state.db {problem}"), opened(store_of(print, NOTES), tmp_path):
+        pass
+
+
+def test_partial_last_page_is_rejected_unless_the_wal_may_have_it(tmp_path):
+    stopped, crashed = tmp_path / "stopped", tmp_path / "crashed"
+    stopped.mkdir()
+    store = store_of(print, NOTES)
+    with opened(store, stopped):
+        pass
+    with closing(sqlite3.connect(stopped / "state.db", isolation_level=None)) as db:
+        db.execute("INSERT INTO notes VALUES (zeroblob(20000))")
+        db.execute("PRAGMA wal_checkpoint").fetchall()
+        shutil.copytree(stopped, crashed)
+    for file in (stopped / "state.db", crashed / "state.db"):
+        os.truncate(file, file.stat().st_size - 100)
+    with opened(store, crashed), pytest.raises(StorageError, match=r"state\.db is truncated"), opened(store, stopped):
+        pass
+
+
+def test_restore_of_an_empty_file_says_so(tmp_path):
+    (tmp_path / "new.db").touch()
+    source = open_restore_source(tmp_path / "new.db", accepts_database=True)
+    with pytest.raises(StorageError, match=r"new\.db is empty"), source:
         pass
 
 

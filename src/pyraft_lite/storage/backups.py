@@ -130,9 +130,11 @@ def open_restore_source(path: Path, *, accepts_database: bool) -> Iterator[tuple
         except _UnknownFormatError as error:
             if not accepts_database:
                 raise
+            if not path.stat().st_size:
+                raise DamagedSnapshotError(f"{path} is empty: expected a backup or an SQLite database") from error
             raise DamagedSnapshotError(
                 f"{path} is neither an intact file of raftadmin backup nor an uncompressed SQLite database; if it is "
-                f"an SQL dump, load it into a new database, and restore that: sqlite3 new.db < {shlex.quote(str(path))}"
+                f"an uncompressed SQL dump, load it, and restore the result: sqlite3 new.db < {shlex.quote(str(path))}"
             ) from error
         return
     with contextlib.ExitStack() as files:
