@@ -136,6 +136,42 @@ def test_an_index_refers_to_the_items_that_its_hook_rebuilds(monkeypatch):
     assert found.by_id[1] is found["jobs"][0]
 
 
+class Job:
+    """Equals only itself."""
+
+
+def test_an_attribute_refers_to_a_new_item_that_cannot_be_compared(monkeypatch):
+    def set_state(self, keys):
+        self.first = self[keys[0]] = Job()
+
+    kind = define(monkeypatch, (defaultdict,), {"__getstate__": lambda x: [*x], "__setstate__": set_state})
+    found = restart(kind(Job, a=Job()))
+    assert found.first is found["a"]
+
+
+class Inbox(Postings):
+    def __setstate__(self, state):
+        super().__setstate__(state)
+        self.first = self["a"]
+
+
+def test_an_attribute_refers_to_an_item_that_its_hook_copies():
+    found = restart(Inbox(list, a=[1]))
+    assert found.first is found["a"] == [1]
+
+
+class Positive(Counter):
+    def __setitem__(self, key, count):
+        super().__setitem__(key, max(count, 0))
+
+    def __getstate__(self):
+        return dict(self)
+
+    def __setstate__(self, state):
+        self.update(state)
+        self.sum = self.total()
+
+
 class Summing(Counter):
     def __init__(self, counts=()):
         super().__init__(counts)
@@ -153,5 +189,6 @@ class Summing(Counter):
             self[key] = count
 
 
-def test_a_counter_adds_each_item_to_its_running_sum_once():
-    assert restart(Summing(ITEMS)).sum == 3
+@pytest.mark.parametrize("kind", [Positive, Summing])
+def test_a_counter_with_its_own_writer_adds_each_item_to_its_sum_once(kind):
+    assert restart(kind(ITEMS)).sum == 3

@@ -8,10 +8,12 @@ from collections import Counter, defaultdict
 from contextlib import suppress
 from typing import Any
 
+from pyraft_lite.objects.codec.records import attributes_of
 from pyraft_lite.objects.codec.state.checkpoint import (
     Checkpoint,
     Restore,
     are_identical,
+    are_immutable,
     base_of,
     read_items,
     reduce,
@@ -35,9 +37,10 @@ def set_counter_state(restore: Restore, target: Any, state: Any) -> None:
     if state is None:
         return
     factory = target.default_factory if isinstance(target, defaultdict) else None
-    # A Counter's constructor has received the items, so its own method would see them twice.
-    has_seen_items = isinstance(target, Counter) and type(target).__setitem__ is not dict.__setitem__
-    if has_seen_items or not _set_while_empty(restore, target, state):
+    # A Counter's constructor has received the items, so its own method would add them to a total twice.
+    has_own_writer = isinstance(target, Counter) and type(target).__setitem__ is not dict.__setitem__
+    may_have_total = has_own_writer and attributes_of(target)
+    if may_have_total or not _set_while_empty(restore, target, state):
         _set_while_filled(restore, target, state)
     if factory is not None and target.default_factory is None:  # The hook has called ``__init__``.
         target.default_factory = factory
@@ -62,8 +65,9 @@ def _set_while_empty(restore: Restore, target: Any, state: Any) -> bool:
             return False
     finally:
         write_items(target, items)
+    attribute_ids = {*map(id, attributes_of(target).values())}
     for key, value in added.items():
-        if _is_rebuilt(value, stored[key]):  # The hook may have put it into an index.
+        if id(value) in attribute_ids or _is_rebuilt(value, stored[key]):  # The hook may have put it into an index.
             dict.__setitem__(target, key, value)
     return True
 
@@ -80,7 +84,7 @@ def _set_while_filled(restore: Restore, target: Any, state: Any) -> None:
     stored_state = state.copy() if type(state) in (dict, list) else state  # The hook may pop from it.
     type(target).__setstate__(target, state)
     new_items = read_items(target)
-    if are_equal(new_items, items):
+    if are_equal(new_items, items) or not are_immutable(dict.values(target)):  # An index may refer to new objects.
         return
     is_changed = items and new_items and not are_equal([dict(dict.items(target))], [stored])
     write_items(target, items)
