@@ -1,10 +1,10 @@
-"""Snapshots, migrations and handovers on small volumes. tests/e2e/test_sqlite_floor.py covers writes."""
+"""Trials, snapshots, migrations and transfers on small volumes. tests/e2e/test_sqlite_floor.py covers growth."""
 
 import asyncio
 
 import pytest
 
-from pyraft_lite import RaftError, State
+from pyraft_lite import DiskFullError, RaftError, State
 from pyraft_lite.node.replicas import handover
 from pyraft_lite.runtime.space import MIB
 from pyraft_lite.sqlite.snapshots import View
@@ -26,6 +26,18 @@ async def shrink(cluster, name, free):
     await until(lambda: not machine.space.log_may_preallocate)
     leave_free(cluster.directory / name, free)
     await until(lambda: machine.space.free < free + MIB)
+
+
+async def test_a_transaction_can_be_retried_if_another_program_has_just_filled_the_volume(cluster):
+    def insert(db, free):
+        leave_free(cluster.directory / "a", free)
+        db.execute("INSERT INTO parent VALUES (NULL, 1)")
+
+    store = await cluster.form("a")
+    await store.transaction(insert, 4 * FLOOR)
+    with pytest.raises(DiskFullError):
+        await store.transaction(insert, FLOOR // 4)
+    assert await store.query(COUNT) == [(1,)]
 
 
 async def test_a_snapshot_gives_up_before_it_takes_the_last_room(cluster, monkeypatch):

@@ -4,6 +4,7 @@ After each function, the trial undoes its changes, and replays its record instea
 what the log produces, and a record that cannot be replayed fails only its own caller.
 """
 
+import shutil
 import sqlite3
 import threading
 from collections.abc import Callable, Sequence
@@ -101,8 +102,7 @@ class Trials:
         finally:
             if self._is_spent:
                 self.close()
-                with suppress(sqlite3.Error):  # Entries and snapshots report a lasting failure.
-                    self._database.checkpoint()  # The trial may have filled the disk with its WAL.
+                self._empty_wal()
 
     def close(self) -> None:
         """Closes the connection. The next trial opens a new one."""
@@ -262,6 +262,17 @@ class Trials:
             migrations.require_room_to_commit(self._recorder, self._database.file.parent, keep)
         except sqlite3.OperationalError as error:
             self._is_spent = True
-            if self._batch_bytes:  # It may fit in a retry.
+            if self._batch_bytes or (not passes_floor and self._is_below_floor_without_trial()):  # It may fit in a retry.
                 raise DiskFullError.at_floor() from error
             raise
+
+    def _is_below_floor_without_trial(self) -> bool:
+        """Ends the batch, and returns whether something else has filled the volume since its last measurement."""
+        self._recorder.roll_back()
+        self._empty_wal()
+        return shutil.disk_usage(self._database.file.parent).free < self._machine.space.floor
+
+    def _empty_wal(self) -> None:
+        """Frees the disk, which a trial may have filled."""
+        with suppress(sqlite3.Error):  # Entries and snapshots report a lasting failure.
+            self._database.checkpoint()
