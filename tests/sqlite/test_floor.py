@@ -31,7 +31,7 @@ async def shrink(cluster, name, free):
 async def test_a_transaction_can_be_retried_if_another_program_has_just_filled_the_volume(cluster):
     def insert(db, free):
         leave_free(cluster.directory / "a", free)
-        db.execute("INSERT INTO parent VALUES (NULL, 1)")
+        db.execute("INSERT INTO parent VALUES (NULL, ?)", [free])
 
     store = await cluster.form("a")
     await store.transaction(insert, 4 * FLOOR)

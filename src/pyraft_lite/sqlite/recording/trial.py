@@ -262,8 +262,8 @@ class Trials:
             migrations.require_room_to_commit(self._recorder, self._database.file.parent, keep)
         except sqlite3.OperationalError as error:
             self._is_spent = True
-            if self._batch_bytes or (not passes_floor and self._is_below_floor_without_trial()):  # It may fit in a retry.
-                raise DiskFullError.at_floor() from error
+            if self._batch_bytes or (not passes_floor and self._is_below_floor_without_trial()):
+                raise DiskFullError.at_floor() from error  # It may fit in a retry.
             raise
 
     def _is_below_floor_without_trial(self) -> bool:
