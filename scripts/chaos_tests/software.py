@@ -71,7 +71,6 @@ class LedgerNodes(Software):
 class TransactionNodes(LedgerNodes):
     """Nodes of the service in ``transaction_ledger.py``. Once all run the same release, the next deploy starts."""
 
-    is_upgraded = False  # The last release has no transactions.
     stores_rejections = False
 
     def __init__(self) -> None:

@@ -8,9 +8,20 @@ from typing import NamedTuple
 
 import msgspec
 
-RELEASES = ("7531531", "ecb1cbf", "1a09c4d", "053da39", "a88ae20", "3dd708b", "48d8362", "d908cee", "a4e02b4")
+RELEASES = (
+    "7531531",
+    "ecb1cbf",
+    "1a09c4d",
+    "053da39",
+    "a88ae20",
+    "3dd708b",
+    "48d8362",
+    "d908cee",
+    "a4e02b4",
+    "262f608",
+)
 """The first replicated classes, the first with announcements, 0.11.0, 0.12.0, the first with a state thread, 0.13.0,
-0.14.0, 0.15.0, 0.16.0."""
+0.14.0, 0.15.0, 0.16.0, 0.17.0."""
 
 MAX_BYTES = 4096
 """Longer outputs are recorded as hashes."""
