@@ -83,6 +83,14 @@ class Cluster:
         await until(leaders)
         return leaders()[0]
 
+    async def keep_queueing_barriers(self, name, group):
+        """Starts a barrier in each turn of the event loop, but stays below the node's limit on a slow machine."""
+        slots = asyncio.Semaphore(3000)
+        while True:
+            await slots.acquire()
+            group.create_task(self.nodes[name].raft.barrier()).add_done_callback(lambda _: slots.release())
+            await asyncio.sleep(0)
+
     async def wait_for_verdict(self, text):
         async with asyncio.timeout(WAIT_TIMEOUT):
             while True:

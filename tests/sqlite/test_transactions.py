@@ -115,13 +115,8 @@ async def test_no_outcome_escapes_without_a_quorum(cluster):
 async def test_barriers_do_not_starve_the_first_transaction(cluster):
     store = await cluster.form("a")
 
-    async def keep_queueing():
-        while True:
-            barriers.create_task(cluster.nodes["a"].raft.barrier())
-            await asyncio.sleep(0)
-
     async with asyncio.TaskGroup() as barriers, asyncio.timeout(WAIT_TIMEOUT):
-        queueing = barriers.create_task(keep_queueing())
+        queueing = barriers.create_task(cluster.keep_queueing_barriers("a", barriers))
         assert await store.transaction(run, INSERT) == [(1,)]
         queueing.cancel()
 

@@ -10,13 +10,8 @@ UNIQUE = "CREATE UNIQUE INDEX only_child ON child (parent)"
 
 
 async def test_barriers_do_not_starve_a_migration(cluster, monkeypatch):
-    async def keep_queueing():
-        while True:
-            barriers.create_task(cluster.nodes["a"].raft.barrier())
-            await asyncio.sleep(0)
-
     async def commit_among_barriers(upgrades, number):
-        queueing = barriers.create_task(keep_queueing())
+        queueing = barriers.create_task(cluster.keep_queueing_barriers("a", barriers))
         try:
             return await commit(upgrades, number)
         finally:
