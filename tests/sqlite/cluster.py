@@ -73,7 +73,7 @@ class Cluster:
 
     def edit(self, name, sql):
         """Damages a replica, as an outside program would."""
-        with closing(sqlite3.connect(self.directory / name / "disk-fsm/state.db", WAIT_TIMEOUT)) as db, db:
+        with closing(sqlite3.connect(self.directory / name / "disk-fsm/state.db", timeout=WAIT_TIMEOUT)) as db, db:
             db.execute(sql).fetchall()
 
     async def leader(self):

@@ -79,7 +79,7 @@ async def test_each_defect_makes_a_voter_unfit(cluster):
 async def test_transfers_avoid_a_stuck_voter(cluster, monkeypatch):
     monkeypatch.setattr("pyraft_lite.runtime.stuck.STUCK", 1)
     store = await cluster.form("abc")
-    with closing(sqlite3.connect(cluster.directory / "b/disk-fsm/state.db", WAIT_TIMEOUT)) as viewer:
+    with closing(sqlite3.connect(cluster.directory / "b/disk-fsm/state.db", timeout=WAIT_TIMEOUT)) as viewer:
         viewer.execute("BEGIN IMMEDIATE")
         await store.submit(b"[]")
         await until(cluster.nodes["b"].raft.busy)
