@@ -88,6 +88,15 @@ def test_a_hook_that_always_raises_fails_the_restore(make):
         restart(make(dict, lambda _, state: state["unit"]))
 
 
+def test_a_lack_of_memory_fails_the_restore_instead_of_running_the_hook_again(make):
+    def set_state(self, _):
+        if not self:
+            raise MemoryError("no room")
+
+    with pytest.raises((MemoryError, StorageError), match="no room"):
+        restart(make(dict, set_state))
+
+
 def test_nested_shared_and_cyclic_items_keep_their_identity(caplog):
     pages = [1]
     outer = Postings(list, pages=pages, inner=[Postings(list, pages=pages)])

@@ -5,7 +5,6 @@ hook of these classes, so their authors do not notice that ``__setstate__`` woul
 """
 
 from collections import Counter, defaultdict
-from contextlib import suppress
 from typing import Any
 
 from pyraft_lite.objects.codec.records import attributes_of
@@ -56,10 +55,14 @@ def _set_while_empty(restore: Restore, target: Any, state: Any) -> bool:
             return False
         checkpoint = Checkpoint(restore, [state, getattr(target, "__dict__", None)], target)
         added = {}
-        with suppress(Exception):  # The hook may need the items. Otherwise, its second run raises too.
+        try:
             type(target).__setstate__(target, state)
             if any(dict.values(target)) and dict.items(target) <= stored.items():  # Reading a key adds an empty item.
                 added = dict(dict.items(target))
+        except MemoryError:
+            raise  # A second run could double the items on this node alone.
+        except Exception:
+            pass  # The hook may need the items. Otherwise, its second run raises too.
         if not added:
             checkpoint.roll_back()
             return False
