@@ -1,10 +1,8 @@
 """Nodes on small disks that become full: no node dies, and no acknowledged word is lost (R18)."""
 
 import contextlib
-import os
 import subprocess
-from collections.abc import Iterator
-from functools import partial
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import grpc
@@ -14,28 +12,20 @@ from tests.e2e.harness import FLAGS, add_word
 from tests.interop.mixed_cluster import MixedCluster
 from tests.support.example_cluster import ExampleCluster
 from tests.support.log_node import show
-from tests.support.platforms import needs_linux
 
-pytestmark = [
-    pytest.mark.timeout(180),
-    pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small disk"),
-]
+pytestmark = pytest.mark.timeout(180)
 
 NODES = ("nodeA", "nodeB", "nodeC")
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[MixedCluster]:
+def cluster(tmp_path: Path, mount_tmpfs: Callable[..., None]) -> Iterator[MixedCluster]:
     """A cluster that keeps all words, of which each node has a disk of its own."""
-    with contextlib.ExitStack() as mounted:
-        for name in NODES:
-            disk = tmp_path / name
-            disk.mkdir()
-            subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64m", "small", disk], check=True)
-            mounted.callback(partial(subprocess.run, ["umount", disk], check=True))
-        with MixedCluster(tmp_path, NODES, FLAGS) as cluster:
-            cluster.form()
-            yield cluster
+    for name in NODES:
+        mount_tmpfs(tmp_path / name, size_mib=64)
+    with MixedCluster(tmp_path, NODES, FLAGS) as cluster:
+        cluster.form()
+        yield cluster
 
 
 def fill(disk: Path) -> Path:
@@ -66,7 +56,6 @@ class Words:
         return grpc.StatusCode.OK
 
 
-@needs_linux("tmpfs")
 def test_full_disks_lose_no_word(cluster: MixedCluster) -> None:
     """A leader with a full disk hands over to a node with room. If there is none, it refuses words."""
     words = Words(cluster)

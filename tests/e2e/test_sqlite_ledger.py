@@ -1,7 +1,6 @@
 """Transactions on real processes keep a ledger exact through kills, deploys, and lost or full disks (G26)."""
 
 import asyncio
-import os
 import random
 import shutil
 import sqlite3
@@ -16,7 +15,6 @@ from tests.e2e import sqlite_ledger
 from tests.e2e.sqlite_ledger import ACCOUNTS, FEE_ACCOUNT, OPENING_BALANCE, call, call_blocking
 from tests.e2e.test_sqlite_kv import admin, restart
 from tests.sqlite.test_migrations import small_disk  # noqa: F401
-from tests.support.platforms import needs_linux
 from tests.support.sizes import size
 from tests.support.timing import until
 
@@ -134,8 +132,6 @@ def select_megabytes(count):
     return f"{numbers} SELECT zeroblob(1000) FROM n"
 
 
-@needs_linux("tmpfs")
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small disk")
 @pytest.mark.parametrize(
     ("method", "statement"),
     [("run", "INSERT INTO postings (amount)"), ("alter", "CREATE TABLE large AS")],

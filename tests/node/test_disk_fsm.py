@@ -2,9 +2,7 @@
 
 import asyncio
 import json
-import os
 import shutil
-import subprocess
 import threading
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -20,7 +18,6 @@ from pyraft_lite.runtime import snapshots
 from pyraft_lite.storage import JournaledStore
 from pyraft_lite.testing.processes import free_ports
 from tests.support.lmdb_fsm import SIZES, LmdbFSM, View
-from tests.support.platforms import needs_linux
 
 
 @pytest.fixture
@@ -195,9 +192,7 @@ async def test_plain_fsm_is_converted_and_rolled_back(options):
     assert (await play(options))[0] == b"abcde"
 
 
-@needs_linux("tmpfs")
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small disk")
-def test_full_disk_stops_the_node_and_loses_nothing(options, tmp_path):
+def test_full_disk_stops_the_node_and_loses_nothing(options, tmp_path, mount_tmpfs):
     keys, value = [], bytes(200_000)
 
     async def fill():
@@ -213,16 +208,13 @@ def test_full_disk_stops_the_node_and_loses_nothing(options, tmp_path):
             await raft.barrier()
             return {fsm.get(key) for key in keys}
 
-    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=48m", "small", tmp_path], check=True)
-    try:
-        for attempt in fill, read:
-            with pytest.raises(StorageError, match="failed to apply entries"):
-                asyncio.run(attempt())
-            (tmp_path / "more").write_bytes(bytes(shutil.disk_usage(tmp_path).free))
-        (tmp_path / "ballast").unlink()
-        assert asyncio.run(read()) == {value}
-    finally:
-        subprocess.run(["umount", "--lazy", tmp_path], check=True)
+    mount_tmpfs(tmp_path, size_mib=48)
+    for attempt in fill, read:
+        with pytest.raises(StorageError, match="failed to apply entries"):
+            asyncio.run(attempt())
+        (tmp_path / "more").write_bytes(bytes(shutil.disk_usage(tmp_path).free))
+    (tmp_path / "ballast").unlink()
+    assert asyncio.run(read()) == {value}
 
 
 async def test_stop_during_a_snapshot_releases_it_before_the_database_closes(options, monkeypatch):

@@ -5,7 +5,7 @@ import os
 import shutil
 import subprocess
 import threading
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import replace
 from itertools import chain
@@ -23,21 +23,17 @@ from pyraft_lite.runtime.fsm import Sink
 from pyraft_lite.runtime.guard import DivergedError
 from pyraft_lite.storage import JournaledStore
 from tests.runtime.raft_cluster import STEADY, JournalSnapshot, Member, cluster
-from tests.support.platforms import needs_linux
-
-pytestmark = [needs_linux("tmpfs"), pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small disk")]
 
 MIB = 1024 * 1024
 COMMAND = bytes(MIB // 2)
 
 
 @pytest.fixture
-def disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+def disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mount_tmpfs: Callable[..., None]) -> Path:
     monkeypatch.setattr(snapshots, "CHECK_INTERVAL", 0.02)
     monkeypatch.setattr(snapshots, "RETRY_PAUSE", 0.5)
-    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=82m", "small", tmp_path], check=True)
-    yield tmp_path
-    subprocess.run(["umount", "--lazy", tmp_path], check=True)
+    mount_tmpfs(tmp_path, size_mib=82)
+    return tmp_path
 
 
 @asynccontextmanager

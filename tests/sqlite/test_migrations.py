@@ -1,9 +1,7 @@
 """A migration is atomic, has the same outcome in a replay, and cannot be rolled back unnoticed."""
 
-import os
 import shutil
 import sqlite3
-import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
@@ -15,7 +13,6 @@ from pyraft_lite.sqlite import CommandFailedError, migrations
 from pyraft_lite.sqlite.statements import split
 from pyraft_lite.sqlite.testing import LocalDatabase
 from tests.sqlite.stores import FAMILY, Scripts, entries, opened, rows, save, script
-from tests.support.platforms import needs_linux
 
 FILL = script("INSERT INTO parent VALUES (1, 'a'), (2, NULL)", "INSERT INTO child (parent) VALUES (1), (1), (2)")
 
@@ -175,14 +172,11 @@ def test_a_read_that_spans_a_migration_gets_the_version_of_its_data():
 
 
 @pytest.fixture
-def small_disk(tmp_path):
-    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=100m", "small", tmp_path], check=True)
-    yield tmp_path
-    subprocess.run(["umount", "--lazy", tmp_path], check=True)
+def small_disk(tmp_path, mount_tmpfs):
+    mount_tmpfs(tmp_path, size_mib=100)
+    return tmp_path
 
 
-@needs_linux("tmpfs")
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small disk")
 @pytest.mark.parametrize(
     ("change", "free_mb", "error"),
     [
