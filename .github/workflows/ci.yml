@@ -18,9 +18,12 @@ jobs:
     name: ${{ matrix.step }}
     runs-on: ubuntu-24.04
     # The steps install Debian's Go libraries, uWSGI and Chromium. --init reaps the processes that tests orphan.
+    # --privileged lets tests mount disks, create namespaces, and open /dev/net/tun.
     container:
       image: debian:12
-      options: --init
+      options: --init --privileged
+    env:
+      REQUIRE_PRIVILEGES: "1" # A test that lacks a privilege fails instead of skipping.
     timeout-minutes: 60
     strategy:
       fail-fast: false

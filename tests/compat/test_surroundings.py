@@ -1,7 +1,6 @@
 """A method sees the thread, event loop, context and stack that it saw in previous releases, also in a replay."""
 
 import asyncio
-import resource
 import subprocess
 import sys
 import threading
@@ -141,7 +140,7 @@ with Tree.node(sys.argv[1], data=sys.argv[3], peers=sys.argv[1], timeout=30) as 
 """
 
 
-@pytest.mark.skipif(resource.getrlimit(resource.RLIMIT_STACK)[1] != resource.RLIM_INFINITY, reason="has a hard limit")
+@pytest.mark.usefixtures("may_lift_stack_limit")
 @pytest.mark.skipif((3, 12) <= sys.version_info < (3, 14), reason="these versions limit the depth of C calls")
 @pytest.mark.parametrize("way", ["serve", "node"])
 def test_an_unlimited_stack_is_no_smaller_than_the_default(tmp_path, way):

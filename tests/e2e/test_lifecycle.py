@@ -14,7 +14,7 @@ import pytest
 from pyraft_lite.testing.processes import LocalNode, free_ports
 from tests.e2e.harness import ALONE, Cluster, add_word, get_words, run_node, taken_port
 from tests.support.example_cluster import program
-from tests.support.platforms import needs_namespaces, needs_proc
+from tests.support.platforms import needs_proc
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -93,11 +93,7 @@ def test_an_invalid_peers_json_is_refused(tmp_path, address, reason):
     assert path.exists()
 
 
-@needs_namespaces
-def test_a_peers_json_that_cannot_be_removed_is_refused(tmp_path):
-    namespace = ["unshare", "--mount", *(["--map-root-user"] if os.geteuid() else [])]
-    if os.geteuid() and subprocess.run([*namespace, "true"], check=False).returncode:
-        pytest.skip("needs root or user namespaces, for a bind mount")
+def test_a_peers_json_that_cannot_be_removed_is_refused(tmp_path, mount_namespace):
     with Cluster(tmp_path / "data", names=["nodeA"], flags=ALONE) as cluster:
         cluster.start("nodeA", "--raft_bootstrap")
         cluster.stop("nodeA")
@@ -106,7 +102,7 @@ def test_a_peers_json_that_cannot_be_removed_is_refused(tmp_path):
         path.write_text(json.dumps([{"id": "nodeA", "address": node.address}]))
         before = sorted(path.parent.rglob("*"))
         script = 'mount --bind "$0" "$0" && exec "$@" --log_level error'  # The mount ends with the process.
-        command = [*namespace, "sh", "-c", script, str(path), *cluster.command(node)]
+        command = [*mount_namespace, "sh", "-c", script, str(path), *cluster.command(node)]
         result = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
         assert result.returncode == 1
         assert re.fullmatch(rf"raft-example: cannot remove {path}: Device or resource busy, .+\n", result.stderr)

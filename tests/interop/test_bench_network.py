@@ -13,13 +13,14 @@ from bench.systems.clusters import BenchCluster
 from bench.systems.simulated_network import Link, SimulatedNetwork, why_unavailable
 from bench.workloads.network import SYSTEMS, network
 from tests.interop.mixed_cluster import ROOT
+from tests.support.privileges import skip_or_fail
 
 
 @pytest.fixture
 def privileges():
     """Skips the test without the privileges, and checks that the test's thread keeps its network namespace."""
     if reason := why_unavailable():
-        pytest.skip(reason)
+        skip_or_fail(reason)
     before = os.readlink("/proc/thread-self/ns/net")
     yield
     assert os.readlink("/proc/thread-self/ns/net") == before

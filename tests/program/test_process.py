@@ -8,6 +8,7 @@ import pytest
 
 from grpc_lite.server.connections import OTHER_FILES
 from grpc_lite.server.listener import MAX_HANDSHAKES
+from tests.support.privileges import skip_or_fail, why_fails
 
 SCRIPT = """
 import gc, json, sys
@@ -81,6 +82,8 @@ asyncio.run(main())
     ],
 )
 def test_the_limit_of_clients_follows_the_permitted_open_files(limits: str, clients: int, warning: str) -> None:
+    if error := why_fails(limits):
+        skip_or_fail(f"cannot raise the limit on open files: {error}")
     command = ["sh", "-c", f'{limits}; exec "$@"', "-", sys.executable, "-c", LIMITS]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=True)
     assert int(done.stdout) == clients

@@ -1,7 +1,6 @@
 """The core ticks in time, and a defect of the core or the runtime stops the node."""
 
 import asyncio
-import shutil
 import subprocess
 import sys
 from typing import cast
@@ -13,7 +12,6 @@ from pyraft_lite.core import RawNode, Settings, State
 from pyraft_lite.core.effects import CompactLog, Effect, Stopped
 from pyraft_lite.core.events import DiskSpace, Event, Stop, Tick
 from pyraft_lite.runtime.driver import Driver
-from tests.support.platforms import needs_namespaces
 
 REASON = "unexpected error: KeyError('defect')"
 
@@ -151,12 +149,9 @@ async def test_early_timers_do_not_keep_the_loop_busy():
     assert clock.asked < 90, "three times per deadline is normal"
 
 
-@needs_namespaces
-def test_the_clock_includes_the_time_of_a_suspended_machine():
+def test_the_clock_includes_the_time_of_a_suspended_machine(time_namespace):
     """R16: a leader that wakes up must not read from an old lease."""
-    suspended = ["unshare", "--map-root-user", "--fork", "--time", "--boottime", "1000"]
-    if not shutil.which(suspended[0]) or subprocess.run([*suspended, "true"], check=False).returncode:
-        pytest.skip("needs Linux with user and time namespaces")
+    suspended = [*time_namespace, "--boottime", "1000"]
     program = "import time; from grpc_lite.system import boot_time; print(boot_time() - time.monotonic())"
     result = subprocess.run([*suspended, sys.executable, "-c", program], capture_output=True, text=True, check=True)
     assert float(result.stdout) == pytest.approx(1000, abs=1)

@@ -16,7 +16,7 @@ from pyraft_lite.core.entry import Position
 from pyraft_lite.core.errors import NoRoomError
 from pyraft_lite.storage import JournaledStore
 from tests.storage.store_model import Model, commands, state
-from tests.support.platforms import needs_namespaces
+from tests.support.privileges import probe
 
 MOUNT = """
 mount -t tmpfs none "$1" && truncate -s 200M "$1/image" && mkfs.btrfs -q "$1/image" && mkdir "$1/disk" &&
@@ -58,8 +58,14 @@ def main(disk: Path) -> None:
     assert state(JournaledStore(disk / "node", "A")) == model.state()
 
 
-@needs_namespaces
-@pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("mkfs.btrfs"), reason="needs root and btrfs-progs")
+@pytest.fixture
+def may_mount_btrfs() -> None:
+    script = "truncate -s 200M image && mkfs.btrfs -q image && mkdir disk && mount -o loop image disk"
+    probe("mount btrfs on a loop device", script, ["unshare", "--mount"])
+
+
+@pytest.mark.skipif(not shutil.which("mkfs.btrfs"), reason="needs btrfs-progs")
+@pytest.mark.usefixtures("may_mount_btrfs")
 def test_writes_to_a_full_btrfs_succeed_when_there_is_room(tmp_path: Path) -> None:
     subprocess.run(["unshare", "--mount", "sh", "-c", MOUNT, "-", tmp_path, sys.executable, __name__], check=True)
 

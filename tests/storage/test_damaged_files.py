@@ -17,7 +17,7 @@ from pyraft_lite.storage import FileSnapshotStore, JournaledStore, set_aside
 from pyraft_lite.storage.damaged_files import KEPT
 from tests.storage.store_model import commands
 from tests.storage.test_files import crashes
-from tests.support.platforms import needs_linux, needs_namespaces
+from tests.support.platforms import needs_linux
 
 DATA = ["data.mdb", "journal", "snapshots"]
 
@@ -93,8 +93,7 @@ def test_files_in_use_are_not_moved(node: Path) -> None:
     assert content(node) == (3, 1)
 
 
-@needs_linux("mount")
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a volume")
+@pytest.mark.usefixtures("may_mount")
 def test_snapshots_on_a_mount_point_stay_on_their_volume(node: Path) -> None:
     volume = node / "snapshots"
     (volume / "lost+found").mkdir()
@@ -121,8 +120,7 @@ def test_an_interrupted_move_of_linked_snapshots_is_completed(node: Path, monkey
     assert [content(directory) for directory in node.glob("damaged-*")] == [(3, 1)]
 
 
-@needs_namespaces
-def test_files_that_cannot_be_moved_stay_together(node: Path) -> None:
+def test_files_that_cannot_be_moved_stay_together(node: Path, mount_namespace: list[str]) -> None:
     """Here ``snapshots`` is on a read-only volume."""
     script = """
 import subprocess, sys
@@ -133,10 +131,7 @@ with pytest.raises(StorageError, match=f"^cannot move the files in {node} to .*:
     set_aside(node)
 assert content(node) == (3, 0)
 """
-    new_mounts = ["unshare", "--map-root-user", "--mount"]
-    if subprocess.run([*new_mounts, "true"], check=False).returncode:
-        pytest.skip("needs user namespaces")
-    subprocess.run([*new_mounts, sys.executable, "-c", script, str(node)], check=True)
+    subprocess.run([*mount_namespace, sys.executable, "-c", script, str(node)], check=True)
     assert content(node) == (3, 1)
     assert names(node) == sorted(["LOCK", *DATA, "peers.json"])
 

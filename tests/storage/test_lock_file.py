@@ -1,13 +1,10 @@
 """LMDB's lock file is in memory if there is room, and otherwise on the disk."""
 
-import os
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
-
-from tests.support.platforms import needs_namespaces
 
 MOUNT = 'mount -t tmpfs -o size=64k none /dev/shm && head -c "$1" /dev/zero >/dev/shm/other && shift && exec "$@"'
 
@@ -20,10 +17,10 @@ JournaledStore(Path(sys.argv[1]), "A").close()
 """
 
 
-@needs_namespaces
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small /dev/shm")
 @pytest.mark.parametrize(("used", "is_on_disk"), [(0, False), (65536, True)])
-def test_a_store_opens_without_memfd_create(tmp_path: Path, used: int, is_on_disk: bool) -> None:
+def test_a_store_opens_without_memfd_create(
+    tmp_path: Path, used: int, is_on_disk: bool, mount_namespace: list[str]
+) -> None:
     program = [sys.executable, "-c", OPEN_STORE, tmp_path]
-    subprocess.run(["unshare", "--mount", "sh", "-c", MOUNT, "-", str(used), *program], check=True)
+    subprocess.run([*mount_namespace, "sh", "-c", MOUNT, "-", str(used), *program], check=True)
     assert (tmp_path / "data.mdb-lock").exists() is is_on_disk

@@ -14,9 +14,6 @@ from pyraft_lite.core.errors import NoRoomError
 from pyraft_lite.storage import JournaledStore
 from tests.storage.store_model import Model, commands, state
 from tests.storage.test_files import database
-from tests.support.platforms import needs_namespaces
-
-NEW_DISK = ["unshare", "--map-root-user", "--mount"]
 
 
 def main(disk: Path) -> None:
@@ -54,12 +51,9 @@ def main(disk: Path) -> None:
     store.close()
 
 
-@needs_namespaces
-def test_a_full_disk_refuses_only_commands(tmp_path: Path) -> None:
-    if not shutil.which(NEW_DISK[0]) or subprocess.run([*NEW_DISK, "true"], check=False).returncode:
-        pytest.skip("needs Linux with user namespaces")
+def test_a_full_disk_refuses_only_commands(tmp_path: Path, mount_namespace: list[str]) -> None:
     script = 'mount -t tmpfs -o size=60m none "$1" && exec "$2" -m "$3" "$1"'
-    subprocess.run([*NEW_DISK, "sh", "-c", script, "-", str(tmp_path), sys.executable, __name__], check=True)
+    subprocess.run([*mount_namespace, "sh", "-c", script, "-", str(tmp_path), sys.executable, __name__], check=True)
 
 
 if __name__ == "__main__":

@@ -20,7 +20,6 @@ def needs_linux(feature: str) -> pytest.MarkDecorator:
 
 
 needs_proc = needs_linux("/proc")
-needs_namespaces = needs_linux("namespaces")
 needs_loopback_range = needs_linux("loopback addresses other than 127.0.0.1")
 
 needs_zsh = pytest.mark.skipif(

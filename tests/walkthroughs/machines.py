@@ -4,14 +4,12 @@ They are Linux namespaces, so the commands need no other names, ports or paths t
 ``machine/`` stand in for systemd and other programs.
 """
 
-import shutil
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Self
 
 from tests.docs.walk_through import ROOT, run
-from tests.support.platforms import IS_LINUX
 
 NAMES = ("node1", "node2", "node3", "node4")
 
@@ -59,16 +57,6 @@ on() {{
 }}
 set -me
 """
-
-
-def can_run() -> bool:
-    """Returns whether this system permits such machines."""
-    attempt = "ip link set lo up && mount -t tmpfs disk /opt && mount --bind /opt /etc"
-    return (
-        IS_LINUX
-        and bool(shutil.which("ip"))
-        and not subprocess.run([*SEPARATE, "sh", "-c", attempt], capture_output=True).returncode
-    )
 
 
 class Machines:

@@ -1,6 +1,5 @@
 """The commands that install, upgrade and back up a node work as printed, and give the service's user no privileges."""
 
-import os
 import re
 import shutil
 import subprocess
@@ -122,7 +121,7 @@ def test_the_backup_job_runs_as_the_user_of_the_service_and_saves_a_backup(tmp_p
     assert "no other member was compared" in result.stdout
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to act as a second user")
+@pytest.mark.usefixtures("may_switch_user")
 def test_the_user_of_the_service_reads_its_settings_but_cannot_change_them():
     with tempfile.TemporaryDirectory() as directory:  # Other users cannot enter tmp_path.
         settings = Path(directory, "node1.env")

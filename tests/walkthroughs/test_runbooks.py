@@ -16,9 +16,8 @@ from pyraft_lite.objects.errors import UpgradeNeededError
 from pyraft_lite.objects.machine.machine import ObjectMachine
 from tests.docs.walk_through import ROOT
 from tests.support.certificates import Authority
-from tests.walkthroughs.machines import NAMES, Machines, can_run
-
-pytestmark = pytest.mark.skipif(not can_run(), reason="needs Linux with user namespaces")
+from tests.support.privileges import probe
+from tests.walkthroughs.machines import NAMES, SEPARATE, Machines
 
 RUNBOOKS = ROOT / "docs/runbooks.md"
 BACKUPS = ROOT / "docs/operations/backup.md"
@@ -145,6 +144,12 @@ def refusal() -> str:
     with pytest.raises(UpgradeNeededError) as caught:
         ObjectMachine(Counter).check("subtract", Raw(), is_command=True)
     return f"{caught.type.__name__}: {caught.value}"
+
+
+@pytest.fixture(scope="session", autouse=True)
+def may_create_machines():
+    script = "ip link set lo up && mount -t tmpfs disk /opt && mount --bind /opt /etc"
+    probe("create machines in namespaces", script, SEPARATE)
 
 
 @pytest.fixture(scope="module")
