@@ -17,6 +17,9 @@ from pyraft_lite.sqlite.statements import split, tokens
 
 _ENDED = "a session works only within its function for transaction or read, and on that thread: open a new one there"
 
+_LEGACY = -1
+"""The value of ``autocommit`` with which ``isolation_level`` decides."""
+
 _SETTERS = {"create_aggregate", "create_collation", "create_window_function", "enable_load_extension", "load_extension"}
 
 
@@ -25,15 +28,29 @@ class Checkout:
 
     __class__ = sqlite3.Connection  # type: ignore[assignment]  # Listeners often test for it.
 
-    isolation_level: str | None = ""  # With None, each statement outside BEGIN commits by itself.
-    autocommit = -1
-
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: Session, connect_args: dict[str, Any]) -> None:
+        self._connect_args = connect_args  # All checkouts of an engine share them.
         self._session = session
         self._owner = session.calls, get_ident()
         self._is_reconnecting = session.is_configured  # The listeners have had their effect during configure.
         self._has_begun = False
         self._lock: WriteLock | None = None
+        self._savepoints: list[str] = []  # Only in autocommit mode, and if the first has begun the transaction.
+        self.autocommit: int = connect_args.get("autocommit", _LEGACY)
+        self.isolation_level: str | None = connect_args.get("isolation_level", "")
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        object.__setattr__(self, name, value)
+        if name in ("autocommit", "isolation_level"):
+            if not self._session.is_configured:  # The listener may not run again.
+                self._connect_args[name] = value
+            if value is True or value is None:  # As in sqlite3, a switch to autocommit commits.
+                self.commit()
+
+    @property
+    def _autocommits(self) -> bool:
+        """Whether each statement outside an explicit transaction commits by itself."""
+        return self.isolation_level is None if self.autocommit == _LEGACY else bool(self.autocommit)
 
     def __getattr__(self, name: str) -> Any:
         if name not in _SETTERS:
@@ -60,13 +77,14 @@ class Checkout:
         return self.cursor().execute(sql, parameters)
 
     def executescript(self, script: str, /) -> None:
-        self.commit()
-        level, self.isolation_level = self.isolation_level, None
+        if self.autocommit == _LEGACY:
+            self.commit()
+        level, vars(self)["isolation_level"] = self.isolation_level, None  # Without the side effects of __setattr__.
         try:
             for statement in split(script):
                 self.execute(statement).fetchall()
         finally:
-            self.isolation_level = level
+            vars(self)["isolation_level"] = level
 
     def commit(self) -> None:
         if self._lock is not None:
@@ -74,11 +92,11 @@ class Checkout:
             assert isinstance(self._session, Recorder)
             self._lock = self._session.lock = None
             self._session.db.commit()
-        self._has_begun = False
+        self._has_begun, self._savepoints = False, []
 
     def rollback(self) -> None:
         """Only asks for the rollback, since the garbage collector calls this on any thread, and at any time."""
-        lock, self._lock, self._has_begun = self._lock, None, False
+        lock, self._lock, self._has_begun, self._savepoints = self._lock, None, False, []
         if lock is not None:
             lock.is_abandoned = True
 
@@ -95,6 +113,8 @@ class Checkout:
         elif (kind := session.classifier.classify(sql).kind) not in (Kind.READ, Kind.FOREIGN_KEYS):
             with self._writing(session, kind):
                 start(sql, parameters)
+                if kind is Kind.SAVEPOINT and (self._savepoints or not self._has_begun):
+                    self._track_savepoint(sql)
         elif self._lock is None and session.is_locked():
             assert isinstance(cursor, RecordingCursor)
             with session.hiding_uncommitted():
@@ -127,7 +147,7 @@ class Checkout:
         if self._lock is None:
             recorder.db.execute("BEGIN")  # Fails if a different checkout has the lock.
             self._lock = WriteLock()
-        if kind is Kind.SAVEPOINT or (kind is Kind.WRITE and self.isolation_level is not None):
+        if self.autocommit is False or (kind in (Kind.WRITE, Kind.SAVEPOINT) and not self._autocommits):
             self._has_begun = True
         recorder.lock = None
         try:
@@ -136,6 +156,15 @@ class Checkout:
             recorder.lock = self._lock
             if not self._has_begun and recorder.db.in_transaction:
                 self.commit()
+
+    def _track_savepoint(self, sql: str) -> None:
+        """Lets the release of the outermost savepoint commit, since no ``commit()`` follows in autocommit mode."""
+        verb, *_, name = (each.strip("'").lower() for each in tokens(sql) if each != ";")
+        while verb != "savepoint" and self._savepoints and self._savepoints.pop() != name:
+            pass
+        if verb != "release":
+            self._savepoints.append(name)
+        self._has_begun = bool(self._savepoints)
 
     def _require_owner(self) -> None:
         session = self._session
