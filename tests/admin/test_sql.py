@@ -189,8 +189,25 @@ def test_a_write_commits_only_with_the_expected_count(sql, script, count, output
     ],
 )
 def test_an_invalid_statement_rolls_the_whole_write_back(sql, statement, message):
-    assert message in error_of(sql("--write", f"{INCREMENT}; {statement}"))
+    error = error_of(sql("--write", f"{INCREMENT};\n{statement}; {INCREMENT}"))
+    problem, _, place = error.partition("; in statement ")
+    assert message in problem
+    assert place == f"2 of 3: {statement}\n"
     assert rows(sql) == ITEMS
+
+
+def test_an_error_of_the_whole_script_names_no_statement(sql):
+    assert "statement" not in error_of(sql("--write", "--expect_rows=0", f"{INCREMENT}; {INCREMENT}"))
+
+
+@pytest.mark.parametrize("arguments", [[".tables"], [" .schema items"], ["--write", f"{INCREMENT};\n.quit"]])
+def test_a_dot_command_gets_a_hint_that_works(sql, arguments):
+    assert ["items"] in [row[:1] for row in rows(sql, error_of(sql(*arguments)).split('"')[1])]
+
+
+def test_the_help_gives_the_exit_code_for_zero_rows(sql):
+    code = sql("--write", "DELETE FROM items WHERE 0")[0]
+    assert f"is {code} if it committed, even with 0 rows" in " ".join(sql("--help")[1].split())
 
 
 def test_a_script_from_stdin_reaches_every_replica(cluster, sql):
@@ -225,6 +242,7 @@ def test_the_log_names_the_writer_but_no_values(cluster, sql):
     write = "INSERT INTO items VALUES (987654321, 'private') /* private */"
     assert from_outside(cluster, "sql", "--write", "--idempotency_key=logged", write) == "1 row changed\n0"
     assert "private" in error_of(sql("--write", "UPDATE items SET value = 1 'private'"))
+    assert "private" in error_of(sql("--write", f"{INCREMENT}; {write}"))
     assert "private" in error_of(sql("SELECT private"))
     logs = "".join(node.log.read_text() for node in cluster.nodes.values())
     lines = re.findall(r"'logged' by an unauthenticated client at \S*127.0.0.1:\d+ is (.*)", logs)

@@ -52,7 +52,8 @@ def sql(
 ) -> None:
     """Runs STATEMENT on a service with a SqliteFSM, and prints the rows. With "-", reads it from the standard input.
 
-    A write prints the number of changed rows. Its exit code is 1 if it changed nothing, and 4 if that is unknown.
+    A write prints the number of changed rows. Its exit code is 0 if it committed, even with 0 rows, 1 if it failed,
+    and 4 if the outcome is unknown.
     """
     if write and stale:
         raise click.UsageError("pass either --write or --stale")

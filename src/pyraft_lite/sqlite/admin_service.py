@@ -44,6 +44,28 @@ INTERRUPT_INTERVAL = 0.01
 """Seconds between two interrupts. SQLite ignores one that arrives between two statements."""
 
 
+class _Progress:
+    """Names the failing statement of a script, outside the transaction, whose errors may reach the node's log."""
+
+    _place = ""
+
+    def track(self, statements: list[str]) -> Iterator[str]:
+        for number, statement in enumerate(statements, 1):
+            if len(statements) > 1:
+                self._place = f"in statement {number} of {len(statements)}: {' '.join(statement.split()):.100}"
+            yield statement
+        self._place = ""
+
+    @contextmanager
+    def naming_statement(self) -> Iterator[None]:
+        try:
+            yield
+        except CallError as error:
+            if not self._place:
+                raise
+            raise CallError(error.code(), f"{error.details()}; {self._place}") from None
+
+
 class AdminService(RaftSqlServicer):
     """Takes ``read`` and ``transaction`` from the ``Service``, since an application may override those of its store."""
 
@@ -74,21 +96,24 @@ class AdminService(RaftSqlServicer):
         if not key:
             raise _rejection("idempotency_key is empty: give each write a random one")
         label = f"SQL write {key!r:.100} by {_describe_caller(context)}"
-        function = partial(self._write, request, label)
-        with _reporting_errors(context):
+        progress = _Progress()
+        function = partial(self._write, request, label, progress)
+        with progress.naming_statement(), _reporting_errors(context):
             changed, indirect, digest = await self._transaction(function, _digest(f"raftadmin sql {key}"), False)
         if digest != _digest(request.sql):
             raise _rejection(f"a write with different SQL has committed under the key {key!r}: use a new key")
         logger.info("%s is committed", label)
         return pb.SqlWriteResponse(changed_rows=changed, indirect_rows=indirect)
 
-    def _write(self, request: pb.SqlWriteRequest, label: str, db: sqlite3.Connection) -> tuple[int, int, bytes]:
+    def _write(
+        self, request: pb.SqlWriteRequest, label: str, progress: _Progress, db: sqlite3.Connection
+    ) -> tuple[int, int, bytes]:
         """Returns the numbers of directly and indirectly changed rows, and the digest of the SQL."""
         statements = _statements(request.sql)
-        verbs = {_checked_verb(each) for each in statements}
+        verbs = {_checked_verb(each) for each in progress.track(statements)}
         before = total_changes(db)
         with _limited(db, request.timeout):
-            changed = sum(_change_rows(db, each) for each in statements)
+            changed = sum(_change_rows(db, each) for each in progress.track(statements))
         if request.HasField("expect_rows") and changed != request.expect_rows:
             raise _rejection(f"rolled back: the number of changed rows is {changed}, not {request.expect_rows}")
         if not (self._machine.allows_transactions or request.first_transaction):
@@ -136,6 +161,8 @@ def _statements(sql: str) -> list[str]:
     statements = list(split(sql))
     if not statements:
         raise _rejection('the SQL is empty: give a statement, such as "SELECT name FROM sqlite_schema"')
+    if any(each.lstrip().startswith(".") for each in statements):
+        raise _rejection('dot commands need the sqlite3 shell: list tables with "SELECT name, sql FROM sqlite_schema"')
     return statements
 
 
