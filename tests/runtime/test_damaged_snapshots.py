@@ -9,7 +9,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from pyraft_lite.core.errors import START_OVER, DamagedError, StorageError
+from pyraft_lite.core.errors import DamagedError, StorageError
 from pyraft_lite.storage import FileSnapshotStore
 from pyraft_lite.storage.rewrite_database import VERSION_NEEDED
 from tests.runtime.raft_cluster import QUICK, Journal, Member, cluster
@@ -40,10 +40,11 @@ async def test_a_node_without_its_newest_snapshot_and_without_a_log_refuses_to_s
     node = await stopped_node(tmp_path, trailing_logs=0)
     newest = FileSnapshotStore(node.directory).list()[0]
     damage(node.directory / "snapshots" / newest.id / name)
-    lost = f"entries before the log, up to {newest.index}, are lost: .*{newest.id}.* corrupt.*; {START_OVER}$"
-    with pytest.raises(DamagedError, match=lost):
+    lost = f"entries before the log, up to {newest.index}, are lost: .*{newest.id}.* corrupt.*; if a quorum"
+    with pytest.raises(DamagedError, match=lost) as raised:
         await node.start()
     node.store.close()
+    assert str(raised.value).endswith("restore a backup, or a different snapshot that is intact")
 
 
 async def test_a_node_whose_snapshots_are_deleted_refuses_to_start(tmp_path: Path) -> None:

@@ -155,23 +155,26 @@ class OtherNodeError(StorageError):
     """The directory holds the data of another node."""
 
 
-START_OVER = (
+_REJOIN = (
     "if a quorum of the other members is alive, move this node's directory away and start the node: "
-    "the leader replaces the member; if they are lost for good, restore the newest snapshot as a backup"
+    "the leader replaces the member; if they are lost for good"
 )
+START_OVER = f"{_REJOIN}, restore the newest snapshot as a backup"
+START_OVER_WITHOUT_SNAPSHOT = f"{_REJOIN}, restore a backup, or a different snapshot that is intact"
 
 
 class DamagedError(StorageError):
     """Data of this node is lost or damaged, while the other members may still have it.
 
     Args:
-        reason: Names the data. The message adds what the operator can do.
+        reason: Names the data.
+        advice: The next step for the operator.
     """
 
     __reduce__ = _reduce_without_init
 
-    def __init__(self, reason: str) -> None:
-        super().__init__(f"{reason}; {START_OVER}")
+    def __init__(self, reason: str, advice: str = START_OVER) -> None:
+        super().__init__(f"{reason}; {advice}")
         self.reason = reason
 
 
