@@ -38,9 +38,15 @@ SHOP = """
     CREATE TABLE items (id INTEGER PRIMARY KEY AUTOINCREMENT, code UNIQUE CHECK (code < 28), note);
     CREATE TABLE parts (item REFERENCES items ON DELETE CASCADE, weight REAL);
     CREATE TABLE audit (last, changed);
+    CREATE TABLE tags (name, note);
     CREATE VIRTUAL TABLE words USING fts5(text);
     CREATE TRIGGER noted AFTER UPDATE ON items BEGIN INSERT INTO words VALUES ('code ' || new.code); END;
 """
+HALF_FINISHED = [
+    "INSERT INTO tags SELECT value, ?2 FROM (VALUES (1), (CASE WHEN ?1 % 2 THEN 2 ELSE '[' END)), json_each(column1)",
+    "UPDATE tags SET note = (SELECT ?2 FROM json_each(CASE WHEN tags.rowid > ?1 % 9 THEN '[' ELSE 1 END))",
+]
+"""Each may fail after its first rows, which SQLite then keeps."""
 STATEMENTS = [
     *(f"INSERT OR {each} INTO items (code, note) VALUES (?, ?)" for each in ("ABORT", "IGNORE", "REPLACE")),
     "INSERT OR FAIL INTO items (code, note) VALUES (?1, ?2), (?1 + 1, ?2), (?1 + 2, ?2)",
@@ -52,6 +58,10 @@ STATEMENTS = [
     "INSERT INTO audit SELECT last_insert_rowid(), changes() WHERE ? OR ?",
     "SELECT count(*), ?, ? FROM words('code')",
     "UPDATE missing SET a = ?, b = ?",
+    "INSERT OR REPLACE INTO words (rowid, text) VALUES (? % 6, 'code ' || typeof(?))",
+    "DELETE FROM words WHERE rowid = ? % 6 AND ? NOTNULL",
+    "SELECT *, ?, ? FROM tags",
+    *HALF_FINISHED,
 ]
 NOTES = [None, True, 0.1 + 0.2, float("inf"), float("nan"), -(2**63), "a\0b", "é'", b"\xff", bytearray(b"x"), ""]
 
@@ -74,13 +84,19 @@ def random_function(seed, db):
         sql, choice = draw.choice(STATEMENTS), draw.random()
         if choice < 0.02:
             raise KeyError(seen)
+        if sql in HALF_FINISHED and type(db) is sqlite3.Connection:
+            sql += " WHERE abs(1)"  # With a function call, SQLite undoes a failed statement by itself.
+        if "changes()" in sql:  # A failed write and FTS5 leave arbitrary counters.
+            run(db, "SAVEPOINT flush", "RELEASE flush", "INSERT INTO audit VALUES (1, 1), (2, 2)")
         if choice < 0.3 and sql.startswith(("INSERT", "DELETE")):
             seen.append(db.executemany(sql, many(sql)).rowcount)
         else:
             cursor = db.execute(sql, parameters(sql))
-            seen.append((cursor.fetchone(), cursor.fetchmany(), list(cursor), cursor.rowcount, cursor.lastrowid))
+            seen.append((cursor.fetchone(), cursor.fetchmany(), list(cursor), cursor.rowcount))
+            if sql.startswith("INSERT") and cursor.rowcount > 0:
+                seen.append(cursor.lastrowid)
 
-    for _ in range(draw.randrange(8)):
+    for _ in range(draw.randrange(14)):
         is_nested = draw.random() < 0.2
         if is_nested:
             db.execute("SAVEPOINT nested")
@@ -129,7 +145,7 @@ def test_random_functions_in_random_batches_match_plain_sqlite(tmp_path, seed):
             assert apply(leader, batch) is apply(follower, batch) is None
         for call in calls:
             assert repr(call.outcome) == repr(plain_outcome(plain, call.function))
-        for table in ("items", "parts", "audit", "words", "sqlite_sequence"):
+        for table in ("items", "parts", "audit", "tags", "words", "sqlite_sequence"):
             sql = f"SELECT rowid, * FROM {table}"
             assert rows(leader, sql) == rows(follower, sql) == plain.execute(sql).fetchall()
 

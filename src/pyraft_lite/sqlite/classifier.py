@@ -23,6 +23,14 @@ _OPERATORS = {"glob", "like", "match", "regexp"}
 
 _BEFORE_TABLE = {".", "exists", "into", "references", "table", "view"}
 
+_BEFORE_NAME = {
+    *"(,.;=<>+-*/%&|~:@$",
+    *("add", "all", "and", "as", "between", "case", "column", "distinct", "drop", "else", "from", "having", "is"),
+    *("join", "like", "on", "or", "returning", "select", "set", "table", "then", "to", "update", "when", "where"),
+}
+_AFTER_NAME = {*"),.;=", "asc", "desc", "limit", "on", "set", "to"}
+"""Beside one of these tokens, a word such as ``regexp`` lacks an operand, so it is a name."""
+
 
 class Kind(Enum):
     READ = auto()
@@ -76,7 +84,7 @@ class Classifier:
         kind = _kind_of(words)
         statement = Statement(kind)
         if kind in (Kind.WRITE, Kind.SCHEMA):
-            addition = self._find_addition(words)
+            addition = self._find_addition(sql, words)
             statement = Statement(kind, placeholders(sql), addition, stores_dates(words), "returning" in words)
         self._cache[sql] = statement
         self._cached_bytes += len(sql) + ITEM_BYTES
@@ -85,9 +93,9 @@ class Classifier:
             self._cached_bytes = 0
         return statement
 
-    def _find_addition(self, words: Sequence[str]) -> str:
-        for name in called_functions(words):
-            if name in self._functions:
+    def _find_addition(self, sql: str, words: Sequence[str]) -> str:
+        for name, after in dict.fromkeys((words[at], words[at + 1]) for at in _call_positions(words)):
+            if name in self._functions and (after == "(" or _has_operator(sql, name)):
                 return f"the function {name}()"
         for before, word in pairwise(words):
             if before == "collate" and word.strip("'").lower() in self._collations:
@@ -122,6 +130,15 @@ def _kind_of(words: Sequence[str]) -> Kind:
         case ["with", *rest]:
             return Kind.READ if {"delete", "into", "update"}.isdisjoint(rest) else Kind.WRITE
     return _BY_FIRST_WORD.get(words[0], Kind.WRITE)
+
+
+def _has_operator(sql: str, operator: str) -> bool:
+    """Returns whether the word stands between two operands. It is also a valid name for a column or table."""
+    words = [each for each in tokens(sql, keeps_quotes=True) if each != "not"]
+    for before, word, after in zip(words, words[1:], words[2:], strict=False):
+        if word == operator and before not in _BEFORE_NAME and after not in _AFTER_NAME:
+            return True
+    return False
 
 
 def _is_index(words: Sequence[str]) -> bool:

@@ -1,5 +1,6 @@
 """A read transaction, from which the node takes a snapshot or a digest."""
 
+import logging
 import sqlite3
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -14,6 +15,8 @@ from pyraft_lite.sqlite.database import Database
 from pyraft_lite.sqlite.errors import code_of
 from pyraft_lite.sqlite.integrity import check_integrity
 from pyraft_lite.sqlite.pages import Extent
+
+logger = logging.getLogger("node")
 
 
 class View(ManagedView):
@@ -39,8 +42,15 @@ class View(ManagedView):
 
     def store(self, write: Callable[[bytes], int], flush: Callable[[], Path]) -> None:
         self._copy(write)
+        file = flush()
+        try:
+            copy = Session(file, self._database.configure, is_writer=False, is_copy=True)
+        except (Exception, SystemExit) as error:  # configure may insist on a WAL, which the copy lacks.
+            logger.info("checking the database itself, since configure has failed on the snapshot's copy: %r", error)
+            self._verify(self._reader, write)
+            return
         self.release()
-        with closing(Session(flush(), self._database.configure, is_writer=False, is_copy=True)) as copy:
+        with closing(copy):
             self._verify(copy, write)
 
     def content(self) -> Iterator[tuple[str, bytes]]:

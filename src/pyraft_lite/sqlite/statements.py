@@ -20,7 +20,7 @@ _PLACEHOLDER = re.compile(
 )
 
 
-def tokens(sql: str) -> list[str]:
+def tokens(sql: str, *, keeps_quotes: bool = False) -> list[str]:
     """Returns the tokens without comments. Keywords and names are in lower case, and names lose their quotes.
 
     Texts that differ only in their layout have equal tokens. So do those that ALTER TABLE writes in different versions
@@ -30,7 +30,7 @@ def tokens(sql: str) -> list[str]:
     for match in _TOKEN.finditer(sql):
         if match.lastgroup == "string":
             found.append(match[0])
-        elif match.lastgroup == "quoted":
+        elif match.lastgroup == "quoted" and not keeps_quotes:
             found.append(match[0][1:-1].lower())
         elif match.lastgroup != "comment":
             found.append(match[0].lower())

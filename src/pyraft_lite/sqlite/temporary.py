@@ -38,11 +38,11 @@ class TemporaryStore:
         return code_of(error) in (sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR)
 
 
-def has_room_for(database: Path) -> bool:
-    """Returns whether SQLite's temporary directory has room for an ordinary write to a database."""
+def has_room_for(database: Path, size: int = 0) -> bool:
+    """Returns whether the temporary directory has room for an ordinary write to a database, and ``size`` bytes."""
     for each in (*TEMPORARY_DIRECTORIES, database.parent):
         if each and os.path.isdir(each) and os.access(each, os.W_OK | os.X_OK):
-            return shutil.disk_usage(each).free > SPARE_BYTES
+            return shutil.disk_usage(each).free > max(SPARE_BYTES, size)
     return False
 
 

@@ -2,7 +2,7 @@
 
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
@@ -12,19 +12,29 @@ from typing import Any, Self, TypeVar
 import msgspec
 
 from pyraft_lite.core.errors import CommandTooLargeError
+from pyraft_lite.sqlite import tables
 from pyraft_lite.sqlite.classifier import Classifier, Kind, Statement
 from pyraft_lite.sqlite.connection import ROLLED_BACK, SCHEMA_CHANGES, Cursor, Session, total_changes
+from pyraft_lite.sqlite.errors import code_of, is_local
 from pyraft_lite.sqlite.functions import Functions, Mode
+from pyraft_lite.sqlite.recording.attached import AttachedFiles
 from pyraft_lite.sqlite.recording.entry import COMMIT, ROLLBACK, VIOLATION, Record, Step
 from pyraft_lite.sqlite.recording.parameters import Values, bindable, resolve
 from pyraft_lite.sqlite.recording.replay import Row, run_statement, run_steps
+from pyraft_lite.sqlite.statements import tokens
 
 T = TypeVar("T")
 
 MAX_BYTES = 3_800_000
 """The limit for one record. An entry also has room for the earlier records of its batch."""
 
-_UNRECORDED = "a change could not be recorded: get cursors from db.cursor(), and catch only a write's IntegrityError"
+FLUSH = "SAVEPOINT flush", "RELEASE flush"
+"""FTS5 buffers the changes to its index until the next savepoint or COMMIT."""
+
+_LOCAL_PRAGMAS = {"database_list", "table_list"}
+"""A function may read these, but not within a write."""
+
+_UNRECORDED = "a change could not be recorded: get cursors from db.cursor(), and catch only a write's sqlite3.Error"
 
 _LOCKED = "database is locked: a different session has uncommitted writes; commit it first, or write through it"
 
@@ -60,7 +70,8 @@ class RecordingCursor(Cursor):
 
     def buffer_rows(self) -> None:
         """Runs a read to its end, so that it sees no later write."""
-        self._rows = iter(self.fetchall())
+        if self._rows is None:
+            self._rows = iter(self.fetchall())
 
     def fetchone(self) -> Any:
         return super().fetchone() if self._rows is None else next(self._rows, None)
@@ -109,6 +120,8 @@ class Recorder(Session):
 
     Attributes:
         stores_dates: Whether an index or a generated column names a date function.
+        has_virtual_tables: Whether the schema has any. Where FTS5 flushes its index affects the last rowid, so the
+            record then has all savepoints of the trial.
         lock: While this is set, writes, commits and rollbacks fail. Its holder clears it for its own.
     """
 
@@ -116,13 +129,15 @@ class Recorder(Session):
 
     def __init__(self, file: Path, configure: Callable[[sqlite3.Connection], object]) -> None:
         self._thread: int | None = None  # That of the running function.
+        self._has_failed_write = self._needs_replay = False
         super().__init__(file, configure, is_writer=True)
         self.classifier = Classifier(self.python_functions, self.python_collations)
         self._steps: list[Step] = []
         self._kinds: set[Kind] = set()
         self._size = self._changes = self._committed_steps = 0
         self.lock: WriteLock | None = None
-        self._may_change_schema = self._has_begun = self.stores_dates = False
+        self._may_change_schema = self._has_begun = self.stores_dates = self.has_virtual_tables = False
+        self._attached = AttachedFiles(self)
         self.enable_interruption()
 
     def record(self, function: Callable[[sqlite3.Connection], T], *, is_schema: bool) -> tuple[T, Record | None]:
@@ -135,16 +150,17 @@ class Recorder(Session):
             result = self.call(self._call_and_unlock, function)
         finally:
             self.lock = None
+            self._has_failed_write = self._needs_replay = False
             self._thread, self.functions.mode = None, Mode.RECORDED
         if self.local_error is not None:
             raise self.local_error
         if not self.db.in_transaction:
             raise sqlite3.OperationalError(ROLLED_BACK)
         self._require_complete()
-        check_size(self._size)
+        check_size(self._size, is_schema=is_schema)
         if Kind.WRITE not in self._kinds and Kind.SCHEMA not in self._kinds:
             return result, None
-        if Kind.SAVEPOINT in self._kinds or Kind.ROLLBACK in self._kinds:
+        if self.has_virtual_tables or Kind.SAVEPOINT in self._kinds or Kind.ROLLBACK in self._kinds:
             return result, Record(self._steps, has_savepoints=True)
         return result, Record([step for step in self._steps if step.sql != COMMIT])
 
@@ -176,10 +192,17 @@ class Recorder(Session):
         finally:
             self._changes = -1  # Unless the replay finishes, the function fails.
             self.before_statement()
-            text_factory, self.functions.mode = self.db.text_factory, Mode.RECORDED
-            run_steps(self.db, self._steps[self._committed_steps :])
-            self.db.text_factory, self.functions.mode = text_factory, Mode.UNRECORDED
-            self._changes = total_changes(self.db)
+            self._replay(self._steps[self._committed_steps :])
+
+    def _replay(self, steps: list[Step]) -> None:
+        """Runs steps that were rolled back, without recording them again."""
+        thread, text_factory = self._thread, self.db.text_factory
+        self._thread, self.functions.mode = None, Mode.RECORDED
+        try:
+            run_steps(self.db, steps)
+        finally:
+            self._thread, self.db.text_factory, self.functions.mode = thread, text_factory, Mode.UNRECORDED
+        self._changes = total_changes(self.db)
 
     def new_cursor(self) -> Cursor:
         return sqlite3.Connection.cursor(self.db, RecordingCursor)
@@ -188,6 +211,8 @@ class Recorder(Session):
         if self._thread is not None and self._thread != get_ident():
             raise sqlite3.ProgrammingError("the connection works only on the thread of its function: do not keep it")
         super().before_statement()
+        if self._needs_replay:
+            self._start_over()
 
     def commit_within_command(self) -> None:
         self._record_method(super().commit_within_command, COMMIT, Kind.COMMIT)
@@ -224,6 +249,8 @@ class Recorder(Session):
 
     def _record(self, cursor: RecordingCursor, step: Step, statement: Statement) -> list[Row]:
         self._admit(statement)
+        if statement.kind is Kind.SCHEMA and tokens(step.sql)[:2] == ["create", "virtual"]:
+            self.has_virtual_tables = True
         if statement.kind is Kind.SAVEPOINT or (statement.kind is Kind.WRITE and not cursor._is_in_script):
             self._has_begun = True
         if step.is_many:
@@ -232,7 +259,10 @@ class Recorder(Session):
             self._record_many(cursor, step.sql, (resolve(each, statement.placeholders) for each in step.parameters))
             return []
         step.parameters = resolve(step.parameters, statement.placeholders)
-        rows = self._record_one(cursor, step, statement.kind)
+        if self._has_failed_write and statement.kind is Kind.WRITE:
+            rows = self._record_in_savepoint(cursor, step)
+        else:
+            rows = self._record_one(cursor, step, statement.kind)
         if not self._has_begun:
             self.commit_within_command()
         return rows
@@ -245,9 +275,11 @@ class Recorder(Session):
         if statement.kind is Kind.SCHEMA and not self._may_change_schema:  # DROP TABLE would delete child rows.
             raise sqlite3.NotSupportedError("this statement changes the schema: use a migration, or pass schema=True")
         if statement.addition:
+            advice = "use it in a SELECT, and bind the result"
+            if statement.kind is Kind.SCHEMA:
+                advice = "if it is deterministic, use it in a script of migrations"
             raise sqlite3.NotSupportedError(
-                f"a write cannot use {statement.addition}, since other nodes may run a different program: "
-                "use it in a SELECT and bind the result, or add it to the schema with a migration"
+                f"a write cannot use {statement.addition}, since other nodes may run a different program: {advice}"
             )
         self.stores_dates |= statement.stores_dates
 
@@ -273,6 +305,10 @@ class Recorder(Session):
         except sqlite3.IntegrityError:
             step.effect = VIOLATION
             self._add(step, kind)
+            raise
+        except sqlite3.Error as error:
+            if kind is Kind.WRITE:
+                self._note_failed_write(error)
             raise
         finally:
             cursor.row_factory, self.db.text_factory = factories
@@ -300,6 +336,10 @@ class Recorder(Session):
             if running is not None:
                 self._add(Step(sql, running, effect=VIOLATION), Kind.WRITE)
             raise
+        except sqlite3.Error as error:
+            if running is not None:
+                self._note_failed_write(error)
+            raise
         finally:
             self.functions.mode = Mode.UNRECORDED
 
@@ -323,7 +363,7 @@ class Recorder(Session):
     def _count(self, recorded: object) -> None:
         self._size += len(msgspec.msgpack.encode(recorded))
         self._changes = total_changes(self.db)
-        check_size(self._size)
+        check_size(self._size, is_schema=self._may_change_schema)
 
     def _require_complete(self) -> None:
         """Raises NotSupportedError if rows have changed since the last step."""
@@ -335,12 +375,73 @@ class Recorder(Session):
         is_unrecorded = self.is_in_call and self.functions.mode is Mode.UNRECORDED
         if is_unrecorded and (action in SCHEMA_CHANGES or action == sqlite3.SQLITE_SAVEPOINT):
             return sqlite3.SQLITE_DENY
+        if is_unrecorded and action == sqlite3.SQLITE_PRAGMA and (first or "").lower() in _LOCAL_PRAGMAS:
+            return sqlite3.SQLITE_OK
+        if self.is_in_call and (
+            objection := self._attached.objection(action, first or "", second or "", database or "")
+        ):
+            self._objection = objection
+            return sqlite3.SQLITE_DENY
         return super()._authorize(action, first, second, database, _)
 
+    # -- failed writes ------------------------------------------------------------------------------------------------
+    #
+    # SQLite may keep the first rows of a write that fails, as on malformed JSON, and does not tell whether it has. No
+    # node can replay such a write. So if the function continues, the recorder starts over from the recorded steps.
+    # Each later write gets a savepoint, since starting over after each of many errors would take quadratic time.
 
-def check_size(size: int) -> None:
+    def _note_failed_write(self, error: sqlite3.Error) -> None:
+        if code_of(error) and not is_local(error) and self.db.in_transaction:
+            self._has_failed_write = self._needs_replay = True
+            self._changes = total_changes(self.db)
+
+    def _start_over(self) -> None:
+        self._needs_replay = False
+        self._require_complete()
+        self._changes = -1  # Unless the replay finishes, the function fails.
+        self._roll_back_to("_raft_command")
+        self._has_committed = False
+        self._as_library(tables.reset_counters, self)
+        self._replay(self._steps)
+
+    def _record_in_savepoint(self, cursor: sqlite3.Cursor, step: Step) -> list[Row]:
+        self._require_complete()
+        self._as_library(self.sql, "SAVEPOINT _raft_write")
+        self._record_flush()
+        last_rowid = self.sql("SELECT last_insert_rowid()")
+        try:
+            return self._record_one(cursor, step, Kind.WRITE)
+        finally:
+            if self.db.in_transaction and total_changes(self.db) == self._changes:  # Otherwise the function fails.
+                if self._needs_replay:
+                    self._roll_back_to("_raft_write")
+                    self._needs_replay = self.sql("SELECT last_insert_rowid()") != last_rowid
+                self._as_library(self.sql, "RELEASE _raft_write")
+                self._record_flush()
+
+    def _record_flush(self) -> None:
+        """If the recorder's own savepoint has flushed a full-text index, makes the replay do that too."""
+        if total_changes(self.db) != self._changes:
+            for sql in FLUSH:
+                self._add(Step(sql), Kind.SAVEPOINT)
+
+    def _roll_back_to(self, savepoint: str) -> None:
+        if self._may_change_schema:  # After such a change, a rollback aborts all open reads.
+            self._cursors = [each for each in self._cursors if each() is not None]
+            for reference in self._cursors:
+                if isinstance(cursor := reference(), RecordingCursor):
+                    with suppress(sqlite3.ProgrammingError):  # It is closed.
+                        cursor.buffer_rows()
+        self._as_library(self.sql, f"ROLLBACK TO {savepoint}")
+
+
+def check_size(size: int, *, is_schema: bool) -> None:
     """Raises CommandTooLargeError if a record of so many bytes is too large."""
-    if size > MAX_BYTES:
-        raise CommandTooLargeError(
-            f"the statements, values and stored result of a transaction exceed {MAX_BYTES} bytes: split it"
-        )
+    if size <= MAX_BYTES:
+        return
+    advice = "split it"
+    if is_schema:  # A library's revision cannot be edited.
+        advice = "split it, or run it on a plain file and start a cluster from that with --restore"
+    raise CommandTooLargeError(
+        f"the statements, values and stored result of a transaction exceed {MAX_BYTES} bytes: {advice}"
+    )

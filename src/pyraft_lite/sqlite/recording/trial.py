@@ -25,10 +25,10 @@ from pyraft_lite.runtime.watchdog import CallInterrupted, Watchdog
 from pyraft_lite.sqlite import computed, migrations, tables
 from pyraft_lite.sqlite.classifier import stores_dates
 from pyraft_lite.sqlite.database import Database, prepare_for_writing
-from pyraft_lite.sqlite.errors import Failure, is_corruption, is_local
+from pyraft_lite.sqlite.errors import Failure, code_of, is_corruption, is_local
 from pyraft_lite.sqlite.recording import results
 from pyraft_lite.sqlite.recording.entry import Batch, Record
-from pyraft_lite.sqlite.recording.recorder import Recorder, check_size
+from pyraft_lite.sqlite.recording.recorder import FLUSH, Recorder, check_size
 from pyraft_lite.sqlite.recording.replay import replay
 from pyraft_lite.sqlite.statements import tokens
 from pyraft_lite.sqlite.temporary import TemporaryStore, has_room_for, log_fallback
@@ -59,6 +59,7 @@ class _Schema(NamedTuple):
     version: int
     has_deferred_keys: bool
     stores_dates: bool
+    has_virtual_tables: bool
 
 
 class Trials:
@@ -140,12 +141,13 @@ class Trials:
         if self._schema is None or self._schema.version != version:
             definitions = self._recorder.sql("SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL")
             has_dates = any(stores_dates(tokens(sql)) for (sql,) in definitions)
-            self._schema = _Schema(version, migrations.has_deferred_keys(self._recorder), has_dates)
+            has_virtual_tables = any(sql.startswith("CREATE VIRTUAL") for (sql,) in definitions)
+            self._schema = _Schema(version, migrations.has_deferred_keys(self._recorder), has_dates, has_virtual_tables)
         return self._schema
 
     def _run_calls(self, calls: Sequence[Call], batch: Batch) -> None:
         recorder, schema = self._recorder, self._read_schema()
-        recorder.stores_dates = schema.stores_dates
+        recorder.stores_dates, recorder.has_virtual_tables = schema.stores_dates, schema.has_virtual_tables
         deadline = system.monotonic() + FULL_BATCH_SECONDS
         if schema.has_deferred_keys:  # Only the COMMIT of the entry checks them.
             calls = calls[:1]
@@ -156,7 +158,7 @@ class Trials:
                 continue
             call.outcome = _, error = outcome_of((self._try, (call, batch)))
             if error is not None:
-                call.outcome = None, self._explain(error)
+                call.outcome = None, self._explain(error, call)
             # A rollback does not restore the statistics by which the connection plans its queries.
             if recorder.has_analyzed or recorder.local_error or (error is not None and is_local(error)):
                 self._is_spent = True
@@ -164,16 +166,28 @@ class Trials:
             if is_full or self._is_spent or not recorder.db.in_transaction:
                 return
 
-    def _explain(self, error: BaseException) -> BaseException:
+    def _explain(self, error: BaseException, call: Call) -> BaseException:
         """Returns the error for the caller of a function that has failed."""
         cause = self._recorder.local_error or error
-        if self._temporary.may_have_caused(cause):  # One call runs its function at most once, so the caller retries.
-            log_fallback(cause)
-            self._avoids_files_until = system.monotonic() + MEMORY_SECONDS
-            return OverloadedError(f"a temporary file of the transaction may have failed ({cause}): retry it")
+        if self._temporary.may_have_caused(cause):
+            return self._explain_failed_file(cause, call)
         if is_corruption(cause) and isinstance(self._recorder.collation_error, Exception):
             return self._recorder.collation_error
         return error
+
+    def _explain_failed_file(self, cause: BaseException, call: Call) -> Exception:
+        """Falls back to memory, unless the write is too large: it would then exhaust that too."""
+        self._recorder.roll_back()  # Frees its temporary files.
+        ample_room = 2 * self._database.sizes().content
+        if code_of(cause) == sqlite3.SQLITE_FULL and has_room_for(self._database.file, ample_room):
+            if not call.passes_floor and self._is_below_floor_without_trial():
+                return DiskFullError.at_floor()
+            problem = "the transaction does not fit into the temporary directory or the data volume"
+            return sqlite3.OperationalError(f"{cause}: {problem}; check its SQL, or split it")
+        log_fallback(cause)
+        self._avoids_files_until = system.monotonic() + MEMORY_SECONDS
+        # One call runs its function at most once, so the caller retries.
+        return OverloadedError(f"a temporary file of the transaction may have failed ({cause}): retry it")
 
     def _try(self, call: Call, batch: Batch) -> Any:
         """Returns the result of a function, or that of an earlier call with its request id."""
@@ -228,7 +242,7 @@ class Trials:
     def _add(self, record: Record, batch: Batch, passes_floor: bool) -> None:
         """Replays a record, and adds it to the batch unless that fails."""
         size = len(msgspec.msgpack.encode(record))
-        check_size(size)
+        check_size(size, is_schema=batch.is_schema)
         started_at = system.monotonic()
         try:
             if not self._recorder.db.in_transaction:  # A slow function was undone together with its batch.
@@ -237,6 +251,9 @@ class Trials:
                     replay(self._recorder, each)
             if difference := replay(self._recorder, record):
                 raise sqlite3.NotSupportedError(f"the SQL is not deterministic: in a second run, {difference}")
+            if self._recorder.has_virtual_tables:  # A corrupt index would otherwise fail the COMMIT, on every node.
+                for sql in FLUSH:
+                    self._recorder.sql(sql)
             if batch.is_schema:
                 migrations.check_foreign_keys(self._recorder)
                 computed.check_generated_columns(self._recorder)
