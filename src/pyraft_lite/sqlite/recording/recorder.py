@@ -406,8 +406,8 @@ class Recorder(Session):
 
     def _record_in_savepoint(self, cursor: sqlite3.Cursor, step: Step) -> list[Row]:
         self._require_complete()
-        self._as_library(self.sql, "SAVEPOINT _raft_write")
         self._record_flush()
+        self._as_library(self.sql, "SAVEPOINT _raft_write")
         last_rowid = self.sql("SELECT last_insert_rowid()")
         try:
             return self._record_one(cursor, step, Kind.WRITE)
@@ -420,7 +420,11 @@ class Recorder(Session):
                 self._record_flush()
 
     def _record_flush(self) -> None:
-        """If the recorder's own savepoint has flushed a full-text index, makes the replay do that too."""
+        """The recorder's own savepoint may flush a full-text index, so both this run and the replay do."""
+        if not self.has_virtual_tables:
+            return
+        for sql in FLUSH:
+            self._as_library(self.sql, sql)
         if total_changes(self.db) != self._changes:
             for sql in FLUSH:
                 self._add(Step(sql), Kind.SAVEPOINT)
