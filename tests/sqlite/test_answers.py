@@ -69,14 +69,14 @@ def test_a_corrupt_full_text_index_fails_the_trial_until_it_is_rebuilt():
 @pytest.mark.parametrize("is_many", [False, True])
 def test_a_half_finished_write_is_undone_each_time(write, is_many):
     def function(db):
-        for _ in range(3):
+        for _ in range(5):
             with pytest.raises(sqlite3.OperationalError, match="malformed JSON"):
                 db.executemany(write, [()]) if is_many else db.execute(write)
             db.execute("UPDATE t SET v = v + 1")
         return run(db, "SELECT * FROM t")
 
     with local(f"{VALUES}; INSERT INTO t VALUES (1), (2)") as database:
-        assert database.transaction(function) == database.query("SELECT * FROM t") == [(4,), (5,)]
+        assert database.transaction(function) == database.query("SELECT * FROM t") == [(6,), (7,)]
 
 
 @pytest.mark.parametrize("schema", [False, True])
@@ -86,7 +86,7 @@ def test_many_caught_errors_take_linear_work_and_keep_a_read_open(schema):
             db.execute("CREATE INDEX i ON t (v)")
         for (text,) in db.execute("SELECT * FROM texts"):
             with suppress(sqlite3.OperationalError):
-                db.execute("INSERT INTO t SELECT value FROM json_each(?)", (text,))
+                db.executemany("INSERT INTO t SELECT 0 UNION ALL SELECT value FROM json_each(?)", [(text,)])
 
     traced = []
     with local(
@@ -94,7 +94,7 @@ def test_many_caught_errors_take_linear_work_and_keep_a_read_open(schema):
     ) as database:
         database.transaction(lambda db: db.executemany("INSERT INTO texts VALUES (?)", "1[" * 100))
         database.transaction(function, schema=schema)
-        assert database.query("SELECT count(*) FROM t") == [(100,)]
+        assert database.query("SELECT count(*) FROM t") == [(200,)]
     assert sum("json_each" in each for each in traced) < 500
 
 
@@ -156,6 +156,15 @@ def test_an_attached_file_allows_reads_and_commands(with_archive):
     assert with_archive.query("SELECT * FROM t") == [(6,)]
 
 
+def test_a_file_can_be_attached_read_only(tmp_path):
+    with closing(sqlite3.connect(tmp_path / "lookup")) as db:
+        db.execute("CREATE TABLE codes AS SELECT 5")
+        if ("USE_URI",) not in run(db, "PRAGMA compile_options"):
+            pytest.skip("this build of SQLite takes no URIs by default")
+    with local(configure=lambda db: db.execute(f"ATTACH 'file:{tmp_path}/lookup?mode=ro' AS lookup")) as database:
+        assert database.transaction(run, "INSERT INTO t SELECT * FROM codes RETURNING v") == [(5,)]
+
+
 def test_only_the_reads_of_a_transaction_may_list_the_databases():
     with local() as database:
         assert database.transaction(run, "SELECT name FROM pragma_database_list LIMIT 1") == [("main",)]
@@ -189,6 +198,7 @@ def test_an_orm_writes_a_column_named_regexp_and_lists_its_schemas():
         ("ALTER TABLE t ADD COLUMN regexp TEXT", False),
         ("DELETE FROM t WHERE NOT regexp IS NULL AND v = :regexp OR 1", False),
         ("INSERT INTO t SELECT regexp FROM u ORDER BY regexp DESC", False),
+        ("DELETE FROM t WHERE :from REGEXP v", True),
         ("DELETE FROM t WHERE ? REGEXP regexp", True),
         ("DELETE FROM t WHERE regexp NOT REGEXP 'a'", True),
         ('DELETE FROM t WHERE "from" REGEXP [to]', True),

@@ -131,7 +131,8 @@ def plain_outcome(plain, function):
 
 
 @pytest.mark.parametrize("seed", range(size(6, 200)))
-def test_random_functions_in_random_batches_match_plain_sqlite(tmp_path, seed):
+def test_random_functions_in_random_batches_match_plain_sqlite(tmp_path, monkeypatch, seed):
+    monkeypatch.setattr("pyraft_lite.sqlite.recording.recorder.MAX_RESTARTS", seed % 3)
     draw = random.Random(seed)
     calls = [Call(partial(random_function, draw.random()), b"%d" % each, False) for each in range(40)]
     with (

@@ -24,7 +24,7 @@ _OPERATORS = {"glob", "like", "match", "regexp"}
 _BEFORE_TABLE = {".", "exists", "into", "references", "table", "view"}
 
 _BEFORE_NAME = {
-    *"(,.;=<>+-*/%&|~:@$",
+    *"(,.;=<>+-*/%&|~",
     *("add", "all", "and", "as", "between", "case", "column", "distinct", "drop", "else", "from", "having", "is"),
     *("join", "like", "on", "or", "returning", "select", "set", "table", "then", "to", "update", "when", "where"),
 }
@@ -134,7 +134,12 @@ def _kind_of(words: Sequence[str]) -> Kind:
 
 def _has_operator(sql: str, operator: str) -> bool:
     """Returns whether the word stands between two operands. It is also a valid name for a column or table."""
-    words = [each for each in tokens(sql, keeps_quotes=True) if each != "not"]
+    words = []
+    for before, word in pairwise(["", *tokens(sql, keeps_quotes=True)]):
+        if before in (":", "@", "$"):  # A placeholder may have the name of a keyword.
+            words.append("?")
+        elif word != "not":
+            words.append(word)
     for before, word, after in zip(words, words[1:], words[2:], strict=False):
         if word == operator and before not in _BEFORE_NAME and after not in _AFTER_NAME:
             return True

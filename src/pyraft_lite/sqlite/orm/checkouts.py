@@ -147,7 +147,8 @@ class Checkout:
         if self._lock is None:
             recorder.db.execute("BEGIN")  # Fails if a different checkout has the lock.
             self._lock = WriteLock()
-        if self.autocommit is False or (kind in (Kind.WRITE, Kind.SAVEPOINT) and not self._autocommits):
+        is_row_write = kind in (Kind.WRITE, Kind.SAVEPOINT)
+        if self.autocommit is False or (is_row_write and not self._autocommits):
             self._has_begun = True
         recorder.lock = None
         try:
@@ -160,8 +161,10 @@ class Checkout:
     def _track_savepoint(self, sql: str) -> None:
         """Lets the release of the outermost savepoint commit, since no ``commit()`` follows in autocommit mode."""
         verb, *_, name = (each.strip("'").lower() for each in tokens(sql) if each != ";")
-        while verb != "savepoint" and self._savepoints and self._savepoints.pop() != name:
-            pass
+        if verb != "savepoint":  # Discards the newest savepoint of that name, and all later ones.
+            while self._savepoints:
+                if self._savepoints.pop() == name:
+                    break
         if verb != "release":
             self._savepoints.append(name)
         self._has_begun = bool(self._savepoints)

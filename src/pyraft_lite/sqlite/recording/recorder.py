@@ -28,6 +28,9 @@ T = TypeVar("T")
 MAX_BYTES = 3_800_000
 """The limit for one record. An entry also has room for the earlier records of its batch."""
 
+MAX_RESTARTS = 3
+"""How often a function starts over after a failed write."""
+
 FLUSH = "SAVEPOINT flush", "RELEASE flush"
 """FTS5 buffers the changes to its index until the next savepoint or COMMIT."""
 
@@ -129,7 +132,8 @@ class Recorder(Session):
 
     def __init__(self, file: Path, configure: Callable[[sqlite3.Connection], object]) -> None:
         self._thread: int | None = None  # That of the running function.
-        self._has_failed_write = self._needs_replay = False
+        self._failed_writes, self._needs_replay = 0, False
+        self._rowid_at_savepoint: int | None = None  # Set while a write has its own savepoint.
         super().__init__(file, configure, is_writer=True)
         self.classifier = Classifier(self.python_functions, self.python_collations)
         self._steps: list[Step] = []
@@ -150,7 +154,7 @@ class Recorder(Session):
             result = self.call(self._call_and_unlock, function)
         finally:
             self.lock = None
-            self._has_failed_write = self._needs_replay = False
+            self._failed_writes, self._needs_replay, self._rowid_at_savepoint = 0, False, None
             self._thread, self.functions.mode = None, Mode.RECORDED
         if self.local_error is not None:
             raise self.local_error
@@ -259,10 +263,7 @@ class Recorder(Session):
             self._record_many(cursor, step.sql, (resolve(each, statement.placeholders) for each in step.parameters))
             return []
         step.parameters = resolve(step.parameters, statement.placeholders)
-        if self._has_failed_write and statement.kind is Kind.WRITE:
-            rows = self._record_in_savepoint(cursor, step)
-        else:
-            rows = self._record_one(cursor, step, statement.kind)
+        rows = self._record_one(cursor, step, statement.kind)
         if not self._has_begun:
             self.commit_within_command()
         return rows
@@ -297,7 +298,7 @@ class Recorder(Session):
         self._committed_steps = len(self._steps)
 
     def _record_one(self, cursor: sqlite3.Cursor, step: Step, kind: Kind) -> list[Row]:
-        self._start_write()
+        self._start_write(kind)
         factories = cursor.row_factory, self.db.text_factory
         cursor.row_factory, self.db.text_factory = None, bytearray
         try:
@@ -310,10 +311,12 @@ class Recorder(Session):
             if kind is Kind.WRITE:
                 self._note_failed_write(error)
             raise
+        else:
+            self._add(step, kind)
         finally:
             cursor.row_factory, self.db.text_factory = factories
             self.functions.mode = Mode.UNRECORDED
-        self._add(step, kind)
+            self._close_savepoint()
         return rows
 
     def _record_many(self, cursor: sqlite3.Cursor, sql: str, rows: Iterable[Values]) -> None:
@@ -324,11 +327,12 @@ class Recorder(Session):
             nonlocal running
             for values in rows:
                 self.before_statement()
-                self._start_write()
+                self._start_write(Kind.WRITE)
                 running, count = values, cursor.rowcount
                 yield bindable(values)
                 running, self.functions.mode = None, Mode.UNRECORDED
                 self._add_row(sql, values, cursor.rowcount - count)
+                self._close_savepoint()
 
         try:
             sqlite3.Cursor.executemany(cursor, sql, feed())
@@ -342,9 +346,12 @@ class Recorder(Session):
             raise
         finally:
             self.functions.mode = Mode.UNRECORDED
+            self._close_savepoint()
 
-    def _start_write(self) -> None:
+    def _start_write(self, kind: Kind) -> None:
         self._require_complete()
+        if kind is Kind.WRITE and self._failed_writes >= MAX_RESTARTS:
+            self._open_savepoint()
         self.functions.mode = Mode.RECORDED_WITHOUT_NOW if self.stores_dates else Mode.RECORDED
 
     def _add(self, step: Step, kind: Kind) -> None:
@@ -388,11 +395,12 @@ class Recorder(Session):
     #
     # SQLite may keep the first rows of a write that fails, as on malformed JSON, and does not tell whether it has. No
     # node can replay such a write. So if the function continues, the recorder starts over from the recorded steps.
-    # Each later write gets a savepoint, since starting over after each of many errors would take quadratic time.
+    # For many errors, that would take quadratic time, so after MAX_RESTARTS, each write gets its own savepoint.
 
     def _note_failed_write(self, error: sqlite3.Error) -> None:
         if code_of(error) and not is_local(error) and self.db.in_transaction:
-            self._has_failed_write = self._needs_replay = True
+            self._failed_writes += 1
+            self._needs_replay = True
             self._changes = total_changes(self.db)
 
     def _start_over(self) -> None:
@@ -404,20 +412,23 @@ class Recorder(Session):
         self._as_library(tables.reset_counters, self)
         self._replay(self._steps)
 
-    def _record_in_savepoint(self, cursor: sqlite3.Cursor, step: Step) -> list[Row]:
-        self._require_complete()
+    def _open_savepoint(self) -> None:
         self._record_flush()
         self._as_library(self.sql, "SAVEPOINT _raft_write")
-        last_rowid = self.sql("SELECT last_insert_rowid()")
-        try:
-            return self._record_one(cursor, step, Kind.WRITE)
-        finally:
-            if self.db.in_transaction and total_changes(self.db) == self._changes:  # Otherwise the function fails.
-                if self._needs_replay:
-                    self._roll_back_to("_raft_write")
-                    self._needs_replay = self.sql("SELECT last_insert_rowid()") != last_rowid
-                self._as_library(self.sql, "RELEASE _raft_write")
-                self._record_flush()
+        [(self._rowid_at_savepoint,)] = self.sql("SELECT last_insert_rowid()")
+
+    def _close_savepoint(self) -> None:
+        rowid, self._rowid_at_savepoint = self._rowid_at_savepoint, None
+        if rowid is None:
+            return
+        if not self.db.in_transaction or total_changes(self.db) != self._changes:  # The function fails anyway.
+            return
+        if self._needs_replay:
+            self._as_library(tables.set_last_rowid, self, rowid)
+            self._roll_back_to("_raft_write")
+            self._needs_replay, self._changes = False, total_changes(self.db)
+        self._as_library(self.sql, "RELEASE _raft_write")
+        self._record_flush()
 
     def _record_flush(self) -> None:
         """The recorder's own savepoint may flush a full-text index, so both this run and the replay do."""
