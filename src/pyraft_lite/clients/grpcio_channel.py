@@ -1,7 +1,7 @@
 """A channel of grpcio that follows the leader.
 
 grpcio connects to all listed nodes, watches their health, and sends calls only to the node on which the leader's health
-service is SERVING. This module only configures that; none of its code runs during a call.
+service is SERVING. This module only configures that. The library's code runs during a call only to add a request id.
 """
 
 import json
@@ -18,6 +18,7 @@ from grpc_lite.http2.headers import MAX_HEADERS
 from grpc_lite.messages import MAX_MESSAGE_BYTES
 from grpc_lite.tls import Tls
 from grpc_lite.tls_secret import Secret
+from pyraft_lite.clients.grpcio_request_ids import with_id_interceptors
 from pyraft_lite.clients.leader_channel import ATTEMPTS, FIRST_PAUSE, RAFT_LEADER, RETRIED
 from pyraft_lite.clients.targets import parse_target
 from pyraft_lite.program.security import tls_from_environment
@@ -54,6 +55,7 @@ def grpcio_channel(
     tls: Tls | None = None,
     tls_secret_file: str | os.PathLike[str] | None = None,
     attempts: int = ATTEMPTS,
+    request_ids: bool = False,
     interceptors: Iterable[object] | None = None,
     options: Mapping[str, Any] | Iterable[tuple[str, Any]] | None = None,
 ) -> grpc.Channel: ...
@@ -67,6 +69,7 @@ def grpcio_channel(
     tls: Tls | None = None,
     tls_secret_file: str | os.PathLike[str] | None = None,
     attempts: int = ATTEMPTS,
+    request_ids: bool = False,
     interceptors: Iterable[object] | None = None,
     options: Mapping[str, Any] | Iterable[tuple[str, Any]] | None = None,
 ) -> grpc.aio.Channel: ...
@@ -79,6 +82,7 @@ def grpcio_channel(
     tls: Tls | None = None,
     tls_secret_file: str | os.PathLike[str] | None = None,
     attempts: int = ATTEMPTS,
+    request_ids: bool = False,
     interceptors: Iterable[Any] | None = None,
     options: Mapping[str, Any] | Iterable[tuple[str, Any]] | None = None,
 ) -> grpc.Channel | grpc.aio.Channel:
@@ -97,6 +101,8 @@ def grpcio_channel(
             must be a name in the certificates of all nodes. By default, the ``RAFT_TLS_*`` variables apply.
         tls_secret_file: The file with the cluster's secret, instead of ``tls``.
         attempts: The maximum number of attempts of each call, from 1 to 5. Use 1 for methods that are not idempotent.
+        request_ids: Whether all attempts of a unary call carry one random ``raft-request-id``, unless the caller or an
+            interceptor supplies one. Such a call has a default timeout of 60 seconds. Streaming calls get neither.
         interceptors: Client interceptors of ``grpc`` or, with ``aio``, of ``grpc.aio``. They run once for all attempts.
         options: Channel arguments of grpcio, which override the defaults. A ``grpc.service_config`` overrides only the
             top-level keys that it contains.
@@ -117,6 +123,8 @@ def grpcio_channel(
     arguments = _channel_arguments(addresses, tls, attempts, dict(options or ()))
     uri = resolve_target(addresses)
     interceptors = list(interceptors or ())
+    if request_ids:
+        interceptors = with_id_interceptors(interceptors, aio)
     if aio:
         if tls is None:
             return grpc.aio.insecure_channel(uri, arguments, interceptors=interceptors)

@@ -24,12 +24,17 @@ def has_request_id(metadata: Metadata) -> bool:
     return any(name.lower() == REQUEST_ID for name, _ in metadata)
 
 
-def with_request_id(metadata: MetadataLike) -> Metadata:
-    """Returns the metadata with a random request id, unless it already has one."""
+def new_request_id() -> str:
+    """Returns a random request id."""
+    return system.token_hex(16)
+
+
+def with_request_id(metadata: MetadataLike, chosen: str = "") -> Metadata:
+    """Returns the metadata with the chosen request id or a random one, unless it already has one."""
     pairs = metadata_pairs(metadata)
     if has_request_id(pairs):
         return pairs
-    return (*pairs, (REQUEST_ID, system.token_hex(16)))
+    return (*pairs, (REQUEST_ID, chosen or new_request_id()))
 
 
 def request_id(context: "CallContext | grpc.aio.ServicerContext[Any, Any]", required: bool = True) -> bytes:
@@ -58,5 +63,5 @@ def request_id(context: "CallContext | grpc.aio.ServicerContext[Any, Any]", requ
         return ids[0].encode()
     raise ValueError(
         f"the metadata {REQUEST_ID} {problem}: send one unique value of {MIN_LENGTH} to {MAX_LENGTH} characters, "
-        "the same in every attempt, or use LeaderChannel(request_ids=True)"
+        "the same in every attempt, or use LeaderChannel(request_ids=True) or grpcio_channel(request_ids=True)"
     )
