@@ -7,7 +7,9 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from http.client import HTTPConnection
+from types import SimpleNamespace
 
+import grpc
 import pytest
 
 from grpc_lite.addresses import split_address
@@ -209,3 +211,36 @@ def test_haproxy_waits_for_a_stalled_leader_but_not_forever(shops, tmp_path):
             finally:
                 shops.resume(leader)
     assert closed_after > 1  # A busy machine only makes it longer.
+
+
+def stand_in(shops, endpoint):
+    """Returns a cluster that has the probes of ``shops``, but whose calls all go to the given socket."""
+    address = f"127.0.0.1:{endpoint.getsockname()[1]}"
+    members = {name: SimpleNamespace(name=name, address=address) for name in shops.nodes}
+    return SimpleNamespace(nodes=members, http_ports=shops.http_ports, wait_for=shops.wait_for)
+
+
+def test_haproxy_does_not_retry_a_crashed_leader(shops, tmp_path):
+    shops.leader()
+    log = tmp_path / "haproxy.log"
+    changes = {"mode tcp": "mode tcp\nlog stderr format raw daemon\nlog-format 'port %cp: %rc retries'"}
+    with socket.socket() as crashed:
+        crashed.bind(("127.0.0.1", 0))
+        with haproxy(stand_in(shops, crashed), tmp_path, changes) as address:
+            shops.wait_for(lambda: log.read_text().count("is DOWN") >= 4, "HAProxy logs both followers twice")
+            with socket.create_connection(split_address(address), WAIT_TIMEOUT) as connection:
+                client = f"port {connection.getsockname()[1]}:"
+                shops.wait_for(lambda: client in log.read_text(), "HAProxy closes the connection")
+    assert f"{client} 0 retries" in log.read_text()
+
+
+def test_nginx_gives_up_on_a_machine_that_is_down(shops, tmp_path):
+    with (
+        socket.create_server(("127.0.0.1", 0), backlog=0) as silent,
+        socket.create_connection(silent.getsockname()),  # Fills the backlog, so that further attempts get no answer.
+        Nginx(stand_in(shops, silent), tmp_path).run() as nginx,
+        grpc.insecure_channel(nginx.addresses.split(",")[0], [("grpc.enable_http_proxy", 0)]) as channel,
+        pytest.raises(grpc.RpcError, match="UNAVAILABLE"),
+    ):
+        channel.unary_unary("/Shop/Commands")(b"", timeout=20)
+    assert nginx.count("timed out.*while connecting")
