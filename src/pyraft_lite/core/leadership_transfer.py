@@ -46,7 +46,7 @@ class Transfer:
 
     def start(self, event: TransferLeadership) -> None:
         try:
-            target = self._choose_target(event)
+            target = self.choose_target(event)
         except TransferError as error:
             self._leader.node.fail(event.token, error)
         else:
@@ -116,7 +116,7 @@ class Transfer:
         best = max(candidates, key=lambda peer: (peer.match, peer.server.id not in full, peer.contact), default=None)
         return best.server if best else None
 
-    def _choose_target(self, event: TransferLeadership) -> Server:
+    def choose_target(self, event: TransferLeadership) -> Server:
         """Returns the requested target, or the best one. Raises a TransferError that says why there is none."""
         node = self._leader.node
         if not event.server_id:

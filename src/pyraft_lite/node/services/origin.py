@@ -2,12 +2,13 @@
 
 import ssl
 from collections.abc import Iterable
+from typing import Any
 
 import grpc
 import msgspec
 
 from grpc_lite.http2.field_rules import OF_CONNECTIONS
-from grpc_lite.metadata import SERIES, Metadata
+from grpc_lite.metadata import SERIES, Metadata, MetadataLike, metadata_pairs
 from grpc_lite.server.context_view import ContextView
 from grpc_lite.server.interface import CallContext
 from grpc_lite.server.peer import IDENTITY_KEY
@@ -19,6 +20,9 @@ FORWARDED = "raft-forwarded"
 
 FORWARDED_PEER = "raft-forwarded-peer-bin"
 """Metadata with the client's ``peer`` and ``auth_context``, as a msgpack array. Releases up to 0.14 do not send it."""
+
+NOT_STARTED = "raft-not-started"
+"""The trailer with which a former leader returns a forwarded call, before any code of the application has seen it."""
 
 _PEER = msgspec.msgpack.Decoder(tuple[str, dict[str, list[bytes]]])
 _NOT_RELAYED = {FORWARDED, FORWARDED_PEER, *(name.decode() for name in (SERIES, *OF_CONNECTIONS))}
@@ -67,6 +71,11 @@ def identify(context: CallContext, security: Security) -> CallContext:
     return _WithClientAddress(context)  # Without TLS, anyone can act as a node.
 
 
+def _without_not_started(trailers: MetadataLike) -> Metadata:
+    """An application may copy that trailer from a call of its own. Its method would then run twice."""
+    return tuple(each for each in metadata_pairs(trailers) if each[0] != NOT_STARTED)
+
+
 class _WithoutClaim(ContextView):
     """The context of a client that claims to forward a call."""
 
@@ -82,6 +91,12 @@ class _WithClientAddress(ContextView):
 
     def peer(self) -> str:
         return self._client()[0]
+
+    def set_trailing_metadata(self, trailing_metadata: MetadataLike) -> None:
+        self._context.set_trailing_metadata(_without_not_started(trailing_metadata))
+
+    def abort(self, code: grpc.StatusCode, details: str = "", trailing_metadata: MetadataLike = ()) -> Any:
+        return self._context.abort(code, details, _without_not_started(trailing_metadata))
 
     def _client(self) -> tuple[str, dict[str, list[bytes]]]:
         described = dict(self._context.invocation_metadata()).get(FORWARDED_PEER)

@@ -6,19 +6,54 @@ and the client receives the leader's headers, responses, trailers and status, wh
 """
 
 from collections import deque
-from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from contextlib import ExitStack, aclosing
 from typing import Any, NamedTuple
 
 import grpc
 
+from grpc_lite.client.buffered_call import BufferedCall
 from grpc_lite.client.call import ClientCall
+from grpc_lite.client.channel import Channel
+from grpc_lite.logs import LimitedLog
 from grpc_lite.messages import EOF
 from grpc_lite.metadata import Metadata, MetadataLike, RelayedTimeout, metadata_pairs
 from grpc_lite.server.context_view import ContextView
 from grpc_lite.server.handlers import deserialize, serialize
 from grpc_lite.server.interface import CallContext, MethodHandler
 from grpc_lite.status import CallError
-from pyraft_lite.node.services.origin import forwarded_metadata
+from grpc_lite.tls import Tls
+from pyraft_lite.core.errors import NotLeaderError
+from pyraft_lite.node.services.origin import NOT_STARTED, forwarded_metadata
+
+Answer = Callable[["Relay | None", Any, CallContext], Awaitable[Any]]
+Responses = AsyncGenerator[Any, None]
+Observe = Callable[[Callable[[object], object]], Callable[[], object]]
+
+
+class _RelayChannel(Channel):
+    def _open(self, call: BufferedCall, wait_for_ready: bool | None) -> None:
+        call.lift_size_limit()  # The client has its own.
+        super()._open(call, wait_for_ready)
+
+
+class Stubs:
+    """The connections of one service to other nodes."""
+
+    def __init__(self, stub: Callable[[Any], Any], tls: Tls | None) -> None:
+        self._stub = stub
+        self._tls = tls
+        self._channels: dict[str, Channel] = {}
+
+    def method(self, address: str, name: str) -> Callable[..., Any] | None:
+        """Returns None if the stub lacks the method. Only a call of it connects."""
+        if address not in self._channels:
+            self._channels[address] = _RelayChannel(address, self._tls)
+        return getattr(self._stub(self._channels[address]), name, None)
+
+    async def close(self) -> None:
+        for channel in self._channels.values():
+            await channel.close()
 
 
 class Outcome(NamedTuple):
@@ -29,16 +64,35 @@ class Outcome(NamedTuple):
     trailers: Metadata
 
 
+_UNSET = Outcome(grpc.StatusCode.OK, "", ())
+
+
 class Relay(ContextView):
     """The context of such a call. Its messages are serialized.
 
     Attributes:
         is_undecided: The call may still be forwarded.
+        is_gated: The call may wait for a leader, and enter again.
+        needs_leader: The call is routed without starting its method.
+        must_reenter: No leader has started the call, and it is leaving the interceptors.
+        forwarded_in: The term in which the call was forwarded, or 0.
         outcome: Set once the leader has finished the call.
     """
 
-    def __init__(self, context: CallContext, handler: MethodHandler, request: Any) -> None:
+    def __init__(
+        self,
+        context: CallContext,
+        handler: MethodHandler,
+        request: Any,
+        *,
+        is_gated: bool = False,
+        needs_leader: bool = False,
+    ) -> None:
         super().__init__(context)
+        self.is_gated = is_gated
+        self.needs_leader = needs_leader
+        self.must_reenter = False
+        self.forwarded_in = 0
         self.is_undecided = True
         self.outcome: Outcome | None = None
         self.streams_responses = handler.response_streaming
@@ -78,6 +132,8 @@ class Relay(ContextView):
             self._context.set_compression(compression)
 
     async def abort(self, code: grpc.StatusCode, details: str = "", trailing_metadata: MetadataLike = ()) -> Any:
+        if self.must_reenter:
+            raise grpc.aio.AbortError(details)
         await self.stay()
         if self.has_succeeded:
             raise grpc.aio.AbortError(details)
@@ -98,12 +154,43 @@ class Relay(ContextView):
         self._already_read.clear()
         await self._send_held_headers()
 
-    def forward(self, stub_method: Callable[..., Any]) -> Any:
+    async def run(self, answer: Answer, log: LimitedLog, name: str) -> Any:
+        """Returns the response for the client, unless the call must enter again."""
+        try:
+            response = await answer(self, self._request, self)
+        except Exception as error:
+            response = await self._finish(None)
+            if self.has_succeeded:
+                log.write(f"ignoring an interceptor's error after {name} succeeded on the leader: {error!r:.300}")
+            elif not self.must_reenter:
+                raise
+            return response
+        return await self._finish(response)
+
+    async def forward(
+        self, stub_method: Callable[..., Any], context: CallContext, observe: Observe | None = None
+    ) -> Responses:
+        """Runs the call on a different node, and yields its responses. A change that ``observe`` reports cancels it."""
+        call = self._start(stub_method)
+        if not isinstance(call, ClientCall):  # A handwritten stub, whose method is a coroutine.
+            yield await call
+            return
+        with ExitStack() as cleanup:
+            cleanup.callback(call.cancel)
+            if observe is not None:
+                cleanup.callback(observe(lambda _: call.end(grpc.StatusCode.UNAVAILABLE, NotLeaderError.message)))
+            async with aclosing(self._responses(call)) as responses:
+                async for response in responses:
+                    yield response
+        if self.outcome is not None and not self.has_succeeded:
+            await context.abort(*self.outcome)
+
+    def _start(self, stub_method: Callable[..., Any]) -> Any:
         """Starts the call on a different node, and discards what this node has prepared for the client."""
         self.is_undecided = False
         self._is_forwarded = True
         self._held_headers = None
-        self._set_status(Outcome(grpc.StatusCode.OK, "", ()))
+        self._set_status(_UNSET)
         if self._handler.request_streaming:
             request = self._original_requests()
         else:
@@ -112,8 +199,8 @@ class Relay(ContextView):
         timeout = None if remaining is None else RelayedTimeout(remaining)
         return stub_method(request, timeout=timeout, metadata=forwarded_metadata(self._context))
 
-    async def responses(self, call: ClientCall) -> AsyncGenerator[Any, None]:
-        """Relays the result of :meth:`forward`, yields each response, and sets :attr:`outcome`.
+    async def _responses(self, call: ClientCall) -> Responses:
+        """Relays the result of a call, yields each response, and sets :attr:`outcome`.
 
         Raises:
             CallError: The call broke off, so its outcome is unknown.
@@ -130,18 +217,23 @@ class Relay(ContextView):
                     self._response = serialize(self._handler, response)
                 yield response
         except CallError:
-            if call.was_cut_off:
+            self.must_reenter = self.is_gated and NOT_STARTED in dict(tuple(await call.trailing_metadata()))
+            if self.must_reenter or call.was_cut_off:
                 raise
         self.outcome = Outcome(await call.code(), await call.details(), tuple(await call.trailing_metadata()))
         self._set_status(self.outcome)
 
-    async def finish(self, response: bytes | None) -> bytes | None:
+    async def _finish(self, response: bytes | None) -> bytes | None:
         """Returns the response for the client, and undoes this node's changes to the leader's outcome."""
+        if self.must_reenter:
+            self._set_status(_UNSET)
+            return None
         await self.stay()
         if self.outcome is None:
             return response
         self._set_status(self.outcome)
-        return self._response
+        response, self._response = self._response, None  # A traceback may keep this context until a garbage collection.
+        return response
 
     def _set_status(self, outcome: Outcome) -> None:
         # Interceptors expect no code after an ordinary success.

@@ -1,0 +1,97 @@
+"""Takes the calls of a service to the leader, along the routes that ``routing.py`` chooses."""
+
+import logging
+from collections.abc import Callable
+from functools import lru_cache
+from typing import Any
+
+import grpc
+
+from grpc_lite.logs import LimitedLog
+from grpc_lite.server.interface import CallContext, MethodHandler
+from pyraft_lite.core import State
+from pyraft_lite.core.errors import NotLeaderError
+from pyraft_lite.node.services.origin import NOT_STARTED, identify, origin_of
+from pyraft_lite.node.services.relay import Answer, Relay, Responses, Stubs
+from pyraft_lite.node.services.routing import CallFacts, NodeFacts, Route, Stage, route
+from pyraft_lite.program.security import Security
+from pyraft_lite.runtime import Raft
+
+MAX_ARRIVALS = 8
+"""A call arrives at its first node again after each change of leader that it meets."""
+
+logger = logging.getLogger("node")
+
+
+class Forwarder:
+    """Forwards calls with a generated stub. A method that the stub lacks stays on this node, and ignores the gate."""
+
+    def __init__(self, raft: Raft, security: Security, stub: Callable[[Any], Any]) -> None:
+        self._raft = raft
+        self._security = security
+        self._log = LimitedLog(logger)
+        self.stubs = Stubs(stub, security.outgoing)
+        self._has_method = lru_cache(maxsize=1024)(self._find_method)  # A generic handler may accept any path.
+
+    async def serve(self, name: str, handler: MethodHandler, answer: Answer, request: Any, context: CallContext) -> Any:
+        """Takes a call from its arrival to its response. ``answer`` runs the interceptors and the method."""
+        raft, gate = self._raft, self._raft.gate
+        client = identify(context, self._security)
+        if gate.drain is None or handler.unary_unary is None or not self._has_method(name):
+            if raft.state is State.LEADER:
+                return await answer(None, request, client)
+            return await Relay(client, handler, request).run(answer, self._log, name)
+        for arrival in range(MAX_ARRIVALS):
+            if gate.is_closed or gate.has_just_led:  # Otherwise the route is HERE.
+                facts = CallFacts(Stage.ARRIVED, is_gated=True, was_forwarded=origin_of(client) is not None)
+                if await self._route(facts) is Route.RETURN:
+                    await context.abort(grpc.StatusCode.UNAVAILABLE, NotLeaderError.message, [(NOT_STARTED, "1")])
+            call = gate.enter()
+            try:
+                if raft.state is State.LEADER:
+                    return await answer(None, request, client)
+                relay = Relay(client, handler, request, is_gated=True, needs_leader=arrival > 0)
+                response = await relay.run(answer, self._log, name)
+            finally:
+                gate.leave(call)
+            if not relay.must_reenter:
+                return response
+            await gate.hold_for_leader_after(relay.forwarded_in)
+            if raft.term == relay.forwarded_in:
+                break
+        return await context.abort(grpc.StatusCode.UNAVAILABLE, NotLeaderError.message)
+
+    async def forward(
+        self, name: str, relay: Relay, context: CallContext, stage: Stage, *, may_have_led: bool = False
+    ) -> Responses | None:
+        """Returns the responses of a different node; None if the call stays here."""
+        if relay.must_reenter or not relay.is_undecided:
+            return None
+        chosen = await self._route(CallFacts(stage, relay.is_gated, origin_of(relay) is not None, may_have_led))
+        if chosen is Route.REENTER:
+            relay.must_reenter = True
+        if chosen is not Route.LEADER:
+            return None
+        method = self.stubs.method(self._raft.leader.address, name)
+        if method is None:
+            return None
+        relay.forwarded_in = self._raft.term
+        # The old leader may be cut off, and would then leave a stream silent.
+        return relay.forward(method, context, self._raft.observe if relay.streams_responses else None)
+
+    async def _route(self, call: CallFacts) -> Route:
+        """Returns the first route that is not WAIT."""
+        raft, gate = self._raft, self._raft.gate
+        while True:
+            leads, knows_leader = raft.state is State.LEADER, bool(raft.leader.address)
+            chosen = route(call, NodeFacts(leads, knows_leader, gate.is_closed, gate.is_starting, gate.has_just_led))
+            if chosen is not Route.WAIT:
+                return chosen
+            await gate.hold()
+
+    def _find_method(self, name: str) -> bool:
+        try:
+            return self.stubs.method(self._raft.me.address, name) is not None
+        except Exception as error:  # The leader needs no stub, and must still answer.
+            logger.warning("%s cannot be forwarded (%r): pass the generated stub class as forward", name, error)
+            return False

@@ -1,0 +1,150 @@
+"""Hides a planned change of leader from the unary calls of services that forward (G28).
+
+The leader closes its gate, so that new calls wait before they start, and lets its running calls finish. No call is
+therefore interrupted between two of its writes, and none has to be repeated. The other nodes close their gates during
+the election. An unplanned election closes no gate, and each closed gate opens by a deadline.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from contextvars import ContextVar
+from math import inf
+
+from grpc_lite import system
+from pyraft_lite.core import State
+from pyraft_lite.core.effects import RoleChanged
+
+MAX_DRAIN = 3.0
+"""Seconds. New calls wait during the drain, so a long ``stop_grace`` must not apply in full."""
+
+LINGER = 0.25
+"""Seconds for which a former leader keeps serving, for the followers that do not know its successor yet."""
+
+_current_call: ContextVar[object] = ContextVar("current_call", default=None)
+
+
+class Gate:
+    """What one node knows of a planned change of leader. ``timeout`` is the election timeout.
+
+    Attributes:
+        drain: Seconds that running calls get. Older ones, such as long polls, are not awaited. None if no service uses
+            the gate.
+        terms_led: How often this node has become the leader.
+    """
+
+    def __init__(self, timeout: float) -> None:
+        self.drain: float | None = None
+        self.terms_led = 0
+        self._timeout = timeout
+        self._running: dict[object, float] = {}  # The start of each call.
+        self._transfers = self._held_calls = 0
+        self._leads = False
+        self._leader_term: int | None = None  # None without a leader.
+        self._closed_until = self._starting_until = self._stepped_down_at = -inf
+        self._changed = asyncio.Event()
+        self._call_finished = asyncio.Event()
+
+    @property
+    def is_closed(self) -> bool:
+        return system.monotonic() < self._closed_until
+
+    @property
+    def is_starting(self) -> bool:
+        """Whether this node has just restarted, so that its leader has had no time to call it."""
+        return system.monotonic() < self._starting_until
+
+    @property
+    def has_just_led(self) -> bool:
+        """Whether other nodes may not know yet that this node has stepped down as planned."""
+        return not self._leads and system.monotonic() < self._stepped_down_at + 2 * self._timeout
+
+    # -- for calls ----------------------------------------------------------------------------------------------------
+
+    def enter(self) -> object:
+        """Makes a drain wait for the current call. Returns the argument for :meth:`leave`."""
+        call = object()
+        _current_call.set(call)
+        self._running[call] = system.monotonic()
+        return call
+
+    def leave(self, call: object) -> None:
+        del self._running[call]
+        if self._transfers:
+            self._call_finished.set()
+
+    async def hold(self) -> None:
+        """Waits until one of the properties may have changed."""
+        await self._hold_until(max(self._closed_until, self._starting_until))
+
+    async def hold_for_leader_after(self, term: int) -> None:
+        """Waits until the leader of a later term is known, but for at most an election timeout."""
+        deadline = system.monotonic() + self._timeout
+        while (self._leader_term or 0) <= term and system.monotonic() < deadline:
+            await self._hold_until(deadline)
+
+    async def _hold_until(self, deadline: float) -> None:
+        self._held_calls += 1
+        try:
+            await _wait(self._changed, deadline)
+        finally:
+            self._held_calls -= 1
+
+    # -- for the node -------------------------------------------------------------------------------------------------
+
+    def expect_leader(self) -> None:
+        """Call this when a member of a cluster starts to serve."""
+        if self._leader_term is None:
+            self._starting_until = system.monotonic() + self._timeout
+
+    @asynccontextmanager
+    async def draining(self) -> AsyncIterator[None]:
+        """The context in which the leader steps down."""
+        assert self.drain is not None
+        now = system.monotonic()
+        if not self._transfers:
+            self._closed_until = now + self.drain + self._timeout
+        self._transfers += 1
+        try:
+            awaited = {call for call, started_at in self._running.items() if now - started_at < self.drain}
+            awaited.discard(_current_call.get())  # A method may ask for the transfer.
+            deadline = now + self.drain
+            while not awaited.isdisjoint(self._running) and system.monotonic() < deadline:
+                await _wait(self._call_finished, deadline)
+            yield
+        finally:
+            self._transfers -= 1
+            if self._leads and not self._transfers:
+                self._closed_until = -inf
+                self._changed.set()
+
+    def role_changed(self, change: RoleChanged, *, is_transfer: bool, is_member: bool) -> None:
+        """``is_transfer`` tells whether the leader has asked for the current election."""
+        now = system.monotonic()
+        had_leader, has_stepped_down = self._leader_term is not None, self._leads and self._transfers > 0
+        self._leads = change.state is State.LEADER
+        self._leader_term = change.term if change.leader.address else None
+        if self._leads:
+            self.terms_led += 1
+        elif has_stepped_down:
+            self._stepped_down_at = now
+        if change.leader.address or change.state is State.SHUTDOWN or not is_member:
+            self._closed_until = self._starting_until = -inf
+        elif had_leader and (is_transfer or has_stepped_down):  # Further elections do not extend the wait.
+            self._closed_until = now + self._timeout
+        self._changed.set()
+
+    async def linger(self) -> None:
+        """Delays a stop until the held calls know where to go, since a stopped server learns of no leader."""
+        if self.has_just_led:
+            await asyncio.sleep(self._stepped_down_at + LINGER - system.monotonic())
+        while self._held_calls and self.is_closed:
+            await _wait(self._changed, self._closed_until)
+
+
+async def _wait(event: asyncio.Event, deadline: float) -> None:
+    """Waits until the event is set again, or until the deadline."""
+    event.clear()
+    with suppress(TimeoutError):
+        async with asyncio.timeout(deadline - system.monotonic()):
+            await event.wait()

@@ -1,0 +1,44 @@
+"""The route of a call, as a table."""
+
+from itertools import product
+
+import pytest
+
+from pyraft_lite.node.services.routing import CallFacts, NodeFacts, Route, Stage, route
+
+NODES = {
+    "leader": NodeFacts(leads=True, knows_leader=True),
+    "draining": NodeFacts(leads=True, knows_leader=True, is_closed=True),
+    "resigned": NodeFacts(is_closed=True, has_just_led=True),
+    "former": NodeFacts(knows_leader=True, has_just_led=True),
+    "follower": NodeFacts(knows_leader=True),
+    "electing": NodeFacts(is_closed=True),
+    "starting": NodeFacts(is_starting=True),
+    "alone": NodeFacts(),
+}
+
+TABLE = """
+    stage         call       leader   draining  resigned  former  follower  electing  starting  alone
+    ARRIVED       gated      HERE     WAIT      WAIT      HERE    HERE      WAIT      HERE      HERE
+    ARRIVED       forwarded  HERE     WAIT      RETURN    RETURN  HERE      WAIT      HERE      HERE
+    ARRIVED       ungated    HERE     HERE      HERE      HERE    HERE      HERE      HERE      HERE
+    NEEDS_LEADER  gated      HERE     HERE      WAIT      LEADER  LEADER    WAIT      WAIT      HERE
+    NEEDS_LEADER  ungated    HERE     HERE      HERE      LEADER  LEADER    HERE      HERE      HERE
+    FAILED        gated      REENTER  REENTER   WAIT      LEADER  LEADER    WAIT      WAIT      HERE
+    FAILED        ungated    HERE     HERE      HERE      LEADER  LEADER    HERE      HERE      HERE
+"""
+HEADER, *ROWS = (line.split() for line in TABLE.strip().splitlines())
+
+
+@pytest.mark.parametrize("row", ROWS, ids=lambda row: "-".join(row[:2]))
+def test_each_call_takes_its_route(row):
+    stage, kind, *expected = row
+    call = CallFacts(Stage[stage], is_gated=kind != "ungated", was_forwarded=kind == "forwarded")
+    assert [route(call, NODES[name]).name for name in HEADER[2:]] == expected
+
+
+def test_a_call_stays_once_it_was_forwarded_or_may_have_written():
+    for stage, is_gated, *facts in product([Stage.NEEDS_LEADER, Stage.FAILED], *[[False, True]] * 6):
+        node = NodeFacts(*facts)
+        assert route(CallFacts(stage, is_gated, was_forwarded=True), node) is Route.HERE
+        assert route(CallFacts(stage, is_gated, was_forwarded=False, may_have_led=True), node) is Route.HERE
