@@ -23,8 +23,9 @@ def find_program(name):
     return path
 
 
-def from_manual(language, replacements):
-    (text,) = re.findall(f"```{language}\n(.*?)```", (ROOT / "docs/operations/proxies.md").read_text(), re.DOTALL)
+def from_manual(language, replacements, start=""):
+    manual = (ROOT / "docs/operations/proxies.md").read_text()
+    (text,) = re.findall(f"```{language}\n({start}.*?)```", manual, re.DOTALL)
     for old, new in replacements.items():
         assert old in text
         text = text.replace(old, new)
@@ -97,14 +98,14 @@ class Nginx:
 
 
 @contextmanager
-def haproxy(cluster, directory, changes):
-    """Yields the address of the leader's port. The log is ``haproxy.log``."""
+def haproxy(cluster, directory, changes, section="leader"):
+    """Yields the address of the proxy. The log is ``haproxy.log``."""
     (port,) = free_ports(1)
     changes = {":6000": f"127.0.0.1:{port}", **changes}
     for number, node in enumerate(cluster.nodes.values(), 1):
         changes[f"node{number}:50051 port 808{number}"] = f"{node.address} port {cluster.http_ports[node.name]}"
     configuration = directory / "haproxy.cfg"
-    configuration.write_text(from_manual("text", changes))
+    configuration.write_text(from_manual("text", changes, f"listen {section}"))
     command = [find_program("haproxy"), "-n", "100", "-f", configuration]
     with (directory / "haproxy.log").open("w") as log, running(command, cluster, port, log):
         yield f"127.0.0.1:{port}"

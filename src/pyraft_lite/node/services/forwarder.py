@@ -45,7 +45,7 @@ class Forwarder:
             if gate.is_closed or gate.has_just_led:  # Otherwise the route is HERE.
                 facts = CallFacts(Stage.ARRIVED, is_gated=True, was_forwarded=origin_of(client) is not None)
                 if await self._route(facts) is Route.RETURN:
-                    await context.abort(grpc.StatusCode.UNAVAILABLE, NotLeaderError.message, [(NOT_STARTED, "1")])
+                    await context.abort(grpc.StatusCode.UNAVAILABLE, NotLeaderError.message, ((NOT_STARTED, "1"),))
             call = gate.enter()
             try:
                 if raft.state is State.LEADER:

@@ -1,0 +1,350 @@
+"""Forwarded calls on real nodes in this process: planned changes of leader (G28), and large messages."""
+
+import asyncio
+import gc
+import socket
+import tracemalloc
+from contextlib import AsyncExitStack, suppress
+from functools import partial
+from types import SimpleNamespace
+
+import grpc
+import pytest
+from google.protobuf.wrappers_pb2 import StringValue
+
+from examples.counter import Counter
+from grpc_lite.addresses import split_address
+from grpc_lite.messages import MAX_MESSAGE_BYTES
+from pyraft_lite import Config, Node, NodeOptions, Settings, State
+from pyraft_lite.core.errors import NotLeaderError, TransferError
+from pyraft_lite.node.services.origin import NOT_STARTED
+from pyraft_lite.node.services.relay import Stubs
+from pyraft_lite.pb import raft_transport_pb2 as pb
+from pyraft_lite.runtime.gate import Gate
+from pyraft_lite.testing.processes import begin_cluster, free_ports
+from raftexample.application import WordTracker
+from tests.parity.servers import NAME, Stub, register, start
+from tests.support import engines
+from tests.support.timing import WAIT_TIMEOUT, patient_connects, until  # noqa: F401
+
+NEVER = 3 * WAIT_TIMEOUT
+LARGE = MAX_MESSAGE_BYTES * 3 // 2  # Above the flow-control window, too.
+OPTIONS = [("grpc.max_receive_message_length", -1), ("grpc.enable_http_proxy", 0), ("grpc.enable_retries", 0)]
+UNAVAILABLE = grpc.StatusCode.UNAVAILABLE
+
+
+class Cluster:
+    """The leader "a" and the follower "b". No drain or election timeout expires. Call awaits ``method``."""
+
+    def __init__(self, directory, stack):
+        self._directory, self._stack = directory, stack
+        self.addresses = {name: f"127.0.0.1:{port}" for name, port in zip("ab", free_ports(2), strict=True)}
+        self.method = self.write
+        self.nodes, self.running = {}, {}
+        self.starts, self.writes = [], []
+        self.resume = asyncio.Event()
+
+    async def write(self, raft, text, context):
+        """Writes each word, and awaits ``resume`` between them."""
+        for position, word in enumerate(text.split()):
+            if position:
+                await self.resume.wait()
+            await raft.apply(word.encode())
+            self.writes.append(f"{raft.id}:{word}")
+
+    async def start(self, name, forward=Stub, around=None):
+        async def call(request, context):
+            self.starts.append(f"{name}:{request.value}")
+            return StringValue(value=await self.method(node.raft, request.value, context) or name)
+
+        async def stream(request, context):
+            for size in request.value.split():
+                yield StringValue(value=name * int(size))
+
+        async def run():
+            async with node:
+                servicer, interceptors = SimpleNamespace(Call=call, List=stream), around and [Around(around)]
+                node.add_service(NAME, servicer, register, forward=forward, interceptors=interceptors)
+                node.raft.gate.drain = NEVER
+                await node.run()
+
+        address = self.addresses[name]
+        timeouts = ("heartbeat_timeout", "election_timeout", "leader_lease_timeout")
+        settings = Settings(**dict.fromkeys(timeouts, NEVER), shutdown_on_remove=False)
+        config = Config(local_id=name, local_address=address, settings=settings)
+        options = {"listen": address, "owns_process": False, "grpc_engine": engines.chosen}
+        node = Node(NodeOptions(raft=config, directory=self._directory / name, **options), WordTracker())
+        self.nodes[name], self.running[name] = node, asyncio.create_task(run())
+        self._stack.push_async_callback(self.crash, name)
+        await node.is_serving.wait()
+        return node.raft
+
+    async def form(self, **options):
+        begin_cluster(self._directory / "a", "a", self.addresses["a"])
+        a, b = [await self.start(name, **options) for name in "ab"]
+        await self.elect("a")
+        await a.add_voter("b", b.me.address)
+        await a.barrier()
+        return a, b
+
+    async def elect(self, name):
+        """Starts an election for which no leader has drained."""
+        request = pb.TimeoutNowRequest(rpc_header=pb.RPCHeader(protocol_version=3))
+        async with self.channel(name) as channel:
+            await channel.unary_unary("/RaftTransport/TimeoutNow")(request.SerializeToString())
+        await until(lambda: self.nodes[name].raft.state is State.LEADER)
+
+    async def crash(self, name):
+        self.running[name].cancel()
+        with suppress(asyncio.CancelledError):
+            await self.running[name]
+
+    def channel(self, name):
+        return grpc.aio.insecure_channel(self.addresses[name], OPTIONS)
+
+    def call(self, name, text):
+        """Returns a task, whose result is the response or the code of the error."""
+
+        async def run():
+            async with self.channel(name) as channel:
+                try:
+                    return (await start(channel, "Call", text, timeout=WAIT_TIMEOUT)).value
+                except grpc.RpcError as error:
+                    return error.code()
+
+        return asyncio.create_task(run())
+
+    async def half_done_call(self, name="a"):
+        call = self.call(name, "one two")
+        await until(lambda: self.writes)
+        return call
+
+    async def call_during_drain(self, name, change):
+        """Checks that a running call finishes on the leader, and that a new one writes once, on the successor."""
+        gate = self.nodes["a"].raft.gate
+        running = await self.half_done_call()
+        changed = asyncio.ensure_future(change())
+        await until(lambda: gate.is_closed)
+        held = self.call(name, "held")
+        await until(lambda: gate._held_calls)
+        self.resume.set()
+        assert [await running, await held] == ["a", "b"]
+        await changed
+        assert self.writes == ["a:one", "a:two", "b:held"]
+        assert [each for each in self.starts if "held" in each] == [f"{name}:held", "b:held"]
+
+
+class Around(grpc.aio.ServerInterceptor):
+    """Awaits ``around(handle, lock)``. Each node has its own lock."""
+
+    def __init__(self, around):
+        self._around, self._lock = around, asyncio.Lock()
+
+    async def intercept_service(self, continuation, details):
+        handler = await continuation(details)
+
+        async def call(request, context):
+            return await self._around(partial(handler.unary_unary, request, context), self._lock)
+
+        return grpc.unary_unary_rpc_method_handler(call, handler.request_deserializer, handler.response_serializer)
+
+
+@pytest.fixture
+async def cluster(tmp_path):
+    async with AsyncExitStack() as stack:
+        yield Cluster(tmp_path, stack)
+
+
+@pytest.mark.parametrize("name", "ab")
+async def test_transfer_drains_running_calls_and_holds_new_ones(cluster, name):
+    a, _ = await cluster.form()
+    await cluster.call_during_drain(name, a.leadership_transfer)
+
+
+@pytest.mark.parametrize(("change", "name"), [("demote_voter", "a"), ("demote_voter", "b"), ("remove_server", "b")])
+async def test_demotion_and_removal_drain(cluster, change, name):
+    a, _ = await cluster.form()
+    await cluster.call_during_drain(name, partial(getattr(a, change), "a"))
+
+
+async def test_returned_call_releases_the_lock_of_its_interceptor(cluster):
+    async def locking(handle, lock):
+        async with lock:
+            return await handle()
+
+    a, _ = await cluster.form(around=locking)
+    await cluster.call_during_drain("b", a.leadership_transfer)
+
+
+async def test_interceptor_that_retries_a_returned_call_doubles_nothing(cluster):
+    async def retrying(handle, lock):
+        with suppress(Exception):
+            return await handle()
+        await until(lambda: b.state is State.LEADER)
+        return await handle()
+
+    a, b = await cluster.form(around=retrying)
+    await cluster.call_during_drain("b", a.leadership_transfer)
+
+
+@pytest.mark.parametrize("way", ["abort", "abort_with_status", "set_trailing_metadata"])
+async def test_copied_trailer_doubles_nothing(cluster, way):
+    async def method(raft, text, context):
+        await cluster.write(raft, text, context)
+        await cluster.elect("b")
+        trailers = ((NOT_STARTED, "1"),)
+        if way == "abort":
+            await context.abort(UNAVAILABLE, "", trailers)
+        if way == "abort_with_status":
+            await context.abort_with_status(SimpleNamespace(code=UNAVAILABLE, details="", trailing_metadata=trailers))
+        context.set_trailing_metadata(trailers)
+        context.set_code(UNAVAILABLE)
+
+    cluster.method = method
+    await cluster.form()
+    assert await cluster.call("b", "one") is UNAVAILABLE
+    assert cluster.writes == ["a:one"]
+
+
+@pytest.mark.parametrize("name", "ab")
+async def test_call_that_outlasts_the_drain_is_not_repeated(cluster, name):
+    a, b = await cluster.form()
+    a.gate.drain = 0.1
+    call = await cluster.half_done_call(name)
+    await a.leadership_transfer()
+    await until(lambda: a.leader.address == b.me.address)
+    cluster.resume.set()
+    assert await call is UNAVAILABLE
+    assert cluster.writes == ["a:one"]
+
+
+async def test_call_is_not_forwarded_if_its_node_has_led_meanwhile(cluster):
+    async def method(raft, text, context):
+        if raft is b:
+            await cluster.elect("b")
+            await cluster.write(raft, "one", context)
+            await cluster.elect("a")
+            await until(lambda: b.leader.address == a.me.address)
+        await cluster.write(raft, "two", context)
+
+    cluster.method = method
+    a, b = await cluster.form()
+    assert await cluster.call("b", "") is UNAVAILABLE
+    assert cluster.writes == ["b:one"]
+
+
+async def test_invalid_target_fails_without_a_drain(cluster):
+    a, _ = await cluster.form()
+    call = await cluster.half_done_call()
+    with pytest.raises(TransferError, match="not in the configuration"):
+        await asyncio.wait_for(a.leadership_transfer("typo"), WAIT_TIMEOUT)
+    cluster.resume.set()
+    assert await call == "a"
+
+
+async def test_silent_target_holds_no_call(cluster):
+    a, b = await cluster.form()
+    running = await cluster.half_done_call()  # It would prolong a drain.
+    await cluster.crash("b")
+    with socket.create_server(split_address(b.me.address)):
+        transfer = asyncio.create_task(a.leadership_transfer("b"))
+        assert await cluster.call("a", "") == "a"
+        transfer.cancel()
+        running.cancel()
+
+
+async def test_method_that_the_stub_lacks_neither_waits_nor_is_awaited(cluster):
+    a, _ = await cluster.form(forward=lambda channel: SimpleNamespace(List=Stub(channel).List))
+    assert await cluster.call("b", "one") is UNAVAILABLE
+    call = await cluster.half_done_call()
+    async with asyncio.timeout(WAIT_TIMEOUT), a.gate.draining():
+        assert await cluster.call("a", "") == "a"
+    cluster.resume.set()
+    assert await call == "a"
+
+
+async def test_method_that_requests_the_transfer_is_not_awaited(cluster):
+    cluster.method = lambda raft, *_: asyncio.wait_for(raft.leadership_transfer(), NEVER)
+    await cluster.form()
+    assert await cluster.call("a", "") == "a"
+
+
+async def test_restarted_node_holds_calls_until_it_knows_a_leader(cluster):
+    await cluster.form()
+    for name in "ab":
+        await cluster.crash(name)
+        await cluster.start(name)
+    call = cluster.call("b", "one")
+    await until(lambda: cluster.starts)
+    assert await cluster.call("b", "") == "b"  # It needs no leader.
+    await cluster.elect("a")
+    assert await call == "a"
+
+
+async def test_stopping_leader_serves_after_the_transfer(cluster, monkeypatch):
+    monkeypatch.setattr("pyraft_lite.runtime.gate.LINGER", NEVER)
+    _, b = await cluster.form()
+    cluster.nodes["a"].stop()
+    await until(lambda: b.state is State.LEADER)
+    await asyncio.wait([cluster.running["a"]], timeout=0.1)
+    assert await cluster.call("a", "one") == "b"
+
+
+@pytest.mark.xfail(strict=True, reason="a class adds its services before Raft.attach sets the application")
+async def test_replicated_class_does_not_use_the_gate(tmp_path, monkeypatch):
+    gate = Gate(NEVER)
+    monkeypatch.setattr("pyraft_lite.runtime.raft.Gate", lambda _: gate)
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    async with Counter.node(address, data=tmp_path, peers=[address], timeout=WAIT_TIMEOUT):
+        await until(lambda: gate.terms_led)
+        assert gate.drain is None
+
+
+async def test_large_responses_are_relayed_and_freed_without_a_collection(cluster):
+    async def method(raft, text, context):
+        try:
+            await raft.read_index()
+        except NotLeaderError as error:
+            kept.append((context, error))  # As a reference cycle would.
+            raise
+        return raft.id * LARGE
+
+    kept = []
+    cluster.method = method
+    await cluster.form()
+    sizes = [LARGE, 1, LARGE, LARGE]
+    gc.disable()
+    tracemalloc.start()
+    try:
+        for _ in range(3):
+            assert (await cluster.call("b", "")).count("a") == LARGE
+        async with cluster.channel("b") as channel:
+            stream = start(channel, "List", " ".join(map(str, sizes)), timeout=WAIT_TIMEOUT)
+            assert [each.value.count("a") async for each in stream] == sizes
+        await until(lambda: tracemalloc.get_traced_memory()[0] < LARGE)
+        # tracemalloc does not see the memory of parsed messages.
+        messages = [each for each in gc.get_referents(*gc.get_objects()) if type(each) is StringValue]
+        assert LARGE not in [len(each.value) for each in messages]
+    finally:
+        tracemalloc.stop()
+        gc.enable()
+
+
+async def test_large_response_waits_until_the_previous_one_is_read(cluster):
+    a, _ = await cluster.form()
+    stubs = Stubs(Stub, None)
+    try:
+        stream = stubs.method(a.me.address, "List")(StringValue(value=f"1 {LARGE}"), timeout=WAIT_TIMEOUT)
+        await until(lambda: stream._call._reader.buffered > MAX_MESSAGE_BYTES)
+        await asyncio.sleep(0.1)  # The rest of the window fills.
+        assert len(stream._call.messages) == 1
+        assert [len(each.value) async for each in stream] == [1, LARGE]
+    finally:
+        await stubs.close()
+
+
+async def test_requests_keep_their_limit(cluster):
+    await cluster.form()
+    for name in "ab":
+        assert await cluster.call(name, " " * LARGE) is grpc.StatusCode.RESOURCE_EXHAUSTED
+    assert not cluster.starts
