@@ -85,7 +85,9 @@ def _check_history(path: Path) -> Iterator[str]:
         for first, last in history.ranges():
             yield f"  history: the entries {first} to {last}"
         for base in history.bases:
-            history.read_base(base)
+            if base.last:
+                with history.open_base(base):
+                    pass  # Opening verifies it.
             yield f"  base: the state after entry {base.last}, of {format_time(base.time)}: {base.reason}"
         versions = LeadingVersions()
         for record in history.records(1):

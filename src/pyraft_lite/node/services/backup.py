@@ -31,18 +31,18 @@ class BackupService(RaftBackupServicer):
         self._history = history
 
     async def Read(self, request: BackupRequest, context: CallContext) -> AsyncIterator[BackupPart]:
-        try:
-            meta, description, state = await self._open(request.index)
-        except DamagedSnapshotError:
-            if self._raft.managed is None:
-                raise
-            await self._raft.snapshot()  # The sole snapshot is corrupt, or a newer one has just replaced it.
-            meta, description, state = await self._open(request.index)
+        history = self._history if request.history else None
+        if request.history and history is None:
+            yield BackupPart(has_history=False)
+            return
         async with AsyncExitStack() as opened:
+            if history is not None:  # First, since a refusal must not replace the last snapshot before an accident.
+                await opened.enter_async_context(history.holding())
+            meta, description, state = await self._open_intact(request.index)
             opened.enter_context(state)
             head, parts = BackupPart(size=meta.size), backup_parts(meta, description, state)
-            if request.history and self._history is not None:
-                export = await opened.enter_async_context(self._history.exporting())
+            if history is not None:
+                export = await history.export()
                 head = BackupPart(size=export.size + meta.size, has_history=True)
                 parts = chain(export.chunks(), parts)
             yield head
@@ -53,12 +53,21 @@ class BackupService(RaftBackupServicer):
     async def ReadResponses(self, request: ResponsesRequest, context: CallContext) -> AsyncIterator[ResponsesPart]:
         if self._history is None:
             raise RaftError(f"{self._raft.id} keeps no history")
-        async with self._history.exporting(verify=False) as export:
-            segments = export.leader_responses()
+        async with self._history.holding(verify=False):
+            segments = (await self._history.export()).leader_responses()
             while (files := await asyncio.to_thread(next, segments, None)) is not None:
                 for start in range(0, len(files), CHUNK_BYTES):
                     yield ResponsesPart(data=files[start : start + CHUNK_BYTES])
                 yield ResponsesPart(is_complete=True)
+
+    async def _open_intact(self, index: int) -> tuple[SnapshotMeta, bytes, BinaryIO]:
+        try:
+            return await self._open(index)
+        except DamagedSnapshotError:
+            if self._raft.managed is None:
+                raise
+        await self._raft.snapshot()  # The sole snapshot is corrupt, or a newer one has just replaced it.
+        return await self._open(index)
 
     async def _open(self, index: int) -> tuple[SnapshotMeta, bytes, BinaryIO]:
         """Returns a snapshot that has the entry ``index``, the content of its description, and its verified state."""

@@ -81,6 +81,7 @@ class OrmFSM(SqliteFSM):
         machine = super()._pyraft_machine()
         configure = partial(configure_with_engine, self.configure, self.engine_options)
         machine.program = machine.program._replace(configure=configure)
+        machine.has_configure = getattr(self.configure, "__func__", None) is not OrmFSM.configure
         return machine
 
     def _pyraft_attach(self, node: Node) -> Service:

@@ -211,6 +211,7 @@ class Machine:
             peers=self.peers,
             exit_on_shutdown=True,
             owns_process=False,
+            history=0,
         )
         self._loop.create_task(self._run(process, options), context=process.context)
 
