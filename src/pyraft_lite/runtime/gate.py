@@ -21,7 +21,27 @@ MAX_DRAIN = 3.0
 LINGER = 0.25
 """Seconds for which a former leader keeps serving, for the followers that do not know its successor yet."""
 
-_current_call: ContextVar[object] = ContextVar("current_call", default=None)
+
+class Run:
+    """One start of a call on this node. Its subtasks inherit it.
+
+    Attributes:
+        is_superseded: It has failed for lack of leadership, and a second start is under way.
+    """
+
+    is_superseded = False
+
+
+current_run: ContextVar[Run | None] = ContextVar("current_run", default=None)
+
+
+def is_superseded() -> bool:
+    """Returns whether the current task must not write, even if this node has been elected meanwhile.
+
+    A task of ``asyncio.gather`` outlives the failure of its method, and the second start would double its write.
+    """
+    run = current_run.get()
+    return run is not None and run.is_superseded
 
 
 class Gate:
@@ -37,7 +57,7 @@ class Gate:
         self.drain: float | None = None
         self.terms_led = 0
         self._timeout = timeout
-        self._running: dict[object, float] = {}  # The start of each call.
+        self._running: dict[Run, float] = {}  # The start of each call.
         self._transfers = self._held_calls = 0
         self._leads = False
         self._leader_term: int | None = None  # None without a leader.
@@ -61,14 +81,14 @@ class Gate:
 
     # -- for calls ----------------------------------------------------------------------------------------------------
 
-    def enter(self) -> object:
+    def enter(self) -> Run:
         """Makes a drain wait for the current call. Returns the argument for :meth:`leave`."""
-        call = object()
-        _current_call.set(call)
+        call = Run()
+        current_run.set(call)
         self._running[call] = system.monotonic()
         return call
 
-    def leave(self, call: object) -> None:
+    def leave(self, call: Run) -> None:
         del self._running[call]
         if self._transfers:
             self._call_finished.set()
@@ -107,7 +127,7 @@ class Gate:
         self._transfers += 1
         try:
             awaited = {call for call, started_at in self._running.items() if now - started_at < self.drain}
-            awaited.discard(_current_call.get())  # A method may ask for the transfer.
+            awaited -= {current_run.get()}  # A method may ask for the transfer.
             deadline = now + self.drain
             while not awaited.isdisjoint(self._running) and system.monotonic() < deadline:
                 await _wait(self._call_finished, deadline)

@@ -1,6 +1,7 @@
 """Forwarded calls on real nodes in this process: planned changes of leader (G28), and large messages."""
 
 import asyncio
+import contextvars
 import gc
 import socket
 import tracemalloc
@@ -290,7 +291,6 @@ async def test_stopping_leader_serves_after_the_transfer(cluster, monkeypatch):
     assert await cluster.call("a", "one") == "b"
 
 
-@pytest.mark.xfail(strict=True, reason="a class adds its services before Raft.attach sets the application")
 async def test_replicated_class_does_not_use_the_gate(tmp_path, monkeypatch):
     gate = Gate(NEVER)
     monkeypatch.setattr("pyraft_lite.runtime.raft.Gate", lambda _: gate)
@@ -348,3 +348,33 @@ async def test_requests_keep_their_limit(cluster):
     for name in "ab":
         assert await cluster.call(name, " " * LARGE) is grpc.StatusCode.RESOURCE_EXHAUSTED
     assert not cluster.starts
+
+
+async def test_gathered_task_of_a_failed_start_cannot_write_on_the_next_leader(cluster):
+    async def write_later(raft):
+        await cluster.resume.wait()
+        await cluster.write(raft, "late", None)
+
+    async def method(raft, text, context):
+        if raft.id == "b" and not workers:
+            workers.append(contextvars.copy_context())
+        if text == "gather":
+            await asyncio.gather(raft.barrier(), write_later(raft))
+        else:
+            await drained.wait()
+
+    workers, drained = [], asyncio.Event()
+    a, b = await cluster.form()
+    cluster.method = method
+    running = cluster.call("a", "running")
+    await until(lambda: cluster.starts)
+    transfer = asyncio.create_task(a.leadership_transfer())
+    await until(lambda: a.gate.is_closed)
+    call = cluster.call("b", "gather")
+    await until(lambda: a.gate._held_calls)
+    drained.set()
+    await until(lambda: cluster.starts.count("b:gather") == 2)
+    cluster.resume.set()
+    assert await asyncio.gather(running, transfer, call) == ["a", None, "b"]
+    await asyncio.create_task(cluster.write(b, "worker", None), context=workers[0])
+    assert cluster.writes == ["b:late", "b:worker"]

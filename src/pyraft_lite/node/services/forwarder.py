@@ -16,6 +16,7 @@ from pyraft_lite.node.services.relay import Answer, Relay, Responses, Stubs
 from pyraft_lite.node.services.routing import CallFacts, NodeFacts, Route, Stage, route
 from pyraft_lite.program.security import Security
 from pyraft_lite.runtime import Raft
+from pyraft_lite.runtime.gate import Run, current_run
 
 MAX_ARRIVALS = 8
 """A call arrives at its first node again after each change of leader that it meets."""
@@ -41,24 +42,29 @@ class Forwarder:
             if raft.state is State.LEADER:
                 return await answer(None, request, client)
             return await Relay(client, handler, request).run(answer, self._log, name)
-        for arrival in range(MAX_ARRIVALS):
-            if gate.is_closed or gate.has_just_led:  # Otherwise the route is HERE.
-                facts = CallFacts(Stage.ARRIVED, is_gated=True, was_forwarded=origin_of(client) is not None)
-                if await self._route(facts) is Route.RETURN:
-                    await context.abort(grpc.StatusCode.UNAVAILABLE, NotLeaderError.message, ((NOT_STARTED, "1"),))
-            call = gate.enter()
-            try:
-                if raft.state is State.LEADER:
-                    return await answer(None, request, client)
-                relay = Relay(client, handler, request, is_gated=True, needs_leader=arrival > 0)
-                response = await relay.run(answer, self._log, name)
-            finally:
-                gate.leave(call)
-            if not relay.must_reenter:
-                return response
-            await gate.hold_for_leader_after(relay.forwarded_in)
-            if raft.term == relay.forwarded_in:
-                break
+        runs: list[Run] = []
+        try:
+            for arrival in range(MAX_ARRIVALS):
+                if gate.is_closed or gate.has_just_led:  # Otherwise the route is HERE.
+                    facts = CallFacts(Stage.ARRIVED, is_gated=True, was_forwarded=origin_of(client) is not None)
+                    if await self._route(facts) is Route.RETURN:
+                        await context.abort(grpc.StatusCode.UNAVAILABLE, NotLeaderError.message, ((NOT_STARTED, "1"),))
+                runs.append(gate.enter())
+                try:
+                    if raft.state is State.LEADER:
+                        return await answer(None, request, client)
+                    relay = Relay(client, handler, request, is_gated=True, needs_leader=arrival > 0)
+                    response = await relay.run(answer, self._log, name)
+                finally:
+                    gate.leave(runs[-1])
+                if not relay.must_reenter:
+                    return response
+                await gate.hold_for_leader_after(relay.forwarded_in)
+                if raft.term == relay.forwarded_in:
+                    break
+        finally:
+            for run in runs:  # A worker that the method has started lazily may write again.
+                run.is_superseded = False
         return await context.abort(grpc.StatusCode.UNAVAILABLE, NotLeaderError.message)
 
     async def forward(
@@ -67,6 +73,8 @@ class Forwarder:
         """Returns the responses of a different node; None if the call stays here."""
         if relay.must_reenter or not relay.is_undecided:
             return None
+        if relay.is_gated and not may_have_led and stage is Stage.FAILED and (run := current_run.get()):
+            run.is_superseded = True
         chosen = await self._route(CallFacts(stage, relay.is_gated, origin_of(relay) is not None, may_have_led))
         if chosen is Route.REENTER:
             relay.must_reenter = True
