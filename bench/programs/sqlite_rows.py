@@ -5,7 +5,7 @@ import sqlite3
 import click
 
 from bench.programs.sqlite_writer import SERVICE, KeyValue
-from pyraft_lite import Entry, Node, NodeOptions, Program, node_program
+from pyraft_lite import Node, NodeOptions, Program, node_program
 from pyraft_lite.sqlite import SqliteFSM
 
 TABLE = "CREATE TABLE events (id INTEGER PRIMARY KEY, token BLOB, owner BLOB, body BLOB);"
@@ -19,10 +19,12 @@ class Store(SqliteFSM):
     migrations = (TABLE + INDEXES,)
     compare_interval = None  # The workload starts its round itself, to measure it apart from the snapshot.
 
-    def execute(self, db: sqlite3.Connection, entry: Entry) -> bytes:
-        row = entry.data[:KEY_BYTES], entry.data[KEY_BYTES:-BODY_BYTES], entry.data[-BODY_BYTES:]
-        db.execute("INSERT INTO events (token, owner, body) VALUES (?, ?, ?)", row)
-        return b""
+
+def insert(db: sqlite3.Connection, data: bytes) -> bytes:
+    """Stores a request as a row, and returns an empty message."""
+    row = data[:KEY_BYTES], data[KEY_BYTES:-BODY_BYTES], data[-BODY_BYTES:]
+    db.execute("INSERT INTO events (token, owner, body) VALUES (?, ?, ?)", row)
+    return b""
 
 
 @click.command(cls=Program)
@@ -31,7 +33,7 @@ async def main(options: NodeOptions) -> None:
     """Runs one node."""
     store = Store()
     async with Node(options, store) as node:
-        node.add_service(SERVICE, KeyValue(store, "submit"), KeyValue.register)
+        node.add_service(SERVICE, KeyValue(store, "transaction", insert), KeyValue.register)
         await node.run()
 
 

@@ -2,6 +2,7 @@
 
 import os
 import sqlite3
+from collections.abc import Callable
 
 import click
 import grpc
@@ -34,7 +35,10 @@ class Store(SqliteFSM):
 
 
 class KeyValue:
-    def __init__(self, store: SqliteFSM, method: str) -> None:
+    def __init__(
+        self, store: SqliteFSM, method: str, write: Callable[[sqlite3.Connection, bytes], bytes] = put
+    ) -> None:
+        self._write = write
         self._store = store
         self._method = method
 
@@ -42,7 +46,7 @@ class KeyValue:
         request_id = os.urandom(16).hex().encode()  # The load generator sends none.
         if self._method == "submit":
             return await self._store.submit(request, request_id)
-        return await self._store.transaction(put, request, request_id=request_id)
+        return await self._store.transaction(self._write, request, request_id=request_id)
 
     def register(self, server: grpc.aio.Server) -> None:
         handlers = {"Put": grpc.unary_unary_rpc_method_handler(self.Put)}

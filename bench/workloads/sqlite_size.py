@@ -9,6 +9,7 @@ import sys
 import tempfile
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -40,7 +41,7 @@ AFTERMATH = 3.0
 
 
 class RowsCluster(BenchCluster):
-    """Nodes that insert a row in each command, with a request id."""
+    """Nodes that insert a row in each transaction, with a request id."""
 
     title = "SqliteFSM"
     program = (sys.executable, "-m", "bench.programs.sqlite_rows")
@@ -104,12 +105,12 @@ def _ask_leader(cluster: RowsCluster, command: str) -> None:
         raise LocalClusterError(f"raftadmin {command} failed:\n{result.stdout}{result.stderr}")
 
 
-async def _put(channel: LeaderChannel, due: float) -> float | None:
-    """Returns the seconds from ``due`` until a row was inserted, or None if that failed."""
+async def _put(channel: LeaderChannel, due: float) -> float | str:
+    """Returns the seconds from ``due`` until a row was inserted, or the error."""
     try:
         await channel.unary_unary(f"/{SERVICE}/Put")(os.urandom(2 * KEY_BYTES + BODY_BYTES), timeout=WRITE_TIMEOUT)
-    except CallError:
-        return None
+    except CallError as error:
+        return f"{error.code().name}: {error.details()}"
     return time.perf_counter() - due
 
 
@@ -133,13 +134,16 @@ async def _write_during(cluster: RowsCluster, work: Callable[[], None]) -> dict[
             due += 1 / WRITES_PER_SECOND
             await asyncio.sleep(due - time.perf_counter())
         outcomes = [await each for each in writes]
-    latencies = sorted(each for each in outcomes if each is not None)
+    latencies = sorted(each for each in outcomes if isinstance(each, float))
+    errors = Counter(each for each in outcomes if isinstance(each, str))
+    for error, count in errors.most_common():
+        print(f"{count} writes failed with {error}", file=sys.stderr)
     if not latencies:
         raise LocalClusterError("no write succeeded")
     return working.result() | {
         "p99 ms": 1000 * latencies[len(latencies) * 99 // 100],
         "slowest write ms": 1000 * latencies[-1],
-        "failed writes": outcomes.count(None),
+        "failed writes": errors.total(),
     }
 
 
@@ -190,9 +194,10 @@ def _peaks(cluster: RowsCluster) -> Iterator[dict[str, float]]:
 
 
 def _disk_mib(directory: Path) -> float:
-    blocks = 0
+    blocks = {}  # By inode, since the history has hard links to a snapshot.
     for parent, _, files in os.walk(directory):
         for file in files:
             with contextlib.suppress(FileNotFoundError):  # The node has just deleted it.
-                blocks += Path(parent, file).stat().st_blocks
-    return blocks * 512 / 2**20
+                status = Path(parent, file).stat()
+                blocks[status.st_ino] = status.st_blocks
+    return sum(blocks.values()) * 512 / 2**20

@@ -12,8 +12,8 @@ import pytest
 from pyraft_lite.core.events import SnapshotTaken
 from pyraft_lite.runtime import gil_share
 from pyraft_lite.runtime.space import Space
-from pyraft_lite.sqlite import database, snapshots, suspicions, upkeep
-from tests.sqlite.stores import FAMILY, run, script, zero_page
+from pyraft_lite.sqlite import checkpoints, snapshots, suspicions, upkeep
+from tests.sqlite.stores import FAMILY, Scripts, entries, opened, run, script, zero_page
 from tests.support.timing import WAIT_TIMEOUT, until
 
 STALE_INDEX = """
@@ -53,23 +53,43 @@ async def test_the_check_of_a_snapshot_neither_pins_the_wal_nor_stops_checkpoint
     assert not list(cluster.directory.glob("a/snapshots/*/state.bin-*"))
 
 
-async def test_automatic_checkpoints_are_suspended_while_a_reader_pins_a_large_wal(cluster, monkeypatch):
-    monkeypatch.setattr(database, "USUAL_WAL", 100_000)
-    monkeypatch.setattr(database, "CHECKPOINT_PAGES", 20)
-    store = await cluster.form("a")
-    raft = cluster.nodes["a"].raft
-    on_thread, writer = raft.runner.between_batches, raft.managed.database._writer()
+def test_commits_run_small_checkpoints_and_back_off_beside_a_reader(tmp_path, monkeypatch):
+    def count_checkpoints():
+        traced.clear()
+        for _ in range(200):
+            machine.apply_batch(entries(script("INSERT INTO t VALUES (zeroblob(4000))")), "mark")
+        return sum("wal_checkpoint" in each for each in traced)
 
-    async def wait_for_threshold(pages):
-        async with asyncio.timeout(WAIT_TIMEOUT):
-            while await on_thread(lambda: writer.sql("PRAGMA wal_autocheckpoint")) != [(pages,)]:  # noqa: ASYNC110
-                await asyncio.sleep(0.01)
+    monkeypatch.setattr(checkpoints, "CHECKPOINT_FRAMES", 20)
+    store, traced = Scripts("CREATE TABLE t (v)"), []
+    store.configure = lambda db: db.set_trace_callback(traced.append)
+    with opened(store, tmp_path) as machine:
+        usual = count_checkpoints()
+        assert machine.database.sizes().wal < 30 * 4096
+        view = machine.snapshot()
+        assert count_checkpoints() < usual / 2
+        view.release()
+        count_checkpoints()
+        assert machine.database.checkpoints.used_bytes < 30 * 4096
 
-    view = await on_thread(raft.managed.snapshot)
-    await store.submit(script("INSERT INTO parent VALUES (1, zeroblob(200000))"))
-    await wait_for_threshold(0)
-    view.release()
-    await wait_for_threshold(20)
+
+@pytest.mark.parametrize("is_low", [False, True])
+async def test_a_large_wal_shrinks_in_steps_unless_space_is_low(cluster, monkeypatch, is_low):
+    def counted(self, size):
+        sizes.add(size)
+        shrink(self, size)
+
+    sizes, shrink = set(), checkpoints.Checkpoints.shrink
+    for module in (checkpoints, upkeep):
+        monkeypatch.setattr(module, "USUAL_WAL", 100_000)
+    monkeypatch.setattr(checkpoints, "SHRINK_STEP", 300_000)
+    monkeypatch.setattr(checkpoints.Checkpoints, "shrink", counted)
+    monkeypatch.setattr(Space, "is_low", is_low)
+    store = await cluster.form("a", "CREATE TABLE t (v); PRAGMA user_version = 7")
+    await store.submit(script("INSERT INTO t VALUES (zeroblob(1100000))"))
+    await until(lambda: (cluster.directory / "a/disk-fsm/state.db-wal").stat().st_size <= 100_000)
+    assert (len(sizes) >= 4) != is_low
+    assert await store.query("SELECT length(v), user_version FROM t, pragma_user_version") == [(1100000, 7)]
 
 
 @pytest.mark.parametrize("method", ["read", "transaction"])

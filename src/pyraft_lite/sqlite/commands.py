@@ -68,6 +68,7 @@ class CommandWriter:
         self._temporary = TemporaryStore(session)
         self._checked_searches: set[int] = set()
         self._commits = 0
+        self.after_commit: Callable[[], object] = bool
 
     def _apply_commands(self, entries: Sequence[Entry], mark_of: Callable[[Entry], str]) -> list[Outcome]:
         """Commits the first commands, at least one, and returns their outcomes."""
@@ -224,3 +225,4 @@ class CommandWriter:
         tables.write_mark(self._session, mark)
         self._session.sql("COMMIT")
         self._commits += 1
+        self.after_commit()
