@@ -48,7 +48,7 @@ BUILD = ROOT / "build" / "bench"
 Workload = Callable[[Any, Path, float], Iterator[Measurement] | Iterator[tuple[str, Measurement]]]
 """Measures one system. Those in ``INTERLEAVED`` take all systems at once, and yield their titles too."""
 
-INTERLEAVED = ("web", "workers", "sqlite-writes")
+INTERLEAVED = ("web", "workers", "unary", "streamed", "reads", "sqlite-writes")
 
 WORKLOADS: dict[str, tuple[Workload, Sequence[Any]]] = {
     "workers": (workers, [TableCluster]),
@@ -73,7 +73,18 @@ WORKLOADS: dict[str, tuple[Workload, Sequence[Any]]] = {
     "busy": (busy, [ServedCluster, EmbeddedCluster]),
 }
 
-COMPARABLE = ("workers", "embedded", "unary", "streamed", "reads", "failover", "classes", "class-failover", "values")
+COMPARABLE = (
+    "workers",
+    "embedded",
+    "unary",
+    "streamed",
+    "reads",
+    "failover",
+    "sqlite-writes",
+    "classes",
+    "class-failover",
+    "values",
+)
 """The workloads that ``--base`` supports."""
 
 
@@ -128,7 +139,7 @@ def main(only: tuple[str, ...], rounds: int, seconds: float, output: Path, base:
             print(f"Ratios to etcd:\n\n{samples.ratios(name, TableCluster.title, Etcd.title)}\n")
         if name == "web" and has_peers and succeeded:
             print(f"Ratios of local reads to Redis:\n\n{samples.ratios(name, LOCAL_READS, Redis.title)}\n")
-        if name == "sqlite-writes" and succeeded:
+        if name == "sqlite-writes" and succeeded and not base:
             print(f"Ratios to etcd:\n\n{samples.ratios(name, SqliteCluster.title, EtcdCluster.title)}\n")
             ratios = samples.ratios(name, TransactionCluster.title, SubmitCluster.title)
             print(f"Ratios of transaction to submit:\n\n{ratios}\n")
@@ -146,7 +157,7 @@ def plan_comparison(names: Sequence[str], base: str, directory: Path) -> dict[st
         sources = extract(base, directory)
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--base") from None
-    ours = {name: WORKLOADS[name][1][0] for name in names}
+    ours = {name: TransactionCluster if name == "sqlite-writes" else WORKLOADS[name][1][0] for name in names}
     return {name: [system, on_sources(system, sources, f"{system.title} at {base}")] for name, system in ours.items()}
 
 

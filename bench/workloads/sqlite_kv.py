@@ -1,16 +1,13 @@
 """The service in ``examples/sqlite_kv`` beside etcd, and ``transaction`` beside ``submit``."""
 
-import math
-import statistics
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 
 from bench.report.results import Measurement
 from bench.systems.clusters import ROOT, BenchCluster
-from bench.systems.load import run_load
-from bench.systems.processes import cpu_seconds
+from bench.workloads.slices import Figures, alternate, call_leader, live_clusters
 
 TOKEN = "bench"
 AUTHORIZATION = f"Bearer {TOKEN}"
@@ -22,8 +19,6 @@ CASES = {
     "reads, 64 callers": (64, True),
 }
 """The number of callers, and whether they read. The writes come first, and fill the keys."""
-
-SLICE_SECONDS = 1.0
 
 
 class SqliteCluster(BenchCluster):
@@ -53,35 +48,16 @@ def sqlite_writes(
     systems: Sequence[type[BenchCluster]], directory: Path, seconds: float
 ) -> Iterator[tuple[str, Measurement]]:
     """Measures each case for ``seconds`` on each system, in interleaved slices. Yields the means of the slices."""
-    count = math.ceil(seconds / SLICE_SECONDS)
-    with ExitStack() as stack:
-        clusters = [stack.enter_context(system(directory / str(number))) for number, system in enumerate(systems)]
-        for cluster in clusters:
-            cluster.form()
+    with live_clusters(systems, directory) as clusters:
         for case, (callers, reads) in CASES.items():
             active = [each for each in clusters if not (reads and isinstance(each, SubmitCluster))]
-            slices: dict[str, list[dict[str, float]]] = {cluster.title: [] for cluster in active}
-            for number in range(count):
-                for cluster in reversed(active) if number % 2 else active:
-                    slices[cluster.title].append(_measure_slice(cluster, callers, reads, seconds / count))
-            for title, measured in slices.items():
-                means = {name: statistics.mean(each[name] for each in measured) for name in measured[0]}
-                yield title, (case, means)
+            yield from alternate(case, active, seconds, partial(_measure_slice, callers, reads))
 
 
-def _measure_slice(cluster: BenchCluster, callers: int, reads: bool, seconds: float) -> dict[str, float]:
-    leader = cluster.nodes[cluster.leader()]
+def _measure_slice(callers: int, reads: bool, cluster: BenchCluster, seconds: float) -> Figures:
     is_example = isinstance(cluster, SqliteCluster)
     authorization = AUTHORIZATION if is_example else ""  # etcd rejects an unknown token.
     request = cluster.write
     if reads:
         request = "kv_get" if is_example else "etcd_range"
-    cpu_before = cpu_seconds(leader)
-    result = run_load([leader.address], request, seconds, concurrency=callers, authorization=authorization)
-    return {
-        "ops/s": result.per_second,
-        "p50 ms": result.p50_ms,
-        "p99 ms": result.p99_ms,
-        "leader CPU µs/op": 1e6 * (cpu_seconds(leader) - cpu_before) / result.values,
-        "failed calls/s": sum(result.failures.values()) / seconds,
-    }
+    return call_leader(cluster, request, callers, seconds, authorization)
