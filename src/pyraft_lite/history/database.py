@@ -67,6 +67,9 @@ class DatabaseRecorder(Recorder):
         volume, free = self._disk_space(store)
         if self._exports and store.bases:  # The export's own snapshot must not evict its history.
             return store.size + free - retention.FREE_BYTES
+        if free > retention.FREE_BYTES:  # The WAL of a large write must not evict the history that can undo it.
+            with suppress(FileNotFoundError):
+                free += (self._directory / "disk-fsm/state.db-wal").stat().st_size
         if free:  # The budget already leaves room for a snapshot in progress.
             free += max(self._snapshot_bytes() - size_of(latest), 0)
         return retention.database_budget(store.bases, store.size, self._managed.space.content, volume, free)

@@ -75,5 +75,7 @@ def _last_entry_at(history: History, until: Point) -> int:
     if not time:
         raise not_covered(until.text)
     if format_time(time) != format_time(until.time):
-        raise RaftError(f"{until.text} is after the last entry, of {format_time(time)}: check its zone, or omit it")
+        raise RaftError(
+            f"{until.text} is after the last entry, of {format_time(time)}: name an earlier moment, or none"
+        )
     return index

@@ -45,6 +45,7 @@ class Replayer:
     Attributes:
         start: The index of the stored state from which the replay starts.
         end: That of the state with which it is compared; None if none follows without a gap.
+        has_commands: Whether the result depends on ``execute``.
         on_entry: Reports the progress.
     """
 
@@ -57,6 +58,7 @@ class Replayer:
         self._scratch = scratch
         self._has_store = has_store
         self._differing_entry = 0
+        self.has_commands = False
         self.on_entry: Callable[[], object] = bool
         self._states = {each.last for each in history.bases}
         if history.snapshot_index:
@@ -106,7 +108,8 @@ class Replayer:
         """Yields those that the database applies."""
         for record in islice(self._history.records(first), last - first + 1):
             self.on_entry()
-            if record.has_configure and not self._has_store:  # The accident may have erased the rows that would differ.
+            # The comparison does not suffice: the accident may have erased the rows that would differ.
+            if record.has_configure and not self._machine.has_configure:
                 raise ReplayError("the program has configure, which can affect its writes")
             if record.entry.type is EntryType.COMMAND:
                 yield record.entry
@@ -118,6 +121,7 @@ class Replayer:
             if entry.extensions != migrations.EXTENSIONS:
                 if not self._machine.takes_commands:
                     raise ReplayError(f"entry {entry.index} is a command, which only its execute method can run")
+                self.has_commands |= entry.index < self._target.entry
             elif (migration := migrations.decode(entry)) and migration.number == len(scripts) + 1:
                 scripts.append(migration.sql)
             try:
