@@ -12,7 +12,7 @@ import grpc_lite, pyraft_lite, raftexample
 
 for package in (grpc_lite, pyraft_lite, raftexample):
     for found in pkgutil.walk_packages(package.__path__, package.__name__ + "."):
-        if not found.name.startswith("pyraft_lite.sqlite"):
+        if not found.name.startswith(("pyraft_lite.sqlite", "pyraft_lite.admin.recovery")):
             __import__(found.name)
 sys.argv[0] = "raftadmin"
 pyraft_lite.admin.raftadmin.main()

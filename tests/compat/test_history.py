@@ -7,14 +7,16 @@ from importlib import import_module
 
 import pytest
 
-from pyraft_lite.testing import check_replay
+from pyraft_lite.testing import LocalCluster, check_replay
 from tests.compat.orders import Order, Shop
-from tests.compat.recorded import ADDRESS, export_history, object_cluster
+from tests.compat.recorded import ADDRESS, RELEASES, export_history, object_cluster
 from tests.compat.test_compat import at_recorded_address, releases
 from tests.compat.test_mixed_cluster import PATIENT, MixedCluster, sources_of
+from tests.compat.test_service_upgrade import on_sources
 from tests.docs.walk_through import ROOT
 from tests.support.archives import unpack
 from tests.support.platforms import needs_loopback_range
+from tests.support.programs import run_program
 
 
 def orders_of(file):
@@ -73,7 +75,7 @@ def test_a_mixed_cluster_exports_a_history_that_0_14_replays_too(release, tmp_pa
     assert report.leaders[-1].startswith("an unknown version")
 
     program = f"""
-from pyraft_lite.testing import check_replay
+from pyraft_lite.testing import LocalCluster, check_replay
 from tests.compat.orders import Shop
 report = check_replay(Shop, {str(export)!r})
 assert report.commands == 3 and not hasattr(report, "leaders")
@@ -110,3 +112,13 @@ def test_0_13_opens_a_directory_with_a_history_and_restores_an_export(tmp_path):
         cluster.old.add("a")
         cluster.start("a", "--restore", str(export), "--peers", cluster.nodes["a"].address)
         place(cluster, "restored")
+
+
+def test_a_rejected_export_takes_no_snapshot_on_a_service_of_0_17(tmp_path):
+    program = on_sources(sources_of("262f608", tmp_path), str(RELEASES / "v0_17_0/sqlite_shop/server.py"))
+    with LocalCluster(program, tmp_path / "cluster", 1) as cluster:
+        cluster.leader()
+        for flags in ([], ["--stale"]):
+            export = run_program("raftadmin", cluster.addresses, "backup", "--history", *flags, str(tmp_path / "x"))
+            assert "the node has no history" in export.stderr
+        assert not [*tmp_path.glob("cluster/**/state.bin")]

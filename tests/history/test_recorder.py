@@ -3,6 +3,7 @@
 import shutil
 import time
 from datetime import UTC, datetime
+from random import Random
 
 import pytest
 
@@ -202,3 +203,17 @@ def test_a_replay_starts_after_the_repairs_of_an_earlier_rolling_upgrade(tmp_pat
         wait_for(lambda: "after a repair" in [x.read_text() for x in tmp_path.glob(f"{follower}/history/*/reason")])
         cluster.stop(follower)
     assert replay(tmp_path / follower, BadShop, since=datetime.now(UTC))[0] == orders
+
+
+def test_a_mass_deletion_keeps_the_base_that_undoes_it(site, monkeypatch):
+    monkeypatch.setattr(retention, "MAX_BYTES", 20_000)
+    item = Random(0).randbytes(100_000).hex()
+    with site.running(BadShop, history=0) as shop:
+        shop.buy(item)
+    with site.running(BadShop) as shop:
+        index = index_of(shop.buy("tea"))
+        wait_for(lambda: [*site.history.glob("*/state.bin")])
+        shop.expire()
+    with site.running(BadShop):
+        pass  # It starts from the small snapshot.
+    assert [*replay(site.data, until=index)[0]] == [item, "tea"]

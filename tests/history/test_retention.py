@@ -5,7 +5,15 @@ from random import Random
 import pytest
 
 from pyraft_lite.history.layout import BEFORE_CHANGE, Base, Segment, oldest_unbroken
-from pyraft_lite.history.retention import MAX_BASES, has_room_for_base, is_base_due, next_to_delete
+from pyraft_lite.history.retention import (
+    MAX_BASES,
+    admits_database_base,
+    database_budget,
+    has_room_for_base,
+    is_base_due,
+    next_to_delete,
+)
+from pyraft_lite.runtime.space import MIB
 from tests.support.sizes import size
 
 
@@ -68,3 +76,27 @@ def test_the_rest_fits_and_reaches_the_end_if_possible(seed):
     assert sum(each.size for each in (*bases, *segments)) <= budget
     if max(base_bytes, 10 * segment_bytes) <= budget / 2:
         assert oldest_unbroken(bases, segments, 100 * (count + 1))
+
+
+@pytest.mark.parametrize(
+    ("base_sizes", "database", "volume", "free", "budget"),
+    [
+        pytest.param([], 100, 700, 500, 0, id="only room for the node"),
+        pytest.param([100], 100, 900, 600, 200, id="room for two bases"),
+        pytest.param([100, 200], 200, 1100, 600, 400, id="inflated database"),
+        pytest.param([100], 1, 900, 790, 200, id="mass deletion"),
+        pytest.param([100], 100, 9000, 200, 72, id="low space"),
+        pytest.param([1], 1, 9000, 4000, 2001, id="shared volume"),
+    ],
+)
+def test_the_budget_of_a_database_in_mib(base_sizes, database, volume, free, budget):
+    bases = [Base("2-1-1", each * MIB, "") for each in base_sizes]
+    assert database_budget(bases, sum(base_sizes) * MIB, database * MIB, volume * MIB, free * MIB) == budget * MIB
+
+
+@pytest.mark.parametrize(
+    ("count", "segment_bytes", "oldest_time", "is_admitted"),
+    [(0, 0, 0, True), (2, 1, 199, False), (2, 1, 200, True), (1, 39, 0, False), (1, 40, 0, True)],
+)
+def test_a_database_takes_a_base_if_it_is_due_or_cheap(count, segment_bytes, oldest_time, is_admitted):
+    assert admits_database_base(*history(count, 100, segment_bytes), 100, oldest_time) == is_admitted

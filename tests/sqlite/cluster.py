@@ -20,13 +20,14 @@ class Cluster:
     def __init__(self, directory):
         self.directory = directory
         self.config = {}
+        self.timeout = 2
         self.new_store = Scripts
         self.method = self.interceptors = None
         self.addresses = dict(zip("abc", (f"127.0.0.1:{port}" for port in free_ports(3)), strict=True))
         self.nodes, self.stores, self._exits = {}, {}, {}
 
     def options(self, name, **changes):
-        settings = Settings(heartbeat_timeout=2, election_timeout=2, trailing_logs=0)
+        settings = Settings(heartbeat_timeout=self.timeout, election_timeout=self.timeout, trailing_logs=0)
         config = Config(local_id=name, local_address=self.addresses[name], settings=settings, **self.config)
         options = NodeOptions(raft=config, directory=self.directory / name, listen=config.local_address)
         changes.setdefault("bootstrap", name == "a" and not changes)

@@ -2,14 +2,13 @@
 
 import json
 import re
-from dataclasses import replace
 from datetime import datetime
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from pyraft_lite import idempotency_key
-from pyraft_lite.objects.hosting.serving import NodeHost
+from pyraft_lite.history.recorder import Recorder
 from pyraft_lite.runtime.api import HistoryReach
 from pyraft_lite.testing.processes import free_ports
 from tests.e2e.test_http import get
@@ -55,8 +54,8 @@ def test_the_status_shows_the_class_and_its_version(node):
 
 
 def test_the_status_and_the_metrics_show_the_reach_of_the_history(tmp_path, monkeypatch):
-    reach, application = None, NodeHost._application
-    monkeypatch.setattr(NodeHost, "_application", lambda host: replace(application(host), history=lambda: reach))
+    reach = None
+    monkeypatch.setattr(Recorder, "reach", property(lambda _: reach, lambda *_: None), raising=False)
     address, http = (f"127.0.0.1:{port}" for port in free_ports(2))
     with Tank.node(address, data=tmp_path, bootstrap=True, http_address=http, timeout=60) as tank:
         tank.set(0)
