@@ -80,6 +80,15 @@ groups:
           next_step: The exception is in the log of the leader or, for a revision, of the node that the status names. Fix its cause, or roll back.
           runbook: runbooks.md#failing-task
 
+      - alert: RaftRevisionStopsService
+        expr: count by (job) (raft_task_failing{task=~"revision .*"} == 1 and on (job, instance) raft_state{state="leader"} == 1)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "In {{ $labels.job }}, the leader's revision has failed, and no voter can take over: all calls fail"
+          next_step: Restart a voter with the previous version, or with a corrected revision.
+          runbook: runbooks.md#failed-revision
+
       - alert: RaftDiskFull
         expr: raft_disk_full == 1
         labels: {severity: critical}

@@ -13,6 +13,7 @@ from pyraft_lite.node.replicas import fitness, handover
 from pyraft_lite.pb.private.raft_status_pb2 import NodeResponse
 from pyraft_lite.runtime.space import Space
 from pyraft_lite.sqlite import SqliteFSM, floor
+from pyraft_lite.status import leadership
 from tests.sqlite.stores import Scripts, run, script, zero_page
 from tests.support.timing import WAIT_TIMEOUT, until
 
@@ -53,11 +54,17 @@ async def wait_for_version_file(cluster, name, version):
     await until(lambda: file.exists() and file.read_text() == version)
 
 
-async def test_each_defect_makes_a_voter_unfit(cluster):
+async def test_each_defect_makes_a_voter_unfit(cluster, monkeypatch):
+    async def is_fit(status):
+        with monkeypatch.context() as patch:
+            patch.setattr(fitness, "ask_other_voters", lambda *_: asyncio.sleep(0, {"b": status}))
+            voters = await fitness.survey_voters(node.raft, node.channel, WAIT_TIMEOUT)
+        return any(leadership.ability_as_successor(each) for _, each in voters)
+
     await cluster.form("ab")
     node = cluster.nodes["a"]
     healthy = (await ask_other_members(node.raft, node.channel))["b"]
-    assert fitness.is_fit(node.raft, healthy)
+    assert await is_fit(healthy)
     for name, value in {
         "role": "Shutdown",
         "commit_index": 20_000,
@@ -69,11 +76,11 @@ async def test_each_defect_makes_a_voter_unfit(cluster):
     }.items():
         status = NodeResponse.FromString(healthy.SerializeToString())
         status.MergeFrom(NodeResponse(**{name: value}))
-        assert not fitness.is_fit(node.raft, status), name
+        assert not await is_fit(status), name
     await node.raft.demote_voter("b")
     await cluster.stop("b")
-    await node.raft.apply_all([b"[]"] * (fitness.SUCCESSOR_LAG + 1))
-    assert not fitness.is_fit(node.raft, healthy)
+    await node.raft.apply_all([b"[]"] * (leadership.SUCCESSOR_LAG + 1))
+    assert not await is_fit(healthy)
 
 
 async def test_transfers_avoid_a_stuck_voter(cluster, monkeypatch):

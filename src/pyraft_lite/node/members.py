@@ -35,6 +35,11 @@ async def ask_members(
     return statuses
 
 
+async def ask_other_voters(raft: Raft, channel: Callable[[str], Channel], timeout: float) -> dict[str, NodeResponse]:
+    """Like :func:`ask_members`, for all other voters."""
+    return await ask_members(raft, channel, [each for each in raft.configuration.voters if each.id != raft.id], timeout)
+
+
 async def ask_other_members(raft: Raft, channel: Callable[[str], Channel]) -> dict[str, NodeResponse]:
     """Like :func:`ask_members`, for all other members of the configuration that the node has on return."""
     while True:

@@ -26,6 +26,11 @@ class FitnessMutant(NodeMutant):
 fitness_mutant = partial(mutant, "G27", budget=2, kind=FitnessMutant)
 
 
+def misjudge_corruption(patch, is_corrupt):
+    condition = Handover._condition.fget
+    patch.setattr(Handover, "_condition", property(lambda x: condition(x)._replace(is_corrupt=is_corrupt(x._raft))))
+
+
 @fitness_mutant(profile="outvoted_leader")
 def an_outvoted_leader_stays(patch):
     """An outvoted leader starts no transfer."""
@@ -35,13 +40,13 @@ def an_outvoted_leader_stays(patch):
 @fitness_mutant(profile="corrupt_leader")
 def a_corrupt_leader_stays(patch):
     """A leader ignores its failed integrity check."""
-    patch.setattr(Handover, "_is_corrupt", False)
+    misjudge_corruption(patch, lambda raft: False)
 
 
 @fitness_mutant(profile="healthy")
 def a_healthy_leader_gives_way(patch):
     """A leader that has a snapshot takes its database for corrupt."""
-    patch.setattr(Handover, "_is_corrupt", property(lambda self: self._raft._core.snapshot is not None))
+    misjudge_corruption(patch, lambda raft: raft._core.snapshot is not None)
 
 
 @fitness_mutant(profile="restarted_voters")

@@ -156,7 +156,7 @@ class ReplicaGuard(ServiceGuard):
             return
         while not self._is_wanted.is_set():
             is_in_round = self._round is not None and not self._round.done()
-            if not is_in_round and self._schedule.is_due():
+            if not is_in_round and (self._schedule.is_due() or await self._schedule.is_contradicted(self._channel)):
                 return
             with suppress(TimeoutError):
                 async with asyncio.timeout(CHECK_INTERVAL):

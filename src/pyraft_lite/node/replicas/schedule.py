@@ -1,10 +1,18 @@
 """Decides when the leader starts a round."""
 
+from collections.abc import Callable
+from math import inf
+
 from grpc_lite import system
+from grpc_lite.client.channel import Channel
+from pyraft_lite.node.members import LEVEL_TIMEOUT, ask_other_voters
 from pyraft_lite.runtime import Raft, State
 
 IDLE_INTERVAL = 3600.0
 """Seconds between two rounds without new entries. Such rounds find outside writes and corrupt data."""
+
+EARLY_INTERVAL = 600.0
+"""Seconds between two rounds that reports of a different effect bring forward."""
 
 REST_PER_DIGEST = 20
 """Rounds are at least this many times their digest's duration apart, so that they use less than 5 % of a core."""
@@ -23,7 +31,8 @@ class Schedule:
     def __init__(self, raft: Raft, interval: float) -> None:
         self._raft = raft
         self._interval = interval
-        self._index = 0
+        self._index = self._polled_index = 0
+        self._early_at = -inf
         self._since = system.monotonic()
         self._digest_time = 0.0
 
@@ -45,3 +54,21 @@ class Schedule:
         if raft.applied_index == self._index and not raft.guard.is_outvoted:
             pause = max(pause, IDLE_INTERVAL)
         return system.monotonic() - self._since >= pause
+
+    async def is_contradicted(self, channel: Callable[[str], Channel]) -> bool:
+        """Returns whether most voters report a different effect since the last round, which justifies an early one.
+
+        Such a report moves no leadership by itself: it does not show who is right, so leadership could circle.
+        """
+        raft, index = self._raft, self._raft.applied_index
+        if raft.state is not State.LEADER or raft.managed is None or index == self._polled_index:
+            return False
+        if system.monotonic() < self._early_at + EARLY_INTERVAL:
+            return False
+        statuses = (await ask_other_voters(raft, channel, LEVEL_TIMEOUT)).values()
+        self._polled_index = min([each.applied_index for each in statuses], default=0)
+        reports = sum(each.trouble.differing_entry > self._index for each in statuses)
+        if 2 * reports <= len(raft.configuration.voters):
+            return False
+        self._early_at = system.monotonic()
+        return True

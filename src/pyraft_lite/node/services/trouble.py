@@ -1,10 +1,10 @@
 """The trouble of an application: what a node reports, and what that adds to the verdict."""
 
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import asdict
+from collections.abc import Iterator, Sequence
 
 from pyraft_lite.pb.private.raft_status_pb2 import ClusterResponse, Member, NodeResponse
 from pyraft_lite.runtime import Raft, State
+from pyraft_lite.status.leadership import Ability, ability, condition_of
 from pyraft_lite.status.migrations import describe_pending, describe_refusal
 from pyraft_lite.status.revisions import revision_problems, revision_remarks
 from pyraft_lite.status.verdict import LONGEST_SILENCE
@@ -16,32 +16,22 @@ LOAD_TIME = 30.0
 def trouble_of(raft: Raft) -> NodeResponse.Trouble | None:
     """Returns the trouble that a node knows of, or None."""
     trouble = NodeResponse.Trouble()
-    for task, error in sorted(failing_tasks(raft).items()):
-        trouble.failing.add(task=task, error=error)
     if raft.application is not None:
+        for task, error in sorted(raft.application.failures.lasting().items()):
+            trouble.failing.add(task=task, error=error)
         trouble.keys_full = raft.application.key_usage().is_full
         trouble.silent_after_snapshot.extend(_silent_after_snapshot(raft))
     if raft.managed is not None:
-        trouble.transactions_wait = raft.managed.transactions_wait and raft.state is State.LEADER
-        trouble.is_corrupt = raft.managed.is_corrupt
-        trouble.low_space = raft.managed.space.is_low
-        trouble.below_floor = raft.managed.space.is_below_floor
-        trouble.rejects_writes = raft.managed.rejects_writes and raft.state is State.LEADER
-        if raft.managed.revisions.pending or raft.managed.revisions.unknown:
-            trouble.revisions.CopyFrom(NodeResponse.Trouble.Revisions(**asdict(raft.managed.revisions)))
-        if raft.managed.differing_entry > raft.guard.equal_index:
-            trouble.differing_entry = raft.managed.differing_entry
+        trouble = raft.managed.trouble(is_leader=raft.state is State.LEADER)
+        if trouble.differing_entry <= raft.guard.equal_index:
+            trouble.differing_entry = 0
     return trouble if trouble.ListFields() else None
 
 
-def failing_tasks(raft: Raft) -> Mapping[str, str]:
-    """Returns the error of each background task that keeps failing, and of a failed migration or revision."""
-    if raft.application is not None:
-        return raft.application.failures.lasting()
-    if raft.managed is None:
-        return {}
-    revisions = raft.managed.revisions
-    return {f"revision {revisions.pending}": revisions.error} if revisions.error else raft.managed.failures()
+def failing_tasks(raft: Raft) -> list[str]:
+    """Returns each background task that keeps failing, and a failed migration or revision."""
+    trouble = trouble_of(raft)
+    return [] if trouble is None else [each.task for each in trouble.failing]
 
 
 def _silent_after_snapshot(raft: Raft) -> Iterator[str]:
@@ -54,6 +44,9 @@ def _silent_after_snapshot(raft: Raft) -> Iterator[str]:
 
 def add_trouble(status: ClusterResponse) -> None:
     """Extends the verdict by the trouble that the members report."""
+    voters = [each.node for each in status.members if each.suffrage == "Voter" and not each.error]
+    if voters and all(ability(condition_of(each, voters)) is Ability.NOTHING for each in voters):
+        _add_outage(status, "unavailable", "no voter can run its revisions, so none serves calls")
     _add_floor(status)
     problems = "; ".join(_problems(status.members))
     if problems:
@@ -80,10 +73,16 @@ def _add_floor(status: ClusterResponse) -> None:
     if not names:
         return
     problem = f'free disk space is below the floor on {names}; see the runbook "Full disk"'
-    rejects_writes = any(member.node.trouble.rejects_writes for member in status.members)
-    if rejects_writes and status.health in (ClusterResponse.HEALTHY, ClusterResponse.DEGRADED):
+    if any(member.node.trouble.rejects_writes for member in status.members):
+        _add_outage(status, "unavailable for writes", problem)
+    else:
+        _add_problem(status, problem)
+
+
+def _add_outage(status: ClusterResponse, headline: str, problem: str) -> None:
+    if status.health in (ClusterResponse.HEALTHY, ClusterResponse.DEGRADED):
         others = f"; also {status.verdict}" if status.health == ClusterResponse.DEGRADED else ""
-        status.health, status.verdict = ClusterResponse.UNAVAILABLE, f"unavailable for writes: {problem}{others}"
+        status.health, status.verdict = ClusterResponse.UNAVAILABLE, f"{headline}: {problem}{others}"
     else:
         _add_problem(status, problem)
 
