@@ -7,7 +7,7 @@ import click
 
 from pyraft_lite import Node, Program, node_program
 from pyraft_lite.sqlite import SqliteFSM
-from pyraft_lite.sqlite.admin_service import AdminService
+from pyraft_lite.sqlite.cluster.admin_service import AdminService
 
 SCHEMA = """
     CREATE TABLE items (id INTEGER PRIMARY KEY, value);

@@ -17,9 +17,9 @@ import pytest
 from google.protobuf.duration_pb2 import Duration
 
 from pyraft_lite import Entry, EntryType, NotLeaderError
-from pyraft_lite.sqlite import migrations
-from pyraft_lite.sqlite.recording.entry import Batch
-from pyraft_lite.sqlite.recording.trial import Call
+from pyraft_lite.sqlite.machine import migrations
+from pyraft_lite.sqlite.machine.recording.entry import Batch
+from pyraft_lite.sqlite.machine.recording.trial import Call
 from tests.sqlite.stores import Scripts, opened, rows
 
 RECORDED = Path(__file__).with_name("sqlite_format_2.json")

@@ -28,8 +28,9 @@ from pyraft_lite.runtime.operations import MAX_QUEUED
 from pyraft_lite.runtime.raft import LAST_SNAPSHOT_TIME
 from pyraft_lite.runtime.space import MAX_FLOOR
 from pyraft_lite.runtime.state_thread import STUCK
-from pyraft_lite.sqlite import SqliteFSM, transactions
-from pyraft_lite.sqlite.recording import recorder
+from pyraft_lite.sqlite import SqliteFSM
+from pyraft_lite.sqlite.cluster import transactions
+from pyraft_lite.sqlite.machine.recording import recorder
 from raftexample import MAX_WORD_BYTES
 from tests.docs.walk_through import ROOT
 

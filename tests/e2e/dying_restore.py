@@ -8,7 +8,8 @@ import signal
 import sys
 from pathlib import Path
 
-from pyraft_lite.sqlite import database, preparation
+from pyraft_lite.sqlite.db import database
+from pyraft_lite.sqlite.machine import preparation
 
 
 def die(*_):

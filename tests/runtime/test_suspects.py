@@ -8,8 +8,9 @@ from pyraft_lite import RaftError
 from pyraft_lite.core.entry import Entry, EntryType
 from pyraft_lite.runtime import stuck
 from pyraft_lite.runtime.suspects import describe_entries
-from pyraft_lite.sqlite import SqliteFSM, migrations, writer
-from pyraft_lite.sqlite.recording.entry import Batch, Record
+from pyraft_lite.sqlite import SqliteFSM
+from pyraft_lite.sqlite.machine import migrations, writer
+from pyraft_lite.sqlite.machine.recording.entry import Batch, Record
 from tests.node.test_service_status import Disk, Plain, leading, options_for
 from tests.support.timing import until
 

@@ -1,9 +1,9 @@
 """Tries and applies batches of transactions without a node."""
 
 from pyraft_lite import Entry, EntryType
-from pyraft_lite.sqlite import migrations
-from pyraft_lite.sqlite.recording.entry import Batch
-from pyraft_lite.sqlite.recording.trial import Call
+from pyraft_lite.sqlite.machine import migrations
+from pyraft_lite.sqlite.machine.recording.entry import Batch
+from pyraft_lite.sqlite.machine.recording.trial import Call
 from pyraft_lite.sqlite.testing import LocalDatabase
 from tests.sqlite.stores import Scripts, run
 

@@ -12,10 +12,10 @@ import sqlalchemy as sa
 
 from pyraft_lite.core.errors import CommandTooLargeError, StorageError
 from pyraft_lite.sqlite import CommandFailedError
-from pyraft_lite.sqlite.classifier import Classifier
-from pyraft_lite.sqlite.errors import Failure
+from pyraft_lite.sqlite.db.classifier import Classifier
+from pyraft_lite.sqlite.db.errors import Failure
+from pyraft_lite.sqlite.machine.recording import trial
 from pyraft_lite.sqlite.orm import OrmFSM
-from pyraft_lite.sqlite.recording import trial
 from pyraft_lite.sqlite.testing import LocalDatabase
 from tests.sqlite.batches import VALUES, apply, calls_of, local, try_batch
 from tests.sqlite.stores import Scripts, opened, rows, run, script, store_of, zero_page

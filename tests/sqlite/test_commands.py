@@ -6,8 +6,8 @@ from contextlib import suppress
 import pytest
 
 from pyraft_lite.core.errors import StorageError
-from pyraft_lite.sqlite import commands
-from pyraft_lite.sqlite.errors import Failure
+from pyraft_lite.sqlite.db.errors import Failure
+from pyraft_lite.sqlite.machine import commands
 from pyraft_lite.sqlite.testing import LocalDatabase
 from tests.sqlite.stores import Scripts, entries, opened, rows, run, run_script, script, store_of, zero_page
 

@@ -7,9 +7,11 @@ import pytest
 
 from pyraft_lite import Entry, EntryType
 from pyraft_lite.core.errors import StorageError
-from pyraft_lite.sqlite import CommandFailedError, computed, migrations
-from pyraft_lite.sqlite.connection import Session
-from pyraft_lite.sqlite.integrity import CHECK_CACHE_KIB, check_integrity
+from pyraft_lite.sqlite import CommandFailedError
+from pyraft_lite.sqlite.db import computed
+from pyraft_lite.sqlite.db.connection import Session
+from pyraft_lite.sqlite.db.integrity import CHECK_CACHE_KIB, check_integrity
+from pyraft_lite.sqlite.machine import migrations
 from pyraft_lite.sqlite.testing import LocalDatabase
 from tests.sqlite.stores import Scripts, opened, rows, run
 

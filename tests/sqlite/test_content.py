@@ -5,7 +5,7 @@ from itertools import combinations
 
 import pytest
 
-from pyraft_lite.sqlite import content
+from pyraft_lite.sqlite.machine import content
 from pyraft_lite.sqlite.testing import LocalDatabase
 from tests.sqlite.stores import Scripts
 

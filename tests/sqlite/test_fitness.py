@@ -12,7 +12,8 @@ from pyraft_lite.node.members import ask_other_members
 from pyraft_lite.node.replicas import fitness, handover
 from pyraft_lite.pb.private.raft_status_pb2 import NodeResponse
 from pyraft_lite.runtime.space import Space
-from pyraft_lite.sqlite import SqliteFSM, floor
+from pyraft_lite.sqlite import SqliteFSM
+from pyraft_lite.sqlite.cluster import floor
 from pyraft_lite.status import leadership
 from tests.sqlite.stores import Scripts, run, script, zero_page
 from tests.support.timing import WAIT_TIMEOUT, until

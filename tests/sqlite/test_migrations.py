@@ -9,8 +9,9 @@ import pytest
 
 from pyraft_lite import Entry, EntryType
 from pyraft_lite.core.errors import IncompatibleError, StorageError
-from pyraft_lite.sqlite import CommandFailedError, migrations
-from pyraft_lite.sqlite.statements import split
+from pyraft_lite.sqlite import CommandFailedError
+from pyraft_lite.sqlite.db.statements import split
+from pyraft_lite.sqlite.machine import migrations
 from pyraft_lite.sqlite.testing import LocalDatabase
 from tests.sqlite.stores import FAMILY, Scripts, entries, opened, rows, save, script
 

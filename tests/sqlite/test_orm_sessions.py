@@ -11,7 +11,7 @@ import sqlalchemy as sa
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, relationship, scoped_session, sessionmaker
 
 from pyraft_lite.sqlite import CommandFailedError
-from pyraft_lite.sqlite.errors import describe_violation
+from pyraft_lite.sqlite.db.errors import describe_violation
 from pyraft_lite.sqlite.orm import OrmFSM
 from pyraft_lite.sqlite.testing import LocalDatabase
 from tests.support.sizes import size

@@ -21,9 +21,10 @@ from google.protobuf.wrappers_pb2 import StringValue
 
 from pyraft_lite import request_id
 from pyraft_lite.core.errors import CommandTooLargeError, IncompatibleError
-from pyraft_lite.sqlite import CommandFailedError, SqliteFSM, classifier
+from pyraft_lite.sqlite import CommandFailedError, SqliteFSM
+from pyraft_lite.sqlite.db import classifier
 from pyraft_lite.sqlite.local_service import LocalService
-from pyraft_lite.sqlite.recording.trial import Call
+from pyraft_lite.sqlite.machine.recording.trial import Call
 from pyraft_lite.sqlite.testing import LocalDatabase
 from tests.sqlite.batches import NOON, VALUES, apply, calls_of, local, try_batch
 from tests.sqlite.stores import ENDLESS, FAMILY, Scripts, entries, opened, rows, run, script
@@ -132,7 +133,7 @@ def plain_outcome(plain, function):
 
 @pytest.mark.parametrize("seed", range(size(6, 200)))
 def test_random_functions_in_random_batches_match_plain_sqlite(tmp_path, monkeypatch, seed):
-    monkeypatch.setattr("pyraft_lite.sqlite.recording.recorder.MAX_RESTARTS", seed % 3)
+    monkeypatch.setattr("pyraft_lite.sqlite.machine.recording.recorder.MAX_RESTARTS", seed % 3)
     draw = random.Random(seed)
     calls = [Call(partial(random_function, draw.random()), b"%d" % each, False) for each in range(40)]
     with (

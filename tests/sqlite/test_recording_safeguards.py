@@ -11,12 +11,13 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from pyraft_lite import Entry, EntryType
 from pyraft_lite.core.errors import DiskFullError
 from pyraft_lite.runtime.space import Space
-from pyraft_lite.sqlite import CommandFailedError, migrations
-from pyraft_lite.sqlite.classifier import Classifier, Kind
-from pyraft_lite.sqlite.recording import trial
-from pyraft_lite.sqlite.recording.entry import PREFIX, VIOLATION, Batch, Record, Step, decode_batch
-from pyraft_lite.sqlite.recording.replay import run_statement
-from pyraft_lite.sqlite.recording.trial import Call
+from pyraft_lite.sqlite import CommandFailedError
+from pyraft_lite.sqlite.db.classifier import Classifier, Kind
+from pyraft_lite.sqlite.machine import migrations
+from pyraft_lite.sqlite.machine.recording import trial
+from pyraft_lite.sqlite.machine.recording.entry import PREFIX, VIOLATION, Batch, Record, Step, decode_batch
+from pyraft_lite.sqlite.machine.recording.replay import run_statement
+from pyraft_lite.sqlite.machine.recording.trial import Call
 from tests.sqlite.batches import NOON, VALUES, apply, calls_of, local, try_batch
 from tests.sqlite.stores import Scripts, opened, rows, run, script
 

@@ -4,7 +4,7 @@ import pytest
 
 from pyraft_lite.node.replicas.tally import REVISED, Answer, judge
 from pyraft_lite.runtime.guard import Outcome
-from pyraft_lite.sqlite.content import SCHEMA_PART
+from pyraft_lite.sqlite.machine.content import SCHEMA_PART
 from tests.sqlite.stores import Scripts, opened
 
 COVERAGE = "CREATE TABLE coverage (Line INTEGER PRIMARY KEY, hits) WITHOUT ROWID"

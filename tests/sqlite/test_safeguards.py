@@ -10,8 +10,9 @@ import pytest
 
 from pyraft_lite import RaftError, State
 from pyraft_lite.node.members import ask_other_members
-from pyraft_lite.sqlite import migrations, upgrades, upkeep
-from pyraft_lite.sqlite.machine import SqliteMachine
+from pyraft_lite.sqlite.cluster import upgrades, upkeep
+from pyraft_lite.sqlite.machine import migrations
+from pyraft_lite.sqlite.machine.machine import SqliteMachine
 from pyraft_lite.sqlite.testing import LocalDatabase
 from tests.sqlite.stores import FAMILY, Scripts, entries, opened, rows, run, save, script, zero_page
 from tests.support.timing import until

@@ -11,8 +11,9 @@ import pytest
 
 from pyraft_lite import Node, NotLeaderError, State
 from pyraft_lite.core.errors import ShutdownError, StorageError
-from pyraft_lite.sqlite import CommandFailedError, upkeep
-from pyraft_lite.sqlite.machine import SqliteMachine
+from pyraft_lite.sqlite import CommandFailedError
+from pyraft_lite.sqlite.cluster import upkeep
+from pyraft_lite.sqlite.machine.machine import SqliteMachine
 from pyraft_lite.storage.backups import open_backup
 from tests.node.scripted_raft import run
 from tests.parity.servers import call

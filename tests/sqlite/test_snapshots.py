@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from pyraft_lite.core.errors import StorageError
-from pyraft_lite.sqlite import database as database_module
+from pyraft_lite.sqlite.db import database as database_module
 from pyraft_lite.sqlite.testing import LocalDatabase
 from pyraft_lite.testing import check_fsm
 from tests.sqlite.stores import FAMILY, Scripts, entries, opened, rows, save, script, zero_page

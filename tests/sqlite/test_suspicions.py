@@ -4,13 +4,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from pyraft_lite.sqlite.suspicions import BACKOFF_PER_CHECK, TRUST_TIME, Suspicions
+from pyraft_lite.sqlite.cluster.suspicions import BACKOFF_PER_CHECK, TRUST_TIME, Suspicions
 
 
 @pytest.fixture
 def clock(monkeypatch):
     clock = SimpleNamespace(now=0, monotonic=lambda: clock.now)
-    monkeypatch.setattr("pyraft_lite.sqlite.suspicions.system", clock)
+    monkeypatch.setattr("pyraft_lite.sqlite.cluster.suspicions.system", clock)
     return clock
 
 

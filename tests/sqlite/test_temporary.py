@@ -7,9 +7,9 @@ from types import SimpleNamespace
 import pytest
 
 from pyraft_lite.core.errors import OverloadedError
-from pyraft_lite.sqlite import temporary
-from pyraft_lite.sqlite.recording import trial
-from pyraft_lite.sqlite.recording.entry import Batch
+from pyraft_lite.sqlite.db import temporary
+from pyraft_lite.sqlite.machine.recording import trial
+from pyraft_lite.sqlite.machine.recording.entry import Batch
 from pyraft_lite.sqlite.testing import LocalDatabase
 from tests.sqlite.stores import Scripts, opened, script
 

@@ -10,7 +10,7 @@ import pytest
 
 from pyraft_lite import NotLeaderError, RaftError
 from pyraft_lite.core.errors import OverloadedError
-from pyraft_lite.sqlite import transactions
+from pyraft_lite.sqlite.cluster import transactions
 from tests.node import scripted_raft
 from tests.parity.servers import call
 from tests.sqlite.stores import FAMILY, Scripts, run, script
@@ -39,7 +39,7 @@ async def blocked(store):
 
 
 async def test_a_batch_has_one_entry_and_each_call_its_own_outcome(cluster, monkeypatch):
-    monkeypatch.setattr("pyraft_lite.sqlite.recording.trial.FULL_BATCH_SECONDS", WAIT_TIMEOUT)
+    monkeypatch.setattr("pyraft_lite.sqlite.machine.recording.trial.FULL_BATCH_SECONDS", WAIT_TIMEOUT)
     store, error = await cluster.form("a"), KeyError("as it is")
     await store.transaction(run, INSERT)
 

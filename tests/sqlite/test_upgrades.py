@@ -2,7 +2,7 @@
 
 import asyncio
 
-from pyraft_lite.sqlite.upgrades import Upgrades
+from pyraft_lite.sqlite.cluster.upgrades import Upgrades
 from tests.sqlite.stores import FAMILY, script
 from tests.support.timing import until
 

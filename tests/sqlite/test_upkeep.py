@@ -12,7 +12,9 @@ import pytest
 from pyraft_lite.core.events import SnapshotTaken
 from pyraft_lite.runtime import gil_share
 from pyraft_lite.runtime.space import Space
-from pyraft_lite.sqlite import checkpoints, snapshots, suspicions, upkeep
+from pyraft_lite.sqlite.cluster import suspicions, upkeep
+from pyraft_lite.sqlite.db import checkpoints
+from pyraft_lite.sqlite.machine import snapshots
 from tests.sqlite.stores import FAMILY, Scripts, entries, opened, run, script, zero_page
 from tests.support.timing import WAIT_TIMEOUT, until
 

@@ -13,8 +13,9 @@ import pytest
 
 from pyraft_lite import Entry, EntryType
 from pyraft_lite.core.errors import ShutdownError, StorageError
-from pyraft_lite.sqlite import CommandFailedError, connection, tables
-from pyraft_lite.sqlite.errors import Failure
+from pyraft_lite.sqlite import CommandFailedError
+from pyraft_lite.sqlite.db import connection, tables
+from pyraft_lite.sqlite.db.errors import Failure
 from pyraft_lite.sqlite.testing import LocalDatabase
 from tests.sqlite.stores import FAMILY, Scripts, entries, opened, rows, run_script, script, store_of, zero_page
 from tests.support.sizes import size

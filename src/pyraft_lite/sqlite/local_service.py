@@ -7,12 +7,12 @@ from typing import TypeVar, cast
 
 from pyraft_lite.core.arguments import to_bytes
 from pyraft_lite.core.entry import Entry, EntryType
-from pyraft_lite.sqlite import migrations
-from pyraft_lite.sqlite.connection import Session
-from pyraft_lite.sqlite.machine import SqliteMachine
-from pyraft_lite.sqlite.reads import run_read
-from pyraft_lite.sqlite.recording.entry import Batch
-from pyraft_lite.sqlite.recording.trial import Call
+from pyraft_lite.sqlite.cluster.reads import run_read
+from pyraft_lite.sqlite.db.connection import Session
+from pyraft_lite.sqlite.machine import migrations
+from pyraft_lite.sqlite.machine.machine import SqliteMachine
+from pyraft_lite.sqlite.machine.recording.entry import Batch
+from pyraft_lite.sqlite.machine.recording.trial import Call
 
 T = TypeVar("T")
 

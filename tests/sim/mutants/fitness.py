@@ -8,7 +8,7 @@ from pyraft_lite.node.replicas import handover
 from pyraft_lite.node.replicas.fitness import ServiceGuard
 from pyraft_lite.node.replicas.handover import Handover
 from pyraft_lite.runtime.guard import Guard
-from pyraft_lite.sqlite.transactions import Transactions
+from pyraft_lite.sqlite.cluster.transactions import Transactions
 from tests.sim.mutants.mutant import NodeMutant, mutant
 from tests.support.sim.fitness import run_fitness
 

@@ -2,8 +2,8 @@
 
 from functools import partial
 
-from pyraft_lite.sqlite.connection import Session
-from pyraft_lite.sqlite.machine import SqliteMachine
+from pyraft_lite.sqlite.db.connection import Session
+from pyraft_lite.sqlite.machine.machine import SqliteMachine
 from tests.sim.mutants.mutant import NodeMutant, mutant
 from tests.support.sim.sqlite import run_sqlite
 

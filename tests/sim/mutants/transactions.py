@@ -4,11 +4,12 @@ from functools import partial
 
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.runtime import Raft, State
-from pyraft_lite.sqlite import migrations, tables
-from pyraft_lite.sqlite.reads import ReadPool
-from pyraft_lite.sqlite.recording import trial
-from pyraft_lite.sqlite.recording.trial import Trials
-from pyraft_lite.sqlite.transactions import Transactions
+from pyraft_lite.sqlite.cluster.reads import ReadPool
+from pyraft_lite.sqlite.cluster.transactions import Transactions
+from pyraft_lite.sqlite.db import tables
+from pyraft_lite.sqlite.machine import migrations
+from pyraft_lite.sqlite.machine.recording import trial
+from pyraft_lite.sqlite.machine.recording.trial import Trials
 from tests.sim.mutants.mutant import NodeMutant, mutant
 from tests.support.sim.transactions import run_transactions
 

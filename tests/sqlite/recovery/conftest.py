@@ -11,7 +11,7 @@ from tests.support.timing import WAIT_TIMEOUT
 @pytest.fixture
 def site(cluster, monkeypatch):
     monkeypatch.setattr(recorder, "INTERVAL", 3600)  # The tests decide when the history is written.
-    monkeypatch.setattr("pyraft_lite.sqlite.recording.trial.FULL_BATCH_SECONDS", WAIT_TIMEOUT)
+    monkeypatch.setattr("pyraft_lite.sqlite.machine.recording.trial.FULL_BATCH_SECONDS", WAIT_TIMEOUT)
     monkeypatch.setattr(sys, "path", [*sys.path])  # A replay changes this and the logger.
     monkeypatch.setattr(logging.getLogger("node"), "disabled", False)
     cluster.timeout = 0.05  # A new node waits for three of these. A sole voter cannot lose its quorum.

@@ -10,10 +10,10 @@ from contextlib import contextmanager, suppress
 from threading import get_ident
 from typing import Any, Self
 
-from pyraft_lite.sqlite.classifier import Kind
-from pyraft_lite.sqlite.connection import Session
-from pyraft_lite.sqlite.recording.recorder import Recorder, RecordingCursor, WriteLock
-from pyraft_lite.sqlite.statements import split, tokens
+from pyraft_lite.sqlite.db.classifier import Kind
+from pyraft_lite.sqlite.db.connection import Session
+from pyraft_lite.sqlite.db.statements import split, tokens
+from pyraft_lite.sqlite.machine.recording.recorder import Recorder, RecordingCursor, WriteLock
 
 _ENDED = "a session works only within its function for transaction or read, and on that thread: open a new one there"
 

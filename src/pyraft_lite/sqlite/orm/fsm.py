@@ -9,12 +9,12 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple, cast
 
 from pyraft_lite.node.node import Node
+from pyraft_lite.sqlite.cluster.service import Service
 from pyraft_lite.sqlite.fsm import Parameters, SqliteFSM
 from pyraft_lite.sqlite.local_service import LocalService
-from pyraft_lite.sqlite.machine import SqliteMachine
+from pyraft_lite.sqlite.machine.machine import SqliteMachine
 from pyraft_lite.sqlite.orm.connection import OrmConnection, configure_with_engine
 from pyraft_lite.sqlite.orm.rollout import Rollout
-from pyraft_lite.sqlite.service import Service
 
 if TYPE_CHECKING:
     from pyraft_lite.sqlite.orm.revisions import Revisions

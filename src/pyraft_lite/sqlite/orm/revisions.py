@@ -8,8 +8,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from pyraft_lite.sqlite.db.statements import quote
 from pyraft_lite.sqlite.orm.connection import OrmConnection
-from pyraft_lite.sqlite.statements import quote
 
 try:
     from alembic.config import Config

@@ -16,11 +16,12 @@ from pathlib import Path
 from pyraft_lite.core.entry import Entry, EntryType
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.history.reader import History
-from pyraft_lite.sqlite import computed, migrations, preparation, tables
-from pyraft_lite.sqlite.connection import Session
-from pyraft_lite.sqlite.content import read_content
-from pyraft_lite.sqlite.database import prepare_for_writing
-from pyraft_lite.sqlite.machine import SqliteMachine
+from pyraft_lite.sqlite.db import computed, tables
+from pyraft_lite.sqlite.db.connection import Session
+from pyraft_lite.sqlite.db.database import prepare_for_writing
+from pyraft_lite.sqlite.machine import migrations, preparation
+from pyraft_lite.sqlite.machine.content import read_content
+from pyraft_lite.sqlite.machine.machine import SqliteMachine
 from pyraft_lite.sqlite.recovery.positions import Position, not_covered
 from pyraft_lite.sqlite.recovery.writes import batch_in
 from pyraft_lite.storage.backups import is_sqlite_file, open_backup

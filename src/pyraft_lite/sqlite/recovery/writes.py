@@ -4,9 +4,18 @@ from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
 from pyraft_lite.core.entry import Entry, EntryType
-from pyraft_lite.sqlite import migrations
-from pyraft_lite.sqlite.recording.entry import COMMIT, PREFIX, ROLLBACK, VIOLATION, Batch, Record, Step, decode_batch
-from pyraft_lite.sqlite.statements import split, tokens
+from pyraft_lite.sqlite.db.statements import split, tokens
+from pyraft_lite.sqlite.machine import migrations
+from pyraft_lite.sqlite.machine.recording.entry import (
+    COMMIT,
+    PREFIX,
+    ROLLBACK,
+    VIOLATION,
+    Batch,
+    Record,
+    Step,
+    decode_batch,
+)
 
 
 class Write(NamedTuple):

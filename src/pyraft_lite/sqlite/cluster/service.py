@@ -1,0 +1,135 @@
+"""Connects a ``SqliteFSM`` to its running node: transactions, commands, reads, and the work in the background."""
+
+import sqlite3
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import TypeVar
+
+from pyraft_lite.node.node import Node
+from pyraft_lite.node.services.call_scope import DeferredAbortError, call_plain, used_request_ids
+from pyraft_lite.node.services.failures import PreconditionError
+from pyraft_lite.runtime.home_loop import HomeLoop
+from pyraft_lite.sqlite.cluster.admin_service import AdminService
+from pyraft_lite.sqlite.cluster.deploys import snapshot_after_deploy
+from pyraft_lite.sqlite.cluster.floor import Throttle, watch_voters
+from pyraft_lite.sqlite.cluster.reads import ReadPool
+from pyraft_lite.sqlite.cluster.transactions import Transactions
+from pyraft_lite.sqlite.cluster.upgrades import Upgrades
+from pyraft_lite.sqlite.cluster.upkeep import Upkeep
+from pyraft_lite.sqlite.db.connection import Session
+from pyraft_lite.sqlite.db.errors import describe_violation, is_corruption
+from pyraft_lite.sqlite.machine.machine import SqliteMachine
+from pyraft_lite.sqlite.machine.snapshots import View
+
+T = TypeVar("T")
+
+MAX_USED_IDS = 1000
+"""Request ids that one gRPC call remembers. A stream may use any number."""
+
+
+class Service:
+    """Lives as long as the node runs.
+
+    Args:
+        compare_interval: For :meth:`Node.compare_replicas`.
+    """
+
+    def __init__(self, node: Node, machine: SqliteMachine, compare_interval: float | None) -> None:
+        self._raft = node.raft
+        self._machine = machine
+        self._home = HomeLoop()
+        self._home.bind()
+        self._reads = ReadPool(machine.database, node.raft)
+        self._upgrades = Upgrades(node, machine)
+        self._transactions = Transactions(node, machine, self._upgrades)
+        self._throttle = Throttle(machine)
+        self._upkeep = Upkeep(node, machine, self._reads)
+        machine.failures, machine.hold = self._upgrades.failures, self._upgrades.hold
+        node.compare_replicas(self._content, interval=compare_interval)
+        AdminService(node, machine, self.read, partial(self.transaction, passes_floor=True)).register()
+        self._raft.supervise("maintaining the database", self._run_until_stop())
+        self._raft.supervise("watching disk space", watch_voters(node, machine))
+        if machine.takes_commands:
+            directory, is_new = machine.database.file.parent, self._raft.last_index == 0
+            snapshot = snapshot_after_deploy(self._raft, directory, machine.application_version, is_new)
+            self._raft.supervise("taking the snapshot of a deploy", snapshot)
+
+    async def submit(self, command: bytes, request_id: bytes) -> object:
+        """Returns the outcome of a command."""
+        if self._home.is_elsewhere():
+            return await self._home.submit(partial(self.submit, command, request_id))
+        async with self._throttle:
+            await self._upgrades.admit_command()
+            return (await self._raft.apply(command, request_id)).response
+
+    async def transaction(
+        self,
+        function: Callable[[sqlite3.Connection], T],
+        request_id: bytes,
+        is_schema: bool,
+        passes_floor: bool = False,
+    ) -> T:
+        if self._home.is_elsewhere():
+            return await self._home.submit(partial(self.transaction, function, request_id, is_schema, passes_floor))
+        used_ids = _claim(request_id)
+        try:
+            result: T = await self._transactions.call(
+                partial(call_plain, function), request_id, is_schema, passes_floor
+            )
+        except BaseException as error:
+            used_ids.pop(request_id, None)
+            if violation := describe_violation(error):
+                PreconditionError(violation).stand_in_for(error)
+            await self._act_on(error)
+            raise
+        return result
+
+    async def read(self, job: Callable[[Session], T], local: bool) -> T:
+        if self._home.is_elsewhere():
+            return await self._home.submit(partial(self.read, job, local))
+        if held := self._upgrades.hold():
+            await held
+        try:
+            return await self._reads.start(job, local=local)
+        except Exception as error:
+            await self._act_on(error)
+            raise
+
+    async def _act_on(self, error: BaseException) -> None:
+        self._note_corruption(error.__cause__ or error)  # SQLAlchemy wraps it.
+        if isinstance(error, DeferredAbortError):
+            await error.finish()
+
+    def _content(self, view: View) -> Iterator[tuple[str, bytes]]:
+        try:
+            yield from view.content()
+        except sqlite3.DatabaseError as error:
+            self._note_corruption(error)
+            raise
+
+    def _note_corruption(self, error: BaseException) -> None:
+        if is_corruption(error):
+            self._upkeep.suspicions.add(getattr(error, "_statement", ""))
+
+    async def _run_until_stop(self) -> None:
+        try:
+            await self._upkeep.run()
+        finally:
+            self._machine.stopping.set()
+            await self._reads.close()
+
+
+def _claim(request_id: bytes) -> dict[bytes, None]:
+    """Adds an id to those of the gRPC call, and returns them. A second transaction with it would be skipped."""
+    used_ids = used_request_ids.get()
+    if used_ids is None or not request_id:
+        return {}
+    if request_id in used_ids:
+        raise RuntimeError(
+            "this call has already used its request id for a transaction: "
+            'give each a suffix, such as request_id(context) + b"/confirm", or combine them'
+        )
+    if len(used_ids) == MAX_USED_IDS:
+        del used_ids[next(iter(used_ids))]
+    used_ids[request_id] = None
+    return used_ids

@@ -1,0 +1,112 @@
+"""Looks after the values that a schema computes: generated columns, and the keys of some indexes.
+
+Versions of SQLite compute a few values differently, such as ``round(2.675, 2)``. An index that one version has written
+then misses rows for another, which reports it as corrupt.
+"""
+
+import logging
+import sqlite3
+from collections.abc import Sequence
+from itertools import pairwise
+
+from pyraft_lite.sqlite.db.classifier import called_functions
+from pyraft_lite.sqlite.db.connection import Session
+from pyraft_lite.sqlite.db.database import Database
+from pyraft_lite.sqlite.db.errors import is_corruption, is_local
+from pyraft_lite.sqlite.db.functions import Mode
+from pyraft_lite.sqlite.db.integrity import using_pragmas
+from pyraft_lite.sqlite.db.statements import quote, tokens
+from pyraft_lite.storage.files import write_file
+
+VERSION_FILE = "sqlite-version"
+"""Has the version of SQLite that has computed the indexes of the database beside it."""
+
+_NO_FUNCTIONS = {"(", "and", "in", "not", "or"}
+"""In a condition, these precede a parenthesis without computing a value."""
+
+_COMPUTING_OPERATORS = {"|", "*", "/"}
+"""As tokens, these include ``||``. Signs and sums are the same in all versions."""
+
+logger = logging.getLogger("node")
+
+
+def check_generated_columns(session: Session) -> None:
+    """Raises IntegrityError if a generated column fails for a row, as the check of each snapshot then would.
+
+    ADD COLUMN does not compute its values. Call this only in a trial, since logged entries must keep their outcomes.
+    """
+    assert session.functions is not None
+    mode, session.functions.mode = session.functions.mode, Mode.COMMAND  # A snapshot cannot compute 'now' either.
+    try:
+        for (table,) in session.sql("SELECT name FROM sqlite_schema WHERE type = 'table' AND rootpage"):
+            for column in _virtual_columns(session, table):
+                _check_column(session, table, column)
+    finally:
+        session.functions.mode = mode
+
+
+def _check_column(session: Session, table: str, column: str) -> None:
+    try:
+        session.sql(f"SELECT count(typeof({quote(column)})) FROM {quote(table)}")
+    except sqlite3.Error as error:
+        if is_local(error):
+            raise
+        problem = f"the generated column {table}.{column} fails for an existing row ({error})"
+        raise sqlite3.IntegrityError(f"{problem}: repair such rows first, or handle them in its expression") from error
+
+
+def _virtual_columns(session: Session, table: str) -> list[str]:
+    return [name for (name,) in session.sql("SELECT name FROM pragma_table_xinfo(?) WHERE hidden = 2", (table,))]
+
+
+def find_indexes(session: Session) -> list[str]:
+    """Returns the indexes that have an expression or a virtual column in their key or in their condition."""
+    found = []
+    for index, table, sql in session.sql("SELECT name, tbl_name, sql FROM sqlite_schema WHERE type = 'index'"):
+        key = [name for (name,) in session.sql("SELECT name FROM pragma_index_info(?)", (index,))]
+        words = tokens(sql or "")
+        condition = words[words.index("where") :] if "where" in words else []
+        has_expression = None in key or _computes(condition)
+        if has_expression or any(x in key or x.lower() in condition for x in _virtual_columns(session, table)):
+            found.append(index)
+    return found
+
+
+def _computes(condition: Sequence[str]) -> bool:
+    if ("-", ">") in pairwise(condition):  # A JSON operator.
+        return True
+    return bool(set(called_functions(condition)) - _NO_FUNCTIONS or _COMPUTING_OPERATORS.intersection(condition))
+
+
+def rebuild_indexes(session: Session, indexes: Sequence[str]) -> bool:
+    """Rebuilds each index durably, and returns whether all succeeded. Logs failures, except that corruption raises."""
+    is_complete = True
+    with using_pragmas(session, temp_store="FILE", synchronous="FULL"):
+        for index in indexes:
+            logger.info("rebuilding the index %s with SQLite %s", index, sqlite3.sqlite_version)
+            try:
+                session.sql(f"REINDEX main.{quote(index)}")
+            except sqlite3.Error as error:
+                if is_corruption(error):
+                    raise
+                step = "free disk space" if is_local(error) else "repair its rows under the previous version of SQLite"
+                logger.error("could not rebuild the index %s (%s): %s, and start again", index, error, step)
+                is_complete = False
+    return is_complete
+
+
+def adapt_to_sqlite(database: Database, writer: Session) -> None:
+    """Rebuilds the indexes on computed values, unless the previous start is known to have had this SQLite."""
+    file, version = database.file.with_name(VERSION_FILE), sqlite3.sqlite_version.encode()
+    if file.exists() and file.read_bytes() == version:
+        return
+    file.unlink(missing_ok=True)  # After an interruption, the indexes suit neither version.
+    if indexes := find_indexes(writer):
+        is_complete = rebuild_indexes(writer, indexes)
+        database.checkpoint()
+        if not is_complete:
+            return
+    try:
+        write_file(file, [version])
+    except OSError as error:  # A node must start even on a full disk.
+        logger.warning("could not update %s, so the next start tries again: %s", file, error)

@@ -1,0 +1,146 @@
+"""The library's own tables in an application's database. ``docs/contributing/formats.md`` specifies them."""
+
+from collections.abc import Mapping
+
+from pyraft_lite.core.entry import NANOSECONDS
+from pyraft_lite.core.errors import IncompatibleError
+from pyraft_lite.sqlite.db.connection import Session
+from pyraft_lite.sqlite.db.errors import Failure
+from pyraft_lite.sqlite.db.statements import tokens
+from pyraft_lite.status.migrations import TRANSACTIONS_FORMAT
+
+FORMAT = 1
+"""That of the row with the mark. The fence adds a second row, with TRANSACTIONS_FORMAT."""
+
+REQUEST_ID_TTL = 3600 * NANOSECONDS
+"""How long an id is known, by the log's clock. Nodes replay old entries, so this must never change."""
+
+EXPIRIES_PER_COMMAND = 2
+"""More than the one id that a command adds, so that a backlog shrinks."""
+
+CONVERTED = "CREATE VIEW raft AS SELECT 'this database needs a program with SqliteFSM' AS mark"
+"""Replaces the legacy table of the mark. Otherwise a legacy program would replay its log on top of the data."""
+
+_SCHEMA = (
+    "CREATE TABLE _raft_state (id INTEGER PRIMARY KEY, format INTEGER NOT NULL, mark TEXT NOT NULL)",
+    "CREATE TABLE _raft_migrations (number INTEGER PRIMARY KEY, sql TEXT)",
+    "CREATE TABLE _raft_requests (id BLOB PRIMARY KEY, time INTEGER NOT NULL, result BLOB, error TEXT, message TEXT)",
+    "CREATE INDEX _raft_requests_by_time ON _raft_requests (time)",
+)
+
+Outcome = bytes | Failure | None
+
+
+def create(session: Session, first_migration: str | None) -> None:
+    """Adds the tables to a database that has had the first migration. Its text is None if that ran elsewhere."""
+    for statement in _SCHEMA:
+        session.sql(statement)
+    write_mark(session, "")
+    record_migration(session, 1, first_migration)
+
+
+def exist(session: Session) -> bool:
+    """Returns whether the database has the tables. Raises IncompatibleError if a later release has written them."""
+    if not _columns(session, "_raft_state"):
+        return False
+    for (found,) in session.sql("SELECT format FROM _raft_state WHERE format > ?", (TRANSACTIONS_FORMAT,)):
+        raise IncompatibleError(
+            f"the database has format {found}, but this release reads {TRANSACTIONS_FORMAT}: upgrade pyraft-lite"
+        )
+    return True
+
+
+def read_mark(session: Session) -> str:
+    """Returns the stored mark."""
+    return str(session.sql("SELECT mark FROM _raft_state WHERE id = 0")[0][0])
+
+
+def write_mark(session: Session, mark: str) -> None:
+    """Stores the mark. This also sets ``last_insert_rowid()`` to 0, and ``changes()`` to 1."""
+    session.sql("REPLACE INTO _raft_state VALUES (0, ?, ?)", (FORMAT, mark))
+
+
+def reset_counters(session: Session) -> None:
+    """Hides the last rowid and row count of earlier statements. A commit must then store the mark again."""
+    write_mark(session, "")
+
+
+def set_last_rowid(session: Session, rowid: int) -> None:
+    """Sets ``last_insert_rowid()``, which survives a rollback. The caller must roll this write back."""
+    session.sql("REPLACE INTO _raft_state VALUES (?, 0, '')", (rowid,))
+
+
+def has_fence(session: Session) -> bool:
+    """Returns whether the log may have transactions."""
+    return bool(session.sql("SELECT 1 FROM _raft_state WHERE id = 1"))
+
+
+def record_fence(session: Session) -> None:
+    """Stores that the log may have transactions."""
+    session.sql("REPLACE INTO _raft_state VALUES (1, ?, '')", (TRANSACTIONS_FORMAT,))
+
+
+def count_migrations(session: Session) -> int:
+    """Returns the number of migrations that have run."""
+    return int(session.sql("SELECT count(*) FROM _raft_migrations")[0][0])
+
+
+def read_migrations(session: Session) -> list[str | None]:
+    """Returns the texts of the migrations that have run, in order."""
+    return [sql for (sql,) in session.sql("SELECT sql FROM _raft_migrations ORDER BY number")]
+
+
+def record_migration(session: Session, number: int, sql: str | None) -> None:
+    """Stores that a migration has run."""
+    session.sql("INSERT INTO _raft_migrations VALUES (?, ?)", (number, sql))
+
+
+def find_request(session: Session, request_id: bytes, now: int) -> list[Outcome]:
+    """Returns a list with the outcome of the id's first command, or an empty one if the id is new or has expired."""
+    sql = "SELECT result, error, message FROM _raft_requests WHERE id = ? AND time >= ?"
+    rows = session.sql(sql, (request_id, now - REQUEST_ID_TTL))
+    return [result if error is None else Failure(error, message) for result, error, message in rows]
+
+
+def record_request(session: Session, request_id: bytes, now: int, outcome: Outcome) -> None:
+    """Stores the outcome for an id, and deletes a few expired ids."""
+    columns = (None, *outcome) if isinstance(outcome, Failure) else (outcome, None, None)
+    session.sql("REPLACE INTO _raft_requests VALUES (?, ?, ?, ?, ?)", (request_id, now, *columns))
+    _expire_requests(session, now, EXPIRIES_PER_COMMAND)
+
+
+def record_results(session: Session, results: Mapping[bytes, bytes | None], now: int) -> None:
+    """Like :func:`record_request`, for the results of several ids."""
+    for request_id, result in results.items():
+        session.sql("REPLACE INTO _raft_requests VALUES (?, ?, ?, NULL, NULL)", (request_id, now, result))
+    if results:
+        _expire_requests(session, now, EXPIRIES_PER_COMMAND * len(results))
+
+
+def _expire_requests(session: Session, now: int, limit: int) -> None:
+    expired = "SELECT rowid FROM _raft_requests WHERE time < ? ORDER BY time LIMIT ?"
+    session.sql(f"DELETE FROM _raft_requests WHERE rowid IN ({expired})", (now - REQUEST_ID_TTL, limit))
+
+
+def legacy_mark(session: Session) -> str | None:
+    """Returns the mark of a database that ``database.py`` of release 0.15 has written; None for any other database."""
+    if _columns(session, "raft") != ["mark"]:
+        return None
+    rows = session.sql("SELECT mark FROM raft")
+    return str(rows[0][0]) if len(rows) == 1 else None
+
+
+def adopt(session: Session, first_migration: str) -> None:
+    """Adds the tables to a plain or legacy database. Takes over the legacy ids, unless the application keeps them."""
+    create(session, None)
+    if legacy_mark(session) is None:
+        return
+    session.sql("DROP TABLE raft")
+    session.sql(CONVERTED)
+    if _columns(session, "requests") == ["id", "time", "result"] and "requests" not in tokens(first_migration):
+        session.sql("INSERT INTO _raft_requests (id, time, result) SELECT id, time, result FROM requests")
+        session.sql("DROP TABLE requests")
+
+
+def _columns(session: Session, table: str) -> list[str]:
+    return [name for (name,) in session.sql("SELECT name FROM pragma_table_info(?)", (table,))]

@@ -1,0 +1,166 @@
+"""The log entry of a migration, and how it runs.
+
+Whether a script succeeds can depend on the program's functions and on the version of SQLite. A logged failure might
+thus succeed in a later replay. So the leader first tries the script on its own database, and logs only a success. A
+node on which that entry fails cannot follow the cluster, and stops.
+"""
+
+import hashlib
+import json
+import logging
+import shutil
+import sqlite3
+from collections.abc import Collection, Sequence
+from pathlib import Path
+
+import msgspec
+
+from pyraft_lite.core.entry import Entry
+from pyraft_lite.core.errors import IncompatibleError
+from pyraft_lite.sqlite.db.connection import Session
+from pyraft_lite.sqlite.db.database import FILE_NAME
+from pyraft_lite.sqlite.db.statements import split, tokens
+
+EXTENSIONS = b"\x00pyraft-lite migration 1"
+"""Marks a migration, or a batch of transactions. The extensions of other commands are their request ids."""
+
+FENCE = 1_000_000
+"""The number of the empty migration that precedes the first transaction. See ``fence.py``."""
+
+_IMPLIED = ["begin"], ["commit"], ["end"], ["pragma", "foreign_keys"], ["pragma", "defer_foreign_keys"]
+"""The starts of statements in SQLite's own recipe for a table rebuild, whose effect a migration has anyway."""
+
+DETERMINISTIC = 0x800
+"""SQLITE_DETERMINISTIC, a flag of a function."""
+
+TRIAL_CACHE_KIB = 2000
+"""SQLite's default. A larger cache would keep more changed pages in memory, so a trial would not notice a full disk."""
+
+logger = logging.getLogger("node")
+
+
+class Migration(msgspec.Struct):
+    """The data of such an entry, as JSON.
+
+    Attributes:
+        number: The first migration has the number 1.
+        time: The log's time at the leader's trial, in nanoseconds, which CURRENT_TIMESTAMP gives again.
+        after: An index up to which the state is that of the trial. Unless the entry follows it directly, it is void.
+    """
+
+    number: int
+    sql: str
+    time: int
+    after: int
+
+    def encode(self) -> bytes:
+        return msgspec.json.encode(self)
+
+
+def decode(entry: Entry) -> Migration | None:
+    """Returns the migration in an entry; None if it is void or malformed."""
+    try:
+        migration = msgspec.json.decode(entry.data, type=Migration)
+    except (msgspec.DecodeError, ValueError):
+        return None
+    return migration if entry.index == migration.after + 1 else None
+
+
+def statements_of(script: str) -> list[str]:
+    """Returns the statements of a migration that need to run."""
+    return [each for each in split(script) if not _is_implied(each)]
+
+
+def prepare(session: Session) -> None:
+    """Sets the pragmas for a change of the schema. Call it outside a transaction."""
+    session.sql("PRAGMA foreign_keys = OFF")  # Otherwise DROP TABLE would delete the child rows.
+
+
+def run(session: Session, script: str) -> None:
+    """Runs a migration in the caller's transaction, for which foreign keys must be off. Checks them afterwards."""
+    statements = statements_of(script)
+    if not statements:
+        return
+    session.call(_run_statements, statements)
+    check_foreign_keys(session)
+
+
+def check_foreign_keys(session: Session) -> None:
+    """Raises IntegrityError if any row violates a foreign key."""
+    for table, _, parent, _ in session.sql("SELECT * FROM pragma_foreign_key_check LIMIT 1"):
+        problem = f"rows of {table} lack their parent in {parent}"
+        raise sqlite3.IntegrityError(f"{problem}: delete or repair them in the migration, where ON DELETE does not act")
+
+
+def has_deferred_keys(session: Session) -> bool:
+    """Returns whether the schema may have a foreign key that only COMMIT checks."""
+    definitions = session.sql("SELECT sql FROM sqlite_schema WHERE type = 'table' AND sql LIKE '%deferred%'")
+    return any("deferrable" in tokens(sql) for (sql,) in definitions)
+
+
+def require_room_to_commit(session: Session, directory: Path, keep: int = 0) -> None:
+    """Raises OperationalError if the open transaction, which a trial never commits, might fill the disk in its COMMIT.
+
+    The commit shrinks the file, so it moves a page from the end into each free one, through the WAL. The checkpoint
+    then copies all new pages into the file. ``keep`` bytes must remain free.
+    """
+    [(total, free, size)] = session.sql("SELECT * FROM pragma_page_count, pragma_freelist_count, pragma_page_size")
+    moved = min(free, total - free)
+    growth = max((total - free) * size - (directory / FILE_NAME).stat().st_size, 0)
+    unwritten = TRIAL_CACHE_KIB * 1024
+    margin = max(keep, unwritten)
+    missing = moved * size + growth + unwritten + margin - shutil.disk_usage(directory).free
+    if missing > 0:
+        raise sqlite3.OperationalError(f"the disk is too full: free at least {missing // 2**20 + 1} MiB on every node")
+
+
+def _run_statements(db: sqlite3.Connection, statements: Sequence[str]) -> None:
+    for statement in statements:
+        db.execute(statement).fetchall()
+
+
+def _is_implied(statement: str) -> bool:
+    words = tokens(statement)
+    return words[:1] in _IMPLIED or words[:2] in _IMPLIED
+
+
+def require_known(number: int, program: Sequence[str]) -> None:
+    """Raises IncompatibleError unless the program has the migration with this number."""
+    if number > len(program):
+        raise IncompatibleError(
+            f"the data has had migration {number}, but this program's migrations end at {len(program)}: "
+            "run a version that has it; a migration cannot be rolled back, except by restoring an older backup"
+        )
+
+
+def require_empty_start(executed: str | None, program: Sequence[str]) -> None:
+    """Raises IncompatibleError if a program that had no migrations has gained a first one, which would never run."""
+    if executed == "" and statements_of(program[0]):
+        raise IncompatibleError(
+            'the database was created without migrations, so the first must stay empty: write migrations = ["", …]'
+        )
+
+
+def warn_if_edited(number: int, executed: str | None, program: Sequence[str]) -> None:
+    """Warns if the program has other SQL for a migration than the database has had."""
+    if executed is not None and fingerprint(executed) != fingerprint(program[number - 1]):
+        step = "undo the edit, and add a migration, or install the program with the script that has run"
+        logger.warning("migration %d was edited: the cluster has run different SQL, and keeps it; %s", number, step)
+
+
+def fingerprint(script: str, additions: Collection[tuple[str, int]] = ()) -> str:
+    """Returns a hash that ignores comments and layout. Nodes compare it, so it must be the same in all releases.
+
+    Args:
+        additions: The result of :func:`read_additions`. Those that the script names count as a part of it.
+    """
+    statements = [tokens(statement) for statement in split(script)]
+    words = {word for statement in statements for word in statement}
+    used = sorted(each for each in additions if each[0] in words)
+    return hashlib.sha256(json.dumps([statements, used]).encode()).hexdigest()[:16]
+
+
+def read_additions(session: Session) -> set[tuple[str, int]]:
+    """Returns the collations and the functions beyond SQLite's core, with 1 for each deterministic function."""
+    functions = f"SELECT lower(name), flags & {DETERMINISTIC} != 0 FROM pragma_function_list WHERE NOT builtin"
+    return set(session.sql(f"{functions} UNION SELECT lower(name), 0 FROM pragma_collation_list"))
