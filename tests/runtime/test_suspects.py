@@ -61,7 +61,7 @@ def test_a_description_is_bounded_and_starts_with_the_largest_entry():
 
 def test_recorded_transactions_show_their_request_ids_and_a_migration_has_none():
     def describe(data):
-        return describe_entries([Entry(7, 1, EntryType.COMMAND, data, migrations.EXTENSIONS)], writer._request_ids)
+        return describe_entries([Entry(7, 1, EntryType.COMMAND, data, migrations.LIBRARY_ENTRY)], writer._request_ids)
 
     records = [Record([], request_id=each) for each in (b"one", b"", b"two")]
     assert describe(Batch(1, 0, False, records).encode()).endswith("bytes and request id 'one', 'two'")

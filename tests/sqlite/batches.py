@@ -26,7 +26,7 @@ def try_batch(machine, calls):
 def apply(machine, batch, term=1):
     fence = migrations.Migration(migrations.FENCE, "", 0, 0).encode()
     logged = [
-        Entry(index, term, EntryType.COMMAND, data, migrations.EXTENSIONS)
+        Entry(index, term, EntryType.COMMAND, data, migrations.LIBRARY_ENTRY)
         for index, data in enumerate([fence, batch.encode()], 1)
     ]
     return machine.apply_batch(logged, "mark")[1]

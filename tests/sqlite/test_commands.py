@@ -70,7 +70,7 @@ def test_a_ranked_search_hides_no_corruption(tmp_path, has_searched):
             command = script(SEARCH.replace("apples", "plums"), "SELECT rank FROM other")
         machine.database.checkpoint()
         zero_page(machine.database.file, b"needle")
-        machine._session.sql("PRAGMA shrink_memory")
+        machine._handle.sql("PRAGMA shrink_memory")
         with pytest.raises(StorageError, match="Corrupt database"):
             machine.apply_batch(entries(command), "mark")
 
@@ -80,7 +80,7 @@ def test_a_different_ranked_search_gets_its_own_check(tmp_path):
         assert machine.apply_batch(entries(script(SEARCH)), "mark") == [STALE_FAILURE]
         machine.database.checkpoint()
         zero_page(machine.database.file, b"needle")
-        machine._session.sql("PRAGMA shrink_memory")
+        machine._handle.sql("PRAGMA shrink_memory")
         with pytest.raises(StorageError, match="Corrupt database"):
             machine.apply_batch(entries(script(f"INSERT INTO other {SEARCH}")), "mark")
 

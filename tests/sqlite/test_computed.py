@@ -9,7 +9,7 @@ from pyraft_lite import Entry, EntryType
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.sqlite import CommandFailedError
 from pyraft_lite.sqlite.db import computed
-from pyraft_lite.sqlite.db.connection import Session
+from pyraft_lite.sqlite.db.connection import Handle
 from pyraft_lite.sqlite.db.integrity import CHECK_CACHE_KIB, check_integrity
 from pyraft_lite.sqlite.machine import migrations
 from pyraft_lite.sqlite.testing import LocalDatabase
@@ -100,13 +100,13 @@ def test_logged_migration_with_a_failing_column_still_applies(tmp_path):
     with closing(Scripts(EVENTS, ADD_KIND)._pyraft_machine()) as machine:
         machine.open(tmp_path)
         data = migrations.Migration(2, ADD_KIND, time=0, after=0).encode()
-        machine.apply_batch([Entry(1, 1, EntryType.COMMAND, data, migrations.EXTENSIONS)], "mark")
+        machine.apply_batch([Entry(1, 1, EntryType.COMMAND, data, migrations.LIBRARY_ENTRY)], "mark")
         assert machine.version == 2
 
 
 def test_integrity_check_enlarges_the_cache_and_restores_the_pragmas(tmp_path):
     statements = []
-    with closing(Session(tmp_path / "db", lambda db: db.execute("PRAGMA cache_size = 77"), is_writer=True)) as session:
+    with closing(Handle(tmp_path / "db", lambda db: db.execute("PRAGMA cache_size = 77"), is_writer=True)) as session:
         session.db.set_trace_callback(statements.append)
         assert check_integrity(session) == ""
         assert any(f"cache_size = -{CHECK_CACHE_KIB}" in each for each in statements)

@@ -32,7 +32,7 @@ REBUILD = """
 
 def migration(number, sql, index=9):
     return Entry(
-        index, 1, EntryType.COMMAND, migrations.Migration(number, sql, 0, index - 1).encode(), migrations.EXTENSIONS
+        index, 1, EntryType.COMMAND, migrations.Migration(number, sql, 0, index - 1).encode(), migrations.LIBRARY_ENTRY
     )
 
 
@@ -200,4 +200,4 @@ def test_a_migration_that_would_fill_the_disk_fails_in_its_trial_and_keeps_no_sp
         (small_disk / "filler").unlink()
         machine.migrate("migrated")
         assert (machine.version, rows(machine, "SELECT count(*) FROM t")) == (2, [(20000,)])
-        assert machine._writer._session.sql("PRAGMA cache_size") == [(-64000,)]
+        assert machine._writer._handle.sql("PRAGMA cache_size") == [(-64000,)]

@@ -32,7 +32,7 @@ def test_configure_cannot_disable_the_writers_fsync(tmp_path):
     store, normal = Scripts(), 1
     store.configure = lambda db: db.execute("PRAGMA synchronous = OFF")
     with opened(store, tmp_path) as machine:
-        assert machine._session.sql("PRAGMA synchronous") == [(normal,)]
+        assert machine._handle.sql("PRAGMA synchronous") == [(normal,)]
 
 
 @pytest.mark.parametrize("origin", ["new", "received", "converted"])
@@ -61,9 +61,9 @@ def test_a_file_is_durable_before_it_becomes_the_database(tmp_path, monkeypatch,
 def test_a_request_id_cannot_pass_a_command_off_as_a_migration():
     with LocalDatabase(Scripts()) as database:
         with pytest.raises(ValueError, match="is reserved"):
-            database.submit(b"[]", migrations.EXTENSIONS)
+            database.submit(b"[]", migrations.LIBRARY_ENTRY)
         with pytest.raises(ValueError, match="is reserved"):
-            database.transaction(run, "SELECT 1", request_id=migrations.EXTENSIONS)
+            database.transaction(run, "SELECT 1", request_id=migrations.LIBRARY_ENTRY)
 
 
 def test_a_migration_sees_the_same_counters_with_and_without_a_restart(tmp_path):

@@ -8,7 +8,7 @@ from typing import TypeVar, cast
 from pyraft_lite.core.arguments import to_bytes
 from pyraft_lite.core.entry import Entry, EntryType
 from pyraft_lite.sqlite.cluster.reads import run_read
-from pyraft_lite.sqlite.db.connection import Session
+from pyraft_lite.sqlite.db.connection import Handle
 from pyraft_lite.sqlite.machine import migrations
 from pyraft_lite.sqlite.machine.machine import SqliteMachine
 from pyraft_lite.sqlite.machine.recording.entry import Batch
@@ -35,7 +35,7 @@ class LocalService:
     async def transaction(self, function: Callable[[sqlite3.Connection], T], request_id: bytes, is_schema: bool) -> T:
         return self.transact(function, request_id, is_schema)
 
-    async def read(self, job: Callable[[Session], T], local: bool) -> T:
+    async def read(self, job: Callable[[Handle], T], local: bool) -> T:
         return run_read(self._machine.database, job)
 
     def apply(self, command: bytes, extensions: bytes) -> object:
@@ -70,8 +70,8 @@ class LocalService:
 
     def _commit(self, batch: Batch) -> None:
         if not self._machine.allows_transactions:
-            self.apply(migrations.Migration(migrations.FENCE, "", 0, self._index).encode(), migrations.EXTENSIONS)
-        outcome = self.apply(batch.encode(), migrations.EXTENSIONS)
+            self.apply(migrations.Migration(migrations.FENCE, "", 0, self._index).encode(), migrations.LIBRARY_ENTRY)
+        outcome = self.apply(batch.encode(), migrations.LIBRARY_ENTRY)
         if isinstance(outcome, Exception):
             raise outcome
 

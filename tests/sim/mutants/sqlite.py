@@ -2,7 +2,7 @@
 
 from functools import partial
 
-from pyraft_lite.sqlite.db.connection import Session
+from pyraft_lite.sqlite.db.connection import Handle
 from pyraft_lite.sqlite.machine.machine import SqliteMachine
 from tests.sim.mutants.mutant import NodeMutant, mutant
 from tests.support.sim.sqlite import run_sqlite
@@ -23,12 +23,12 @@ sqlite_mutant = partial(mutant, budget=10, kind=SqliteMutant)
 @sqlite_mutant("G25")
 def a_failed_command_keeps_its_writes(patch):
     """A node does not roll back to the savepoint of a command that has raised an exception."""
-    sql = Session.sql
+    sql = Handle.sql
 
     def skip_rollback(session, statement, parameters=()):
         return [] if statement.startswith("ROLLBACK TO") else sql(session, statement, parameters)
 
-    patch.setattr(Session, "sql", skip_rollback)
+    patch.setattr(Handle, "sql", skip_rollback)
 
 
 @sqlite_mutant("G23")

@@ -134,7 +134,7 @@ class SqliteSimulation:
         with closing(sqlite3.connect(":memory:")) as db:
             db.executescript(MIGRATIONS[0])
             for _, entry in sorted(self.world.log.items()):
-                if entry.extensions == migrations.EXTENSIONS:
+                if entry.extensions == migrations.LIBRARY_ENTRY:
                     if json.loads(entry.data)["after"] + 1 == entry.index:
                         db.executescript(MIGRATIONS[1])
                         version = 2

@@ -21,7 +21,7 @@ from pyraft_lite.pb.private import raft_sql_pb2 as pb
 from pyraft_lite.pb.private.raft_sql_pb2_grpc import RaftSqlServicer, RaftSqlStub, add_RaftSqlServicer_to_server
 from pyraft_lite.program.security import PLAINTEXT
 from pyraft_lite.sqlite.cluster.reads import MAX_THREADS
-from pyraft_lite.sqlite.db.connection import Session, total_changes
+from pyraft_lite.sqlite.db.connection import Handle, total_changes
 from pyraft_lite.sqlite.db.errors import code_of
 from pyraft_lite.sqlite.db.statements import split, tokens
 from pyraft_lite.sqlite.machine.machine import SqliteMachine
@@ -73,7 +73,7 @@ class AdminService(RaftSqlServicer):
         self,
         node: Node,
         machine: SqliteMachine,
-        read: Callable[[Callable[[Session], pb.SqlReadResponse], bool], Awaitable[pb.SqlReadResponse]],
+        read: Callable[[Callable[[Handle], pb.SqlReadResponse], bool], Awaitable[pb.SqlReadResponse]],
         transaction: Callable[[Callable[[sqlite3.Connection], Any], bytes, bool], Awaitable[Any]],
     ) -> None:
         self._node = node
@@ -196,7 +196,7 @@ def _limited(db: sqlite3.Connection, timeout: float) -> Iterator[None]:
 
     timer = threading.Thread(target=interrupt, name="raft-sql-timeout", daemon=True)
     timer.start()
-    db.row_factory, db.text_factory = None, bytearray  # The session resets both for each call.
+    db.row_factory, db.text_factory = None, bytearray  # The handle resets both for each call.
     previous = sqlite3.Connection.setlimit(db, sqlite3.SQLITE_LIMIT_LENGTH, MAX_VALUE_BYTES)
     try:
         yield

@@ -20,7 +20,7 @@ from pyraft_lite.program.daemon_pool import DaemonPool
 from pyraft_lite.program.portable import thread_cpu_time
 from pyraft_lite.runtime import Raft, gil_share
 from pyraft_lite.runtime.state_thread import Outcome, outcome_of, resolve
-from pyraft_lite.sqlite.db.connection import Session
+from pyraft_lite.sqlite.db.connection import Handle
 from pyraft_lite.sqlite.db.database import Database
 
 T = TypeVar("T")
@@ -33,11 +33,11 @@ PATIENCE = 0.003
 
 @dataclass(eq=False, slots=True)
 class _Read:
-    job: Callable[[Session], Any]
+    job: Callable[[Handle], Any]
     future: asyncio.Future[Any]
 
 
-def run_read(database: Database, job: Callable[[Session], T], should_stop: Callable[[], bool] = bool) -> T:
+def run_read(database: Database, job: Callable[[Handle], T], should_stop: Callable[[], bool] = bool) -> T:
     """Runs a job with a reader, on the calling thread."""
     file, reader = database.borrow()
     reader.should_stop = should_stop
@@ -67,7 +67,7 @@ class ReadPool:
         self._dispatch_is_due = self._delivery_is_due = self._is_held = self._is_closed = False
         self._timer: asyncio.TimerHandle | None = None
 
-    def start(self, job: Callable[[Session], T], *, local: bool) -> asyncio.Future[T]:
+    def start(self, job: Callable[[Handle], T], *, local: bool) -> asyncio.Future[T]:
         """Returns the future result of a job. Cancelling it interrupts the running statement."""
         if self._is_closed:
             raise ShutdownError

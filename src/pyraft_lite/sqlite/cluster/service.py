@@ -2,6 +2,7 @@
 
 import sqlite3
 from collections.abc import Callable, Iterator
+from contextvars import copy_context
 from functools import partial
 from typing import TypeVar
 
@@ -10,15 +11,17 @@ from pyraft_lite.node.services.call_scope import DeferredAbortError, call_plain,
 from pyraft_lite.node.services.failures import PreconditionError
 from pyraft_lite.runtime.home_loop import HomeLoop
 from pyraft_lite.sqlite.cluster.admin_service import AdminService
-from pyraft_lite.sqlite.cluster.deploys import snapshot_after_deploy
+from pyraft_lite.sqlite.cluster.admission import Admission
+from pyraft_lite.sqlite.cluster.deploy_snapshot import snapshot_after_deploy
 from pyraft_lite.sqlite.cluster.floor import Throttle, watch_voters
+from pyraft_lite.sqlite.cluster.migrator import Migrator
 from pyraft_lite.sqlite.cluster.reads import ReadPool
 from pyraft_lite.sqlite.cluster.transactions import Transactions
-from pyraft_lite.sqlite.cluster.upgrades import Upgrades
 from pyraft_lite.sqlite.cluster.upkeep import Upkeep
-from pyraft_lite.sqlite.db.connection import Session
+from pyraft_lite.sqlite.db.connection import Handle
 from pyraft_lite.sqlite.db.errors import describe_violation, is_corruption
 from pyraft_lite.sqlite.machine.machine import SqliteMachine
+from pyraft_lite.sqlite.machine.recording.trial import Call
 from pyraft_lite.sqlite.machine.snapshots import View
 
 T = TypeVar("T")
@@ -40,11 +43,12 @@ class Service:
         self._home = HomeLoop()
         self._home.bind()
         self._reads = ReadPool(machine.database, node.raft)
-        self._upgrades = Upgrades(node, machine)
-        self._transactions = Transactions(node, machine, self._upgrades)
+        self._admission = Admission(node.raft, machine)
+        migrator = Migrator(node, machine, self._admission)
+        self._transactions = Transactions(node, machine, self._admission)
         self._throttle = Throttle(machine)
         self._upkeep = Upkeep(node, machine, self._reads)
-        machine.failures, machine.hold = self._upgrades.failures, self._upgrades.hold
+        machine.failures, machine.hold = migrator.failures, self._admission.hold
         node.compare_replicas(self._content, interval=compare_interval)
         AdminService(node, machine, self.read, partial(self.transaction, passes_floor=True)).register()
         self._raft.supervise("maintaining the database", self._run_until_stop())
@@ -59,7 +63,7 @@ class Service:
         if self._home.is_elsewhere():
             return await self._home.submit(partial(self.submit, command, request_id))
         async with self._throttle:
-            await self._upgrades.admit_command()
+            await self._admission.admit_command()
             return (await self._raft.apply(command, request_id)).response
 
     async def transaction(
@@ -72,10 +76,10 @@ class Service:
         if self._home.is_elsewhere():
             return await self._home.submit(partial(self.transaction, function, request_id, is_schema, passes_floor))
         used_ids = _claim(request_id)
+        context = copy_context()
+        call = Call(lambda db: context.run(call_plain, function, db), request_id, is_schema, passes_floor=passes_floor)
         try:
-            result: T = await self._transactions.call(
-                partial(call_plain, function), request_id, is_schema, passes_floor
-            )
+            result: T = await self._transactions.call(call)
         except BaseException as error:
             used_ids.pop(request_id, None)
             if violation := describe_violation(error):
@@ -84,10 +88,10 @@ class Service:
             raise
         return result
 
-    async def read(self, job: Callable[[Session], T], local: bool) -> T:
+    async def read(self, job: Callable[[Handle], T], local: bool) -> T:
         if self._home.is_elsewhere():
             return await self._home.submit(partial(self.read, job, local))
-        if held := self._upgrades.hold():
+        if held := self._admission.hold():
             await held
         try:
             return await self._reads.start(job, local=local)

@@ -9,9 +9,7 @@ Two rules make the outcomes linearizable:
 """
 
 import asyncio
-import sqlite3
-from collections.abc import Callable, Sequence
-from contextvars import copy_context
+from collections.abc import Sequence
 from copy import copy
 from functools import partial
 from itertools import islice
@@ -23,8 +21,8 @@ from pyraft_lite.runtime import State
 from pyraft_lite.runtime.gate import is_superseded
 from pyraft_lite.runtime.proposal_count import current_count
 from pyraft_lite.runtime.state_thread import Outcome
+from pyraft_lite.sqlite.cluster.admission import Admission
 from pyraft_lite.sqlite.cluster.fence import Fence
-from pyraft_lite.sqlite.cluster.upgrades import Upgrades
 from pyraft_lite.sqlite.machine import migrations
 from pyraft_lite.sqlite.machine.machine import SqliteMachine
 from pyraft_lite.sqlite.machine.recording.entry import Batch
@@ -49,10 +47,10 @@ class _Position(NamedTuple):
 class Transactions:
     """Call its methods on the event loop."""
 
-    def __init__(self, node: Node, machine: SqliteMachine, upgrades: Upgrades) -> None:
+    def __init__(self, node: Node, machine: SqliteMachine, admission: Admission) -> None:
         self._raft = node.raft
         self._machine = machine
-        self._upgrades = upgrades
+        self._admission = admission
         self._fence = Fence(node, machine)
         self._loop = asyncio.get_running_loop()
         self._waiting: dict[Call, asyncio.Future[Outcome]] = {}
@@ -62,13 +60,7 @@ class Transactions:
         self._raft.observe(lambda _: self._reject_unless_leading())
         self._task = self._raft.supervise("running transactions", self._run())
 
-    async def call(
-        self,
-        function: Callable[[sqlite3.Connection], Any],
-        request_id: bytes,
-        is_schema: bool,
-        passes_floor: bool = False,
-    ) -> Any:
+    async def call(self, call: Call) -> Any:
         """Returns the result of a function, or raises its exception, once that outcome is final."""
         if self._task.done() or self._raft.state is State.SHUTDOWN:
             raise ShutdownError
@@ -77,8 +69,7 @@ class Transactions:
         if len(self._waiting) >= MAX_WAITING:
             raise OverloadedError(f"overloaded: the limit of {MAX_WAITING} waiting transactions is reached")
         future: asyncio.Future[Outcome] = self._loop.create_future()
-        context = copy_context()
-        call = Call(lambda db: context.run(function, db), request_id, is_schema, future.done, passes_floor=passes_floor)
+        call.is_abandoned = future.done
         self._waiting[call] = future
         self._arrived.set()
         if count := current_count.get():  # A different task proposes the entry.
@@ -134,8 +125,8 @@ class Transactions:
     async def _commit(self, calls: Sequence[Call]) -> None:
         """Runs the first calls, and returns once their outcomes are final."""
         raft, machine = self._raft, self._machine
-        await self._upgrades.admit_command()
-        async with self._upgrades.holding_commands():
+        await self._admission.admit_command()
+        async with self._admission.holding_commands():
             position = self._position
             if position != self._applied:
                 await raft.barrier()
@@ -155,7 +146,7 @@ class Transactions:
     async def _apply(self, data: bytes) -> None:
         """Commits an entry as the next command after the state of the trial."""
         self._require_unchanged()  # Nothing may be awaited between this check and the proposal.
-        applied = await self._raft.apply(data, migrations.EXTENSIONS)
+        applied = await self._raft.apply(data, migrations.LIBRARY_ENTRY)
         self._applied = _Position(self._applied.term, self._applied.proposals + 1)
         if isinstance(applied.response, Exception):
             raise applied.response

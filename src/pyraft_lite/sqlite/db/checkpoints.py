@@ -7,7 +7,7 @@ corrupt the file if a checkpoint races with a restart of the WAL.
 import sqlite3
 from contextlib import suppress
 
-from pyraft_lite.sqlite.db.connection import Session
+from pyraft_lite.sqlite.db.connection import Handle
 from pyraft_lite.sqlite.db.integrity import using_pragmas
 from pyraft_lite.sqlite.db.pages import PageReader
 
@@ -24,7 +24,7 @@ SHRINK_STEP = 32 * 1024 * 1024
 class Checkpoints:
     """Those of one open file. Use it on the writer's thread, outside a transaction."""
 
-    def __init__(self, writer: Session, pages: PageReader) -> None:
+    def __init__(self, writer: Handle, pages: PageReader) -> None:
         self._writer = writer
         self._pages = pages
         self._left_behind = 0  # Frames that a reader has kept from the last checkpoint.

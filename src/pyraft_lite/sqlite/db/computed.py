@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from itertools import pairwise
 
 from pyraft_lite.sqlite.db.classifier import called_functions
-from pyraft_lite.sqlite.db.connection import Session
+from pyraft_lite.sqlite.db.connection import Handle
 from pyraft_lite.sqlite.db.database import Database
 from pyraft_lite.sqlite.db.errors import is_corruption, is_local
 from pyraft_lite.sqlite.db.functions import Mode
@@ -30,24 +30,24 @@ _COMPUTING_OPERATORS = {"|", "*", "/"}
 logger = logging.getLogger("node")
 
 
-def check_generated_columns(session: Session) -> None:
+def check_generated_columns(handle: Handle) -> None:
     """Raises IntegrityError if a generated column fails for a row, as the check of each snapshot then would.
 
     ADD COLUMN does not compute its values. Call this only in a trial, since logged entries must keep their outcomes.
     """
-    assert session.functions is not None
-    mode, session.functions.mode = session.functions.mode, Mode.COMMAND  # A snapshot cannot compute 'now' either.
+    assert handle.functions is not None
+    mode, handle.functions.mode = handle.functions.mode, Mode.COMMAND  # A snapshot cannot compute 'now' either.
     try:
-        for (table,) in session.sql("SELECT name FROM sqlite_schema WHERE type = 'table' AND rootpage"):
-            for column in _virtual_columns(session, table):
-                _check_column(session, table, column)
+        for (table,) in handle.sql("SELECT name FROM sqlite_schema WHERE type = 'table' AND rootpage"):
+            for column in _virtual_columns(handle, table):
+                _check_column(handle, table, column)
     finally:
-        session.functions.mode = mode
+        handle.functions.mode = mode
 
 
-def _check_column(session: Session, table: str, column: str) -> None:
+def _check_column(handle: Handle, table: str, column: str) -> None:
     try:
-        session.sql(f"SELECT count(typeof({quote(column)})) FROM {quote(table)}")
+        handle.sql(f"SELECT count(typeof({quote(column)})) FROM {quote(table)}")
     except sqlite3.Error as error:
         if is_local(error):
             raise
@@ -55,19 +55,19 @@ def _check_column(session: Session, table: str, column: str) -> None:
         raise sqlite3.IntegrityError(f"{problem}: repair such rows first, or handle them in its expression") from error
 
 
-def _virtual_columns(session: Session, table: str) -> list[str]:
-    return [name for (name,) in session.sql("SELECT name FROM pragma_table_xinfo(?) WHERE hidden = 2", (table,))]
+def _virtual_columns(handle: Handle, table: str) -> list[str]:
+    return [name for (name,) in handle.sql("SELECT name FROM pragma_table_xinfo(?) WHERE hidden = 2", (table,))]
 
 
-def find_indexes(session: Session) -> list[str]:
+def find_indexes(handle: Handle) -> list[str]:
     """Returns the indexes that have an expression or a virtual column in their key or in their condition."""
     found = []
-    for index, table, sql in session.sql("SELECT name, tbl_name, sql FROM sqlite_schema WHERE type = 'index'"):
-        key = [name for (name,) in session.sql("SELECT name FROM pragma_index_info(?)", (index,))]
+    for index, table, sql in handle.sql("SELECT name, tbl_name, sql FROM sqlite_schema WHERE type = 'index'"):
+        key = [name for (name,) in handle.sql("SELECT name FROM pragma_index_info(?)", (index,))]
         words = tokens(sql or "")
         condition = words[words.index("where") :] if "where" in words else []
         has_expression = None in key or _computes(condition)
-        if has_expression or any(x in key or x.lower() in condition for x in _virtual_columns(session, table)):
+        if has_expression or any(x in key or x.lower() in condition for x in _virtual_columns(handle, table)):
             found.append(index)
     return found
 
@@ -78,14 +78,14 @@ def _computes(condition: Sequence[str]) -> bool:
     return bool(set(called_functions(condition)) - _NO_FUNCTIONS or _COMPUTING_OPERATORS.intersection(condition))
 
 
-def rebuild_indexes(session: Session, indexes: Sequence[str]) -> bool:
+def rebuild_indexes(handle: Handle, indexes: Sequence[str]) -> bool:
     """Rebuilds each index durably, and returns whether all succeeded. Logs failures, except that corruption raises."""
     is_complete = True
-    with using_pragmas(session, temp_store="FILE", synchronous="FULL"):
+    with using_pragmas(handle, temp_store="FILE", synchronous="FULL"):
         for index in indexes:
             logger.info("rebuilding the index %s with SQLite %s", index, sqlite3.sqlite_version)
             try:
-                session.sql(f"REINDEX main.{quote(index)}")
+                handle.sql(f"REINDEX main.{quote(index)}")
             except sqlite3.Error as error:
                 if is_corruption(error):
                     raise
@@ -95,7 +95,7 @@ def rebuild_indexes(session: Session, indexes: Sequence[str]) -> bool:
     return is_complete
 
 
-def adapt_to_sqlite(database: Database, writer: Session) -> None:
+def adapt_to_sqlite(database: Database, writer: Handle) -> None:
     """Rebuilds the indexes on computed values, unless the previous start is known to have had this SQLite."""
     file, version = database.file.with_name(VERSION_FILE), sqlite3.sqlite_version.encode()
     if file.exists() and file.read_bytes() == version:

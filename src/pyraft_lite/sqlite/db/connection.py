@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Literal, NoReturn, Self, TypeVar
 
 from pyraft_lite.core.errors import ShutdownError
-from pyraft_lite.sqlite.db import rules
+from pyraft_lite.sqlite.db import authorizer
 from pyraft_lite.sqlite.db.errors import code_of, is_local
 from pyraft_lite.sqlite.db.functions import Functions
 from pyraft_lite.sqlite.db.statements import split
@@ -45,7 +45,7 @@ total_changes: Callable[[sqlite3.Connection], int] = vars(sqlite3.Connection)["t
 """Reads the counter that the connections of applications hide."""
 
 
-class Session:
+class Handle:
     """One connection. The library runs its SQL with :meth:`sql`, and the application's code with :meth:`call`.
 
     Args:
@@ -80,7 +80,7 @@ class Session:
             factory=Connection,
             cached_statements=CACHED_STATEMENTS,
         )
-        self.db._session = self
+        self.db._handle = self
         self._cursor = sqlite3.Cursor(self.db)
         self._is_writer = is_writer
         self.is_configured = self.is_in_call = self.has_changed_tables = self.has_analyzed = False
@@ -266,7 +266,7 @@ class Session:
         if not self.is_in_call:
             return sqlite3.SQLITE_OK
         self._note_action(action, first or "", second or "")
-        objection = rules.objection(action, first or "", second or "", database or "", is_writer=self._is_writer)
+        objection = authorizer.objection(action, first or "", second or "", database or "", is_writer=self._is_writer)
         if not objection:
             return sqlite3.SQLITE_OK
         self._objection = self._objection or objection
@@ -297,15 +297,15 @@ def _running(method: Callable[..., Any]) -> Any:
     """Wraps a method of the cursor that starts a statement."""
 
     def run(cursor: "Cursor", *arguments: Any) -> "Cursor":
-        session = cursor.connection._session
-        session.before_statement()
-        session.track(cursor)
+        handle = cursor.connection._handle
+        handle.before_statement()
+        handle.track(cursor)
         cursor._statement = arguments[0] if arguments else ""
         try:
             method(cursor, *arguments)
         except (sqlite3.Error, MemoryError) as error:
             vars(error)["_statement"] = cursor._statement
-            session.raise_for(error)
+            handle.raise_for(error)
         return cursor
 
     return run
@@ -319,13 +319,13 @@ def _fetching(method: Callable[..., Any]) -> Any:
             return method(cursor, *arguments, **keywords)
         except (sqlite3.Error, MemoryError) as error:
             vars(error)["_statement"] = cursor._statement
-            cursor.connection._session.raise_for(error)
+            cursor.connection._handle.raise_for(error)
 
     return fetch
 
 
 class Cursor(sqlite3.Cursor):
-    """Reports its statements and errors to the session."""
+    """Reports its statements and errors to the handle."""
 
     connection: "Connection"
     _statement = ""  # Its errors carry it, so that the node recognizes a failure that recurs.
@@ -348,13 +348,13 @@ def _only_in_configure(name: str) -> Any:
     """Wraps a method whose effect would last until this node restarts."""
 
     def call(db: "Connection", /, *arguments: Any, **keywords: Any) -> None:
-        if db._session.is_configured:
+        if db._handle.is_configured:
             raise sqlite3.NotSupportedError(f"{name} changes the connection: call it in configure")
         if name == "create_collation" and arguments and callable(arguments[-1]):
-            arguments = *arguments[:-1], db._session.watch_collation(arguments[-1])
+            arguments = *arguments[:-1], db._handle.watch_collation(arguments[-1])
         getattr(sqlite3.Connection, name)(db, *arguments, **keywords)
         if name.startswith("create_"):
-            added = db._session.python_collations if name == "create_collation" else db._session.python_functions
+            added = db._handle.python_collations if name == "create_collation" else db._handle.python_functions
             added.add((arguments[0] if arguments else keywords["name"]).lower())
 
     return call
@@ -370,7 +370,7 @@ def _unsupported(name: str, alternative: str) -> Any:
 class Connection(sqlite3.Connection):
     """A ``sqlite3`` connection whose ``commit`` and ``rollback`` act within the running command."""
 
-    _session: Session
+    _handle: Handle
 
     create_aggregate = _only_in_configure("create_aggregate")
     create_collation = _only_in_configure("create_collation")
@@ -387,10 +387,10 @@ class Connection(sqlite3.Connection):
     total_changes = property(_unsupported("total_changes", "use cursor.rowcount"))
 
     def cursor(self) -> Cursor:  # type: ignore[override]
-        return self._session.new_cursor()
+        return self._handle.new_cursor()
 
     def execute(self, sql: str, parameters: Any = (), /) -> Any:
-        return self._session.new_cursor().execute(sql, parameters)
+        return self._handle.new_cursor().execute(sql, parameters)
 
     def executemany(self, sql: str, parameters: Any, /) -> Any:
         return self.cursor().executemany(sql, parameters)
@@ -399,13 +399,13 @@ class Connection(sqlite3.Connection):
         return self.cursor().executescript(script)
 
     def commit(self) -> None:
-        self._session.commit_within_command()
+        self._handle.commit_within_command()
 
     def rollback(self) -> None:
-        self._session.roll_back_within_command()
+        self._handle.roll_back_within_command()
 
     def backup(self, *arguments: Any, **keywords: Any) -> None:
-        if self._session._is_writer and self.in_transaction:  # It would wait forever for that transaction.
+        if self._handle._is_writer and self.in_transaction:  # It would wait forever for that transaction.
             raise sqlite3.NotSupportedError(
                 "backup is not allowed in a write: call it in read, or use raftadmin backup"
             )

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from pyraft_lite.core.errors import ShutdownError
 from pyraft_lite.sqlite.db.checkpoints import Checkpoints
-from pyraft_lite.sqlite.db.connection import Session
+from pyraft_lite.sqlite.db.connection import Handle
 from pyraft_lite.sqlite.db.errors import code_of
 from pyraft_lite.sqlite.db.pages import PageReader
 from pyraft_lite.sqlite.db.statements import quote
@@ -40,13 +40,13 @@ def provide_temporary_directory(directory: Path) -> None:
         db.execute(f"PRAGMA temp_store_directory = {quote(str(directory.absolute()))}")
 
 
-def prepare_for_writing(session: Session) -> None:
+def prepare_for_writing(handle: Handle) -> None:
     """Sets the pragmas that the library reserves for itself."""
     for pragma in _WRITER_PRAGMAS:
-        session.sql(f"PRAGMA {pragma}")
-    for _, name, _ in session.sql("PRAGMA database_list")[1:]:  # A reader of an attached file would block each COMMIT.
+        handle.sql(f"PRAGMA {pragma}")
+    for _, name, _ in handle.sql("PRAGMA database_list")[1:]:  # A reader of an attached file would block each COMMIT.
         try:
-            session.sql(f"PRAGMA {quote(name)}.journal_mode = WAL")
+            handle.sql(f"PRAGMA {quote(name)}.journal_mode = WAL")
         except sqlite3.OperationalError as error:
             if code_of(error) != sqlite3.SQLITE_READONLY:
                 raise
@@ -75,7 +75,7 @@ class OpenFile:
     """
 
     def __init__(self, file: Path, configure: Callable[[sqlite3.Connection], object]) -> None:
-        self.writer = Session(file, configure, is_writer=True)
+        self.writer = Handle(file, configure, is_writer=True)
         try:
             prepare_for_writing(self.writer)
             self.writer.sql("SELECT count(*) FROM sqlite_schema")  # Creates the WAL.
@@ -84,7 +84,7 @@ class OpenFile:
         except BaseException:
             self.writer.close()
             raise
-        self.idle: list[Session] = []
+        self.idle: list[Handle] = []
         self.borrowed = 0
         self.is_corrupt = False
 
@@ -104,7 +104,7 @@ class Database:
         current = self._current
         return current is not None and current.is_corrupt
 
-    def open(self, replacement: Path | None = None) -> Session:
+    def open(self, replacement: Path | None = None) -> Handle:
         """Opens the file, and returns its writer. First moves a complete ``replacement`` into its place."""
         with self._lock:
             self._close()
@@ -136,7 +136,7 @@ class Database:
             raise sqlite3.ProgrammingError("the database is closed")
         return self._current
 
-    def borrow(self, *, is_fresh: bool = False) -> tuple[OpenFile, Session]:
+    def borrow(self, *, is_fresh: bool = False) -> tuple[OpenFile, Handle]:
         """Returns a reader, and its file. A fresh one has no cached pages."""
         with self._lock:
             current = self._current
@@ -146,7 +146,7 @@ class Database:
             current.borrowed += 1
             return current, reader
 
-    def give_back(self, file: OpenFile, reader: Session, *, may_reuse: bool = True) -> None:
+    def give_back(self, file: OpenFile, reader: Handle, *, may_reuse: bool = True) -> None:
         with self._lock:
             file.borrowed -= 1
             if file is self._current and may_reuse:
@@ -156,8 +156,8 @@ class Database:
             if file is not self._current and not file.borrowed:
                 file.pages.close()
 
-    def _new_reader(self) -> Session:
-        reader = Session(self.file, self.configure, is_writer=False)
+    def _new_reader(self) -> Handle:
+        reader = Handle(self.file, self.configure, is_writer=False)
         try:
             reader.sql("SELECT count(*) FROM sqlite_schema")  # Opens the WAL.
         except BaseException:
@@ -169,8 +169,8 @@ class Database:
         file, self._current = self._current, None
         if file is None:
             return
-        for session in (*file.idle, file.writer):
-            session.close()
+        for handle in (*file.idle, file.writer):
+            handle.close()
         if not file.borrowed:
             file.pages.close()
 

@@ -4,7 +4,7 @@ import sqlite3
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 
-from pyraft_lite.sqlite.db.connection import Session
+from pyraft_lite.sqlite.db.connection import Handle
 from pyraft_lite.sqlite.db.errors import is_corruption
 
 MAX_PROBLEMS = 2**31 - 1
@@ -20,13 +20,13 @@ SQLite 3.40 reports NULL values in intact tables without rowids. Commands can le
 """
 
 
-def check_integrity(session: Session) -> str:
+def check_integrity(handle: Handle) -> str:
     """Returns the first problem in the structure of a database or in its indexes, or ""."""
     try:
         with (
             # CHECK constraints may use the time, or a function that has changed.
-            using_pragmas(session, ignore_check_constraints="ON", cache_size=-CHECK_CACHE_KIB),
-            closing(sqlite3.Cursor(session.db)) as cursor,
+            using_pragmas(handle, ignore_check_constraints="ON", cache_size=-CHECK_CACHE_KIB),
+            closing(sqlite3.Cursor(handle.db)) as cursor,
         ):
             for (line,) in cursor.execute(f"PRAGMA integrity_check({MAX_PROBLEMS})"):
                 if line != "ok" and not any(each in line for each in _NO_CORRUPTION):
@@ -39,13 +39,13 @@ def check_integrity(session: Session) -> str:
 
 
 @contextmanager
-def using_pragmas(session: Session, **values: str | int) -> Iterator[None]:
+def using_pragmas(handle: Handle, **values: str | int) -> Iterator[None]:
     """Sets pragmas, and restores their previous values afterwards."""
-    previous = {name: session.sql(f"PRAGMA {name}")[0][0] for name in values}
+    previous = {name: handle.sql(f"PRAGMA {name}")[0][0] for name in values}
     try:
         for name, value in values.items():
-            session.sql(f"PRAGMA {name} = {value}")
+            handle.sql(f"PRAGMA {name} = {value}")
         yield
     finally:
         for name, value in previous.items():
-            session.sql(f"PRAGMA {name} = {value}")
+            handle.sql(f"PRAGMA {name} = {value}")

@@ -4,16 +4,16 @@ import logging
 from collections.abc import Iterator, Sequence
 
 from pyraft_lite.sqlite.db.classifier import function_calls, stores_dates
-from pyraft_lite.sqlite.db.connection import Session
+from pyraft_lite.sqlite.db.connection import Handle
 from pyraft_lite.sqlite.db.functions import DATE_FUNCTIONS, NOW
 from pyraft_lite.sqlite.db.statements import tokens
 
 logger = logging.getLogger("node")
 
 
-def warn_of_failing_calls(session: Session, *, takes_commands: bool) -> None:
+def warn_of_failing_calls(handle: Handle, *, takes_commands: bool) -> None:
     """Logs each table or trigger that needs the node's clock, time zone or random numbers. See ``functions.py``."""
-    rows = session.sql("SELECT type, name, sql FROM sqlite_schema WHERE sql IS NOT NULL")
+    rows = handle.sql("SELECT type, name, sql FROM sqlite_schema WHERE sql IS NOT NULL")
     definitions = [(kind, name, tokens(sql)) for kind, name, sql in rows]
     now_fails_in = "commands" if takes_commands else ""
     if any(stores_dates(words) for _, _, words in definitions):

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from pyraft_lite.core.entry import NANOSECONDS
 from pyraft_lite.core.errors import IncompatibleError
-from pyraft_lite.sqlite.db.connection import Session
+from pyraft_lite.sqlite.db.connection import Handle
 from pyraft_lite.sqlite.db.errors import Failure
 from pyraft_lite.sqlite.db.statements import tokens
 from pyraft_lite.status.migrations import TRANSACTIONS_FORMAT
@@ -31,116 +31,116 @@ _SCHEMA = (
 Outcome = bytes | Failure | None
 
 
-def create(session: Session, first_migration: str | None) -> None:
+def create(handle: Handle, first_migration: str | None) -> None:
     """Adds the tables to a database that has had the first migration. Its text is None if that ran elsewhere."""
     for statement in _SCHEMA:
-        session.sql(statement)
-    write_mark(session, "")
-    record_migration(session, 1, first_migration)
+        handle.sql(statement)
+    write_mark(handle, "")
+    record_migration(handle, 1, first_migration)
 
 
-def exist(session: Session) -> bool:
+def exist(handle: Handle) -> bool:
     """Returns whether the database has the tables. Raises IncompatibleError if a later release has written them."""
-    if not _columns(session, "_raft_state"):
+    if not _columns(handle, "_raft_state"):
         return False
-    for (found,) in session.sql("SELECT format FROM _raft_state WHERE format > ?", (TRANSACTIONS_FORMAT,)):
+    for (found,) in handle.sql("SELECT format FROM _raft_state WHERE format > ?", (TRANSACTIONS_FORMAT,)):
         raise IncompatibleError(
             f"the database has format {found}, but this release reads {TRANSACTIONS_FORMAT}: upgrade pyraft-lite"
         )
     return True
 
 
-def read_mark(session: Session) -> str:
+def read_mark(handle: Handle) -> str:
     """Returns the stored mark."""
-    return str(session.sql("SELECT mark FROM _raft_state WHERE id = 0")[0][0])
+    return str(handle.sql("SELECT mark FROM _raft_state WHERE id = 0")[0][0])
 
 
-def write_mark(session: Session, mark: str) -> None:
+def write_mark(handle: Handle, mark: str) -> None:
     """Stores the mark. This also sets ``last_insert_rowid()`` to 0, and ``changes()`` to 1."""
-    session.sql("REPLACE INTO _raft_state VALUES (0, ?, ?)", (FORMAT, mark))
+    handle.sql("REPLACE INTO _raft_state VALUES (0, ?, ?)", (FORMAT, mark))
 
 
-def reset_counters(session: Session) -> None:
+def reset_counters(handle: Handle) -> None:
     """Hides the last rowid and row count of earlier statements. A commit must then store the mark again."""
-    write_mark(session, "")
+    write_mark(handle, "")
 
 
-def set_last_rowid(session: Session, rowid: int) -> None:
+def set_last_rowid(handle: Handle, rowid: int) -> None:
     """Sets ``last_insert_rowid()``, which survives a rollback. The caller must roll this write back."""
-    session.sql("REPLACE INTO _raft_state VALUES (?, 0, '')", (rowid,))
+    handle.sql("REPLACE INTO _raft_state VALUES (?, 0, '')", (rowid,))
 
 
-def has_fence(session: Session) -> bool:
+def has_fence(handle: Handle) -> bool:
     """Returns whether the log may have transactions."""
-    return bool(session.sql("SELECT 1 FROM _raft_state WHERE id = 1"))
+    return bool(handle.sql("SELECT 1 FROM _raft_state WHERE id = 1"))
 
 
-def record_fence(session: Session) -> None:
+def record_fence(handle: Handle) -> None:
     """Stores that the log may have transactions."""
-    session.sql("REPLACE INTO _raft_state VALUES (1, ?, '')", (TRANSACTIONS_FORMAT,))
+    handle.sql("REPLACE INTO _raft_state VALUES (1, ?, '')", (TRANSACTIONS_FORMAT,))
 
 
-def count_migrations(session: Session) -> int:
+def count_migrations(handle: Handle) -> int:
     """Returns the number of migrations that have run."""
-    return int(session.sql("SELECT count(*) FROM _raft_migrations")[0][0])
+    return int(handle.sql("SELECT count(*) FROM _raft_migrations")[0][0])
 
 
-def read_migrations(session: Session) -> list[str | None]:
+def read_migrations(handle: Handle) -> list[str | None]:
     """Returns the texts of the migrations that have run, in order."""
-    return [sql for (sql,) in session.sql("SELECT sql FROM _raft_migrations ORDER BY number")]
+    return [sql for (sql,) in handle.sql("SELECT sql FROM _raft_migrations ORDER BY number")]
 
 
-def record_migration(session: Session, number: int, sql: str | None) -> None:
+def record_migration(handle: Handle, number: int, sql: str | None) -> None:
     """Stores that a migration has run."""
-    session.sql("INSERT INTO _raft_migrations VALUES (?, ?)", (number, sql))
+    handle.sql("INSERT INTO _raft_migrations VALUES (?, ?)", (number, sql))
 
 
-def find_request(session: Session, request_id: bytes, now: int) -> list[Outcome]:
+def find_request(handle: Handle, request_id: bytes, now: int) -> list[Outcome]:
     """Returns a list with the outcome of the id's first command, or an empty one if the id is new or has expired."""
     sql = "SELECT result, error, message FROM _raft_requests WHERE id = ? AND time >= ?"
-    rows = session.sql(sql, (request_id, now - REQUEST_ID_TTL))
+    rows = handle.sql(sql, (request_id, now - REQUEST_ID_TTL))
     return [result if error is None else Failure(error, message) for result, error, message in rows]
 
 
-def record_request(session: Session, request_id: bytes, now: int, outcome: Outcome) -> None:
+def record_request(handle: Handle, request_id: bytes, now: int, outcome: Outcome) -> None:
     """Stores the outcome for an id, and deletes a few expired ids."""
     columns = (None, *outcome) if isinstance(outcome, Failure) else (outcome, None, None)
-    session.sql("REPLACE INTO _raft_requests VALUES (?, ?, ?, ?, ?)", (request_id, now, *columns))
-    _expire_requests(session, now, EXPIRIES_PER_COMMAND)
+    handle.sql("REPLACE INTO _raft_requests VALUES (?, ?, ?, ?, ?)", (request_id, now, *columns))
+    _expire_requests(handle, now, EXPIRIES_PER_COMMAND)
 
 
-def record_results(session: Session, results: Mapping[bytes, bytes | None], now: int) -> None:
+def record_results(handle: Handle, results: Mapping[bytes, bytes | None], now: int) -> None:
     """Like :func:`record_request`, for the results of several ids."""
     for request_id, result in results.items():
-        session.sql("REPLACE INTO _raft_requests VALUES (?, ?, ?, NULL, NULL)", (request_id, now, result))
+        handle.sql("REPLACE INTO _raft_requests VALUES (?, ?, ?, NULL, NULL)", (request_id, now, result))
     if results:
-        _expire_requests(session, now, EXPIRIES_PER_COMMAND * len(results))
+        _expire_requests(handle, now, EXPIRIES_PER_COMMAND * len(results))
 
 
-def _expire_requests(session: Session, now: int, limit: int) -> None:
+def _expire_requests(handle: Handle, now: int, limit: int) -> None:
     expired = "SELECT rowid FROM _raft_requests WHERE time < ? ORDER BY time LIMIT ?"
-    session.sql(f"DELETE FROM _raft_requests WHERE rowid IN ({expired})", (now - REQUEST_ID_TTL, limit))
+    handle.sql(f"DELETE FROM _raft_requests WHERE rowid IN ({expired})", (now - REQUEST_ID_TTL, limit))
 
 
-def legacy_mark(session: Session) -> str | None:
+def legacy_mark(handle: Handle) -> str | None:
     """Returns the mark of a database that ``database.py`` of release 0.15 has written; None for any other database."""
-    if _columns(session, "raft") != ["mark"]:
+    if _columns(handle, "raft") != ["mark"]:
         return None
-    rows = session.sql("SELECT mark FROM raft")
+    rows = handle.sql("SELECT mark FROM raft")
     return str(rows[0][0]) if len(rows) == 1 else None
 
 
-def adopt(session: Session, first_migration: str) -> None:
+def adopt(handle: Handle, first_migration: str) -> None:
     """Adds the tables to a plain or legacy database. Takes over the legacy ids, unless the application keeps them."""
-    create(session, None)
-    if legacy_mark(session) is None:
+    create(handle, None)
+    if legacy_mark(handle) is None:
         return
-    session.sql("DROP TABLE raft")
-    session.sql(CONVERTED)
-    if _columns(session, "requests") == ["id", "time", "result"] and "requests" not in tokens(first_migration):
-        session.sql("INSERT INTO _raft_requests (id, time, result) SELECT id, time, result FROM requests")
-        session.sql("DROP TABLE requests")
+    handle.sql("DROP TABLE raft")
+    handle.sql(CONVERTED)
+    if _columns(handle, "requests") == ["id", "time", "result"] and "requests" not in tokens(first_migration):
+        handle.sql("INSERT INTO _raft_requests (id, time, result) SELECT id, time, result FROM requests")
+        handle.sql("DROP TABLE requests")
 
 
-def _columns(session: Session, table: str) -> list[str]:
-    return [name for (name,) in session.sql("SELECT name FROM pragma_table_info(?)", (table,))]
+def _columns(handle: Handle, table: str) -> list[str]:
+    return [name for (name,) in handle.sql("SELECT name FROM pragma_table_info(?)", (table,))]

@@ -10,7 +10,7 @@ import shutil
 import sqlite3
 from pathlib import Path
 
-from pyraft_lite.sqlite.db.connection import Session
+from pyraft_lite.sqlite.db.connection import Handle
 from pyraft_lite.sqlite.db.database import TEMPORARY_DIRECTORIES
 from pyraft_lite.sqlite.db.errors import code_of
 
@@ -23,12 +23,12 @@ logger = logging.getLogger("node")
 class TemporaryStore:
     """The ``temp_store`` of one connection. Change it only outside a transaction."""
 
-    def __init__(self, session: Session) -> None:
-        self._session = session
+    def __init__(self, handle: Handle) -> None:
+        self._handle = handle
         self.is_in_memory = False
 
     def choose(self, *, is_in_memory: bool) -> None:
-        self._session.sql(f"PRAGMA temp_store = {'MEMORY' if is_in_memory else 'FILE'}")
+        self._handle.sql(f"PRAGMA temp_store = {'MEMORY' if is_in_memory else 'FILE'}")
         self.is_in_memory = is_in_memory
 
     def may_have_caused(self, error: BaseException) -> bool:

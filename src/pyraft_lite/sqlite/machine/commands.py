@@ -21,7 +21,7 @@ from typing import NamedTuple
 from pyraft_lite.core.entry import Entry
 from pyraft_lite.core.errors import IncompatibleError
 from pyraft_lite.sqlite.db import tables
-from pyraft_lite.sqlite.db.connection import ROLLED_BACK, Session
+from pyraft_lite.sqlite.db.connection import ROLLED_BACK, Handle
 from pyraft_lite.sqlite.db.errors import Failure, code_of, is_corruption, is_local
 from pyraft_lite.sqlite.db.integrity import check_integrity
 from pyraft_lite.sqlite.db.statements import tokens
@@ -34,7 +34,7 @@ STALE_INDEX = "a ranked search has found a full-text index out of step with its 
 logger = logging.getLogger("node")
 
 
-class Program(NamedTuple):
+class Definition(NamedTuple):
     """What the application defines. See :class:`~pyraft_lite.sqlite.SqliteFSM`."""
 
     migrations: Sequence[str]
@@ -58,15 +58,15 @@ class CommandWriter:
         stopping: Ends the wait for a lock.
     """
 
-    def __init__(self, session: Session, program: Program, stopping: threading.Event) -> None:
-        assert session.functions is not None
-        self._session = session
-        self._functions = session.functions
+    def __init__(self, handle: Handle, program: Definition, stopping: threading.Event) -> None:
+        assert handle.functions is not None
+        self._handle = handle
+        self._functions = handle.functions
         self._program = program
         self._stopping = stopping
         self._running: Sequence[Entry] = ()
-        self._has_deferred_keys = migrations.has_deferred_keys(session)
-        self._temporary = TemporaryStore(session)
+        self._has_deferred_keys = migrations.has_deferred_keys(handle)
+        self._temporary = TemporaryStore(handle)
         self._checked_searches: set[int] = set()
         self._commits = 0
         self.after_commit: Callable[[], object] = bool
@@ -75,7 +75,7 @@ class CommandWriter:
         """Commits the first commands, at least one, and returns their outcomes."""
         group = entries[:1]
         if self._may_share_transaction:
-            group = list(takewhile(lambda each: each.extensions != migrations.EXTENSIONS, entries))
+            group = list(takewhile(lambda each: each.extensions != migrations.LIBRARY_ENTRY, entries))
         while len(group) > 1:
             attempts, is_committed = self._try_together(group, mark_of)
             if is_committed:
@@ -89,15 +89,15 @@ class CommandWriter:
                 raise
             # An exhausted AUTOINCREMENT has the code of a full disk, but occurs on every node. To tell them apart,
             # keep all pages in memory: then only the COMMIT can find the disk full.
-            self._session.roll_back()
-            self._session.sql("PRAGMA cache_spill = OFF")
+            self._handle.roll_back()
+            self._handle.sql("PRAGMA cache_spill = OFF")
             attempt = self._apply_alone(group[0], mark_of(group[0]), is_in_memory=True)
-            self._session.sql("PRAGMA cache_spill = ON")
+            self._handle.sql("PRAGMA cache_spill = ON")
         return self._report(group, [attempt])
 
     @property
     def _may_share_transaction(self) -> bool:
-        return not (self._has_deferred_keys or self._session.has_changed_tables)
+        return not (self._has_deferred_keys or self._handle.has_changed_tables)
 
     def _may_be_out_of_rowids(self, error: sqlite3.Error) -> bool:
         return code_of(error) == sqlite3.SQLITE_FULL and not self._temporary.may_have_caused(error)
@@ -117,80 +117,80 @@ class CommandWriter:
                 if not self._may_be_out_of_rowids(error):
                     raise
                 break
-            if not (self._session.db.in_transaction and self._may_share_transaction):
+            if not (self._handle.db.in_transaction and self._may_share_transaction):
                 break
             attempts.append(attempt)
-            if len(attempts) == len(entries) or self._session.has_changed_schema:
+            if len(attempts) == len(entries) or self._handle.has_changed_schema:
                 self._running = entries[: len(attempts)]
                 self._commit(mark_of(entry))
                 return attempts, True
-        self._session.roll_back()
+        self._handle.roll_back()
         return attempts, False
 
     def _apply_alone(self, entry: Entry, mark: str, *, is_in_memory: bool = False) -> _Attempt:
         """Commits one command, or its failure."""
         self._begin()
         attempt = self._run(entry, mark, is_alone=True, is_in_memory=is_in_memory)
-        if self._session.db.in_transaction:
+        if self._handle.db.in_transaction:
             try:
                 self._commit(mark)
             except sqlite3.IntegrityError as error:  # A deferred foreign key.
-                self._session.roll_back()
+                self._handle.roll_back()
                 attempt = _Attempt(Failure.of(error), error)
             else:
                 return attempt
         self._begin()
         if entry.extensions:
-            tables.record_request(self._session, entry.extensions, entry.appended_at, attempt.outcome)
+            tables.record_request(self._handle, entry.extensions, entry.appended_at, attempt.outcome)
         self._commit(mark)
         return attempt
 
     def _run(self, entry: Entry, mark: str, *, is_alone: bool = False, is_in_memory: bool = False) -> _Attempt:
         """Runs a command in the open transaction, which it may end. Raises only local failures."""
-        session = self._session
+        handle = self._handle
         self._running = (entry,)
         if entry.extensions:
-            for outcome in tables.find_request(session, entry.extensions, entry.appended_at):
+            for outcome in tables.find_request(handle, entry.extensions, entry.appended_at):
                 return _Attempt(outcome)
         self._functions.time = entry.appended_at
-        tables.write_mark(session, mark)  # Hides the last rowid and row count, which a restart would reset.
-        session.sql("SAVEPOINT _raft_command")
+        tables.write_mark(handle, mark)  # Hides the last rowid and row count, which a restart would reset.
+        handle.sql("SAVEPOINT _raft_command")
         result, error = self._execute(entry)
-        first_error = session.local_error or error
+        first_error = handle.local_error or error
         if first_error is not None and is_corruption(first_error):
-            session.roll_back()  # SQLite may reject all further writes of this transaction.
+            handle.roll_back()  # SQLite may reject all further writes of this transaction.
             cause = self._explain_corruption(first_error)
             return _Attempt(Failure.of(cause), cause)
-        for each in (session.local_error, error):
+        for each in (handle.local_error, error):
             if each is not None and is_local(each) and not (is_in_memory and code_of(each) == sqlite3.SQLITE_FULL):
                 raise each
         if error is not None and is_alone:
-            session.roll_back()  # ROLLBACK TO would load every changed page into memory.
-        if not session.db.in_transaction:
+            handle.roll_back()  # ROLLBACK TO would load every changed page into memory.
+        if not handle.db.in_transaction:
             error = error or sqlite3.OperationalError(ROLLED_BACK)
             return _Attempt(Failure.of(error), error)
         if error is not None:
-            session.sql("ROLLBACK TO _raft_command")
-        session.sql("RELEASE _raft_command")
+            handle.sql("ROLLBACK TO _raft_command")
+        handle.sql("RELEASE _raft_command")
         attempt = _Attempt(result) if error is None else _Attempt(Failure.of(error), error)
         if entry.extensions:
-            tables.record_request(session, entry.extensions, entry.appended_at, attempt.outcome)
+            tables.record_request(handle, entry.extensions, entry.appended_at, attempt.outcome)
         return attempt
 
     def _explain_corruption(self, error: BaseException) -> BaseException:
         """Returns the command's own error if SQLite has called an intact file corrupt. Otherwise raises ``error``."""
-        session = self._session
-        if session.collation_error is not None:
-            if is_local(session.collation_error):
-                raise session.collation_error
-            return session.collation_error
-        if not session.has_ranked:
+        handle = self._handle
+        if handle.collation_error is not None:
+            if is_local(handle.collation_error):
+                raise handle.collation_error
+            return handle.collation_error
+        if not handle.has_ranked:
             raise error
         # The check blocks all writes, so it runs once for each statement, whatever its literal values.
         words = tokens(getattr(error, "_statement", ""))
         search = hash(frozenset(each for each in words if each.isidentifier()))
         if search not in self._checked_searches:
-            if check_integrity(session):
+            if check_integrity(handle):
                 raise error
             self._checked_searches.add(search)
         return sqlite3.DatabaseError(STALE_INDEX)
@@ -201,7 +201,7 @@ class CommandWriter:
             problem = f"entry {entry.index} is a command, but this program has no execute method"
             raise IncompatibleError(f"{problem}: keep that method until each node's snapshot includes the last command")
         try:
-            result = self._session.call(self._program.execute, entry)
+            result = self._handle.call(self._program.execute, entry)
         except BaseException as error:  # Even SystemExit: it would stop every node, and again after each restart.
             return None, error
         if result is None:
@@ -218,12 +218,12 @@ class CommandWriter:
         return [each.outcome for each in attempts]
 
     def _begin(self) -> None:
-        if self._session.has_changed_schema:
-            self._session.reload_schema()
-        self._session.begin_writing(self._stopping)
+        if self._handle.has_changed_schema:
+            self._handle.reload_schema()
+        self._handle.begin_writing(self._stopping)
 
     def _commit(self, mark: str) -> None:
-        tables.write_mark(self._session, mark)
-        self._session.sql("COMMIT")
+        tables.write_mark(self._handle, mark)
+        self._handle.sql("COMMIT")
         self._commits += 1
         self.after_commit()

@@ -11,8 +11,8 @@ from collections.abc import Iterator, Sequence
 
 from pyraft_lite.node.replicas.tally import REVISED
 from pyraft_lite.sqlite.db import tables
-from pyraft_lite.sqlite.db.connection import Session
-from pyraft_lite.sqlite.db.rules import RESERVED
+from pyraft_lite.sqlite.db.authorizer import RESERVED
+from pyraft_lite.sqlite.db.connection import Handle
 from pyraft_lite.sqlite.db.statements import quote, tokens
 
 SCHEMA_PART = "sqlite_schema"
@@ -26,23 +26,23 @@ MAX_NAME = 50
 """Characters of a table's name in the name of its part."""
 
 
-def read_content(session: Session) -> Iterator[tuple[str, bytes]]:
-    """Yields the items for ``compare_replicas``, from the session's open transaction."""
-    sqlite3.Connection.create_function(session.db, "_raft_exact", 1, float.hex)
-    sqlite3.Connection.create_function(session.db, "_raft_hash", 1, lambda data: hashlib.sha256(data).hexdigest())
-    listed = session.sql("SELECT name, type, wr FROM pragma_table_list WHERE schema = 'main' ORDER BY name")
+def read_content(handle: Handle) -> Iterator[tuple[str, bytes]]:
+    """Yields the items for ``compare_replicas``, from the handle's open transaction."""
+    sqlite3.Connection.create_function(handle.db, "_raft_exact", 1, float.hex)
+    sqlite3.Connection.create_function(handle.db, "_raft_hash", 1, lambda data: hashlib.sha256(data).hexdigest())
+    listed = handle.sql("SELECT name, type, wr FROM pragma_table_list WHERE schema = 'main' ORDER BY name")
     shadows = {name for name, kind, _ in listed if kind == "shadow"}
-    yield SCHEMA_PART, b"%d" % len(tables.read_migrations(session))
-    for table, sql in session.sql("SELECT tbl_name, sql FROM sqlite_schema WHERE sql IS NOT NULL ORDER BY name"):
+    yield SCHEMA_PART, b"%d" % len(tables.read_migrations(handle))
+    for table, sql in handle.sql("SELECT tbl_name, sql FROM sqlite_schema WHERE sql IS NOT NULL ORDER BY name"):
         if not (_is_internal(table) or table in shadows or sql == tables.CONVERTED):
             yield SCHEMA_PART, json.dumps(tokens(sql)).encode()
     for table, kind, is_without_rowid in listed:
         # The other tables of a virtual table are indexes, whose layout depends on batches.
         is_compared = table.endswith("_content") if kind == "shadow" else kind == "table"
         if is_compared and (table == "sqlite_sequence" or not _is_internal(table)):
-            if is_without_rowid and _is_revised(_primary_key(session, table)):
+            if is_without_rowid and _is_revised(_primary_key(handle, table)):
                 yield REVISED + table[:MAX_NAME], b""
-            for item in _read_table(session, table, is_without_rowid=is_without_rowid):
+            for item in _read_table(handle, table, is_without_rowid=is_without_rowid):
                 yield table[:MAX_NAME], item
 
 
@@ -50,10 +50,10 @@ def _is_internal(table: str) -> bool:
     return table.startswith((RESERVED, "sqlite_"))
 
 
-def _primary_key(session: Session, table: str) -> list[tuple[str, str, bool]]:
+def _primary_key(handle: Handle, table: str) -> list[tuple[str, str, bool]]:
     """Returns the name and the collation of each column in the key, and whether it descends."""
     index = "SELECT name FROM pragma_index_list(?) WHERE origin = 'pk'"
-    return session.sql(f"SELECT name, coll, desc FROM pragma_index_xinfo(({index})) WHERE key", (table,))
+    return handle.sql(f"SELECT name, coll, desc FROM pragma_index_xinfo(({index})) WHERE key", (table,))
 
 
 def _is_revised(key: Sequence[tuple[str, str, bool]]) -> bool:
@@ -61,12 +61,12 @@ def _is_revised(key: Sequence[tuple[str, str, bool]]) -> bool:
     return any(name.lower() == "line" for name, _, _ in key) and not any(desc for _, _, desc in key)
 
 
-def _read_table(session: Session, table: str, *, is_without_rowid: bool) -> Iterator[bytes]:
+def _read_table(handle: Handle, table: str, *, is_without_rowid: bool) -> Iterator[bytes]:
     """Yields the rows in the order of their keys. Omits generated columns and rowids, which VACUUM may change."""
-    columns = session.sql("SELECT name, hidden FROM pragma_table_xinfo(?)", (table,))
+    columns = handle.sql("SELECT name, hidden FROM pragma_table_xinfo(?)", (table,))
     line = _concatenate([_encode(quote(name)) for name, hidden in columns if not hidden])
     if is_without_rowid:
-        key = _primary_key(session, table)
+        key = _primary_key(handle, table)
     else:
         taken = {name.lower() for name, _ in columns}
         key = [(next((x for x in ("_rowid_", "rowid", "oid") if x not in taken), "oid"), "BINARY", False)]
@@ -78,17 +78,17 @@ def _read_table(session: Session, table: str, *, is_without_rowid: bool) -> Iter
         return f"SELECT {what} FROM {quote(table)} AS t {where} ORDER BY {order}"
 
     if any(desc for _, _, desc in key):  # No comparison of row values has this order.
-        for (row,) in sqlite3.Cursor(session.db).execute(select(line, "")):
+        for (row,) in sqlite3.Cursor(handle.db).execute(select(line, "")):
             yield row.encode()
         return
     start = ", ".join(f"? COLLATE {quote(collation)}" for _, collation, _ in key)
     where, values = "", ()
     while True:
         rows = select(f"{line} AS line", where)
-        [(item,)] = session.sql(f"SELECT group_concat(line, ';') FROM ({rows} LIMIT {ROWS_PER_ITEM})", values)
+        [(item,)] = handle.sql(f"SELECT group_concat(line, ';') FROM ({rows} LIMIT {ROWS_PER_ITEM})", values)
         if item is not None:
             yield item.encode()
-        following = session.sql(f"{select(names, where)} LIMIT 1 OFFSET {ROWS_PER_ITEM}", values)
+        following = handle.sql(f"{select(names, where)} LIMIT 1 OFFSET {ROWS_PER_ITEM}", values)
         if not following:
             return
         where, values = f"WHERE ({names}) >= ({start})", following[0]

@@ -15,11 +15,11 @@ from pyraft_lite.pb.private.raft_status_pb2 import NodeResponse
 from pyraft_lite.runtime.managed_fsm import ManagedFSM
 from pyraft_lite.runtime.space import Space
 from pyraft_lite.sqlite.db import computed, lint, tables
-from pyraft_lite.sqlite.db.connection import Session
+from pyraft_lite.sqlite.db.connection import Handle
 from pyraft_lite.sqlite.db.database import FILE_NAME, Database, provide_temporary_directory
 from pyraft_lite.sqlite.db.errors import Failure, is_corruption
 from pyraft_lite.sqlite.machine import migrations, preparation
-from pyraft_lite.sqlite.machine.commands import Program
+from pyraft_lite.sqlite.machine.commands import Definition
 from pyraft_lite.sqlite.machine.content import SCHEMA_PART
 from pyraft_lite.sqlite.machine.recording.entry import Batch
 from pyraft_lite.sqlite.machine.recording.trial import Call, Trials
@@ -58,9 +58,9 @@ class SqliteMachine(ManagedFSM):
     schema_part = SCHEMA_PART
     database: Database
     _trials: Trials
-    _session: Session
+    _handle: Handle
 
-    def __init__(self, program: Program, min_sqlite: tuple[int, ...]) -> None:
+    def __init__(self, program: Definition, min_sqlite: tuple[int, ...]) -> None:
         self.program = program
         self.level = len(program.migrations)
         self.takes_commands = program.execute is not None
@@ -110,11 +110,11 @@ class SqliteMachine(ManagedFSM):
         )
 
     def check_command(self, extensions: bytes) -> None:
-        if not self.takes_commands and extensions != migrations.EXTENSIONS:
+        if not self.takes_commands and extensions != migrations.LIBRARY_ENTRY:
             raise TypeError("this SqliteFSM has no execute method, so it takes no commands: use transaction")
 
     def had_trial(self, extensions: bytes) -> bool:
-        return extensions == migrations.EXTENSIONS
+        return extensions == migrations.LIBRARY_ENTRY
 
     def describe_failure(self, response: object) -> str:
         if isinstance(response, sqlite3.IntegrityError):  # A transaction has violated a deferred foreign key.
@@ -138,13 +138,13 @@ class SqliteMachine(ManagedFSM):
                 shutil.rmtree(leftover)
             with preparation.scratch_directory(directory) as scratch:
                 mark = self._start(self.database.open(self._prepare(directory, scratch)))
-            computed.adapt_to_sqlite(self.database, self._session)
+            computed.adapt_to_sqlite(self.database, self._handle)
             return mark
 
-    def start_writer(self, session: Session, scripts: Sequence[str]) -> Writer:
+    def start_writer(self, handle: Handle, scripts: Sequence[str]) -> Writer:
         """Returns a writer that knows these migrations, and whose version the application sees."""
-        self._writer = Writer(session, self.program._replace(migrations=scripts), self.stopping)
-        self.has_configure = self.has_configure or _has_pragmas_for_writes(session)
+        self._writer = Writer(handle, self.program._replace(migrations=scripts), self.stopping)
+        self.has_configure = self.has_configure or _has_pragmas_for_writes(handle)
         return self._writer
 
     def apply_batch(self, entries: Sequence[Entry], mark: str) -> list[object]:
@@ -153,7 +153,7 @@ class SqliteMachine(ManagedFSM):
         self.measure_space(len(entries))
         return outcomes
 
-    def read(self, function: Callable[[sqlite3.Connection], T], reader: Session) -> T:
+    def read(self, function: Callable[[sqlite3.Connection], T], reader: Handle) -> T:
         """Runs a function of the application in a read transaction. Any thread may call it."""
         reader.sql("BEGIN")
         self._reading.version = tables.count_migrations(reader)
@@ -191,9 +191,9 @@ class SqliteMachine(ManagedFSM):
 
     def try_calls(self, calls: Sequence[Call], batch: Batch) -> None:
         """Runs the first calls, adds their records to the batch, and rolls them back."""
-        if self._session.has_analyzed:  # With different statistics, the trial might choose different rows.
-            self._session.sql("PRAGMA writable_schema = RESET")  # Reloads them, since a rollback does not.
-            self._session.has_analyzed = False
+        if self._handle.has_analyzed:  # With different statistics, the trial might choose different rows.
+            self._handle.sql("PRAGMA writable_schema = RESET")  # Reloads them, since a rollback does not.
+            self._handle.has_analyzed = False
             self._trials.close()
         self._trials.run(calls, batch)
 
@@ -204,7 +204,7 @@ class SqliteMachine(ManagedFSM):
             error.add_note(f"in migration {number}")
             raise error
         data = migrations.Migration(number, self.program.migrations[number - 1], time, after=0).encode()
-        self.apply_batch([Entry(1, 1, EntryType.COMMAND, data, migrations.EXTENSIONS)], mark)
+        self.apply_batch([Entry(1, 1, EntryType.COMMAND, data, migrations.LIBRARY_ENTRY)], mark)
 
     def read_content(self) -> list[tuple[str, bytes]]:
         view = self.snapshot()
@@ -221,36 +221,36 @@ class SqliteMachine(ManagedFSM):
                 if is_sqlite_file(each):
                     raise _foreign(each)
             return preparation.create(scratch, self.program)
-        with closing(Session(file, self.program.configure, is_writer=True)) as session:
-            if tables.exist(session):
-                _require_whole_pages(file, session)
-                if preparation.returns_free_space(session):
+        with closing(Handle(file, self.program.configure, is_writer=True)) as handle:
+            if tables.exist(handle):
+                _require_whole_pages(file, handle)
+                if preparation.returns_free_space(handle):
                     return None
-                return preparation.enable_auto_vacuum(scratch, self.program, session)
-            if not session.sql("SELECT 1 FROM sqlite_schema LIMIT 1"):
+                return preparation.enable_auto_vacuum(scratch, self.program, handle)
+            if not handle.sql("SELECT 1 FROM sqlite_schema LIMIT 1"):
                 step = f"move {directory.name}/ away, and start the node, which rebuilds it from its snapshot and log"
                 raise StorageError(f"{file} is empty: {step}")
-            mark = tables.legacy_mark(session)
+            mark = tables.legacy_mark(handle)
             if not mark:
                 raise _foreign(file)
             logger.warning("converting %s for SqliteFSM: the previous program cannot open it afterwards", file)
-            return preparation.convert(scratch, self.program, session, mark)
+            return preparation.convert(scratch, self.program, handle, mark)
 
-    def _start(self, session: Session) -> str:
+    def _start(self, handle: Handle) -> str:
         """Takes an opened file into use, and returns its mark."""
-        executed = tables.read_migrations(session)
+        executed = tables.read_migrations(handle)
         migrations.require_known(len(executed), self.program.migrations)
-        if tables.has_fence(session):  # Release 0.16 only warned of this.
+        if tables.has_fence(handle):  # Release 0.16 only warned of this.
             migrations.require_empty_start(executed[0], self.program.migrations)
         for number, sql in enumerate(executed, 1):
             migrations.warn_if_edited(number, sql, self.program.migrations)
-        lint.warn_of_failing_calls(session, takes_commands=self.takes_commands)
-        additions, scripts = migrations.read_additions(session), self.program.migrations
+        lint.warn_of_failing_calls(handle, takes_commands=self.takes_commands)
+        additions, scripts = migrations.read_additions(handle), self.program.migrations
         self.fingerprints = {number: migrations.fingerprint(sql, additions) for number, sql in enumerate(scripts, 1)}
-        self._session = session
-        self.start_writer(session, scripts).after_commit = self.database.checkpoints.after_commit
+        self._handle = handle
+        self.start_writer(handle, scripts).after_commit = self.database.checkpoints.after_commit
         self.measure_space()
-        return tables.read_mark(session)
+        return tables.read_mark(handle)
 
     @contextmanager
     def _closing_on_error(self, action: str) -> Iterator[None]:
@@ -288,17 +288,17 @@ def _measure(database: Database, previous: Space, entries: int) -> Space:
     return Space(disk.total, free, sizes.pending, sizes.content)
 
 
-def _has_pragmas_for_writes(session: Session) -> bool:
+def _has_pragmas_for_writes(handle: Handle) -> bool:
     """A global listener of SQLAlchemy can set them without ``configure``."""
-    return bool(session.sql("SELECT 1 FROM pragma_recursive_triggers WHERE recursive_triggers OR 'a' NOT LIKE 'A'"))
+    return bool(handle.sql("SELECT 1 FROM pragma_recursive_triggers WHERE recursive_triggers OR 'a' NOT LIKE 'A'"))
 
 
-def _require_whole_pages(file: Path, session: Session) -> None:
+def _require_whole_pages(file: Path, handle: Handle) -> None:
     """Raises StorageError if the last page is incomplete. SQLite would pad it with zeros, and miss its rows."""
     wal = Path(f"{file}-wal")
     if wal.exists() and wal.stat().st_size:  # It may complete an interrupted checkpoint.
         return
-    [(page_size,)] = session.sql("PRAGMA page_size")
+    [(page_size,)] = handle.sql("PRAGMA page_size")
     if file.stat().st_size % page_size:
         raise StorageError(f'{file} is truncated: see the runbook "Corrupt database"')
 

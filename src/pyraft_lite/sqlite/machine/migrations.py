@@ -17,11 +17,11 @@ import msgspec
 
 from pyraft_lite.core.entry import Entry
 from pyraft_lite.core.errors import IncompatibleError
-from pyraft_lite.sqlite.db.connection import Session
+from pyraft_lite.sqlite.db.connection import Handle
 from pyraft_lite.sqlite.db.database import FILE_NAME
 from pyraft_lite.sqlite.db.statements import split, tokens
 
-EXTENSIONS = b"\x00pyraft-lite migration 1"
+LIBRARY_ENTRY = b"\x00pyraft-lite migration 1"
 """Marks a migration, or a batch of transactions. The extensions of other commands are their request ids."""
 
 FENCE = 1_000_000
@@ -71,40 +71,40 @@ def statements_of(script: str) -> list[str]:
     return [each for each in split(script) if not _is_implied(each)]
 
 
-def prepare(session: Session) -> None:
+def prepare(handle: Handle) -> None:
     """Sets the pragmas for a change of the schema. Call it outside a transaction."""
-    session.sql("PRAGMA foreign_keys = OFF")  # Otherwise DROP TABLE would delete the child rows.
+    handle.sql("PRAGMA foreign_keys = OFF")  # Otherwise DROP TABLE would delete the child rows.
 
 
-def run(session: Session, script: str) -> None:
+def run(handle: Handle, script: str) -> None:
     """Runs a migration in the caller's transaction, for which foreign keys must be off. Checks them afterwards."""
     statements = statements_of(script)
     if not statements:
         return
-    session.call(_run_statements, statements)
-    check_foreign_keys(session)
+    handle.call(_run_statements, statements)
+    check_foreign_keys(handle)
 
 
-def check_foreign_keys(session: Session) -> None:
+def check_foreign_keys(handle: Handle) -> None:
     """Raises IntegrityError if any row violates a foreign key."""
-    for table, _, parent, _ in session.sql("SELECT * FROM pragma_foreign_key_check LIMIT 1"):
+    for table, _, parent, _ in handle.sql("SELECT * FROM pragma_foreign_key_check LIMIT 1"):
         problem = f"rows of {table} lack their parent in {parent}"
         raise sqlite3.IntegrityError(f"{problem}: delete or repair them in the migration, where ON DELETE does not act")
 
 
-def has_deferred_keys(session: Session) -> bool:
+def has_deferred_keys(handle: Handle) -> bool:
     """Returns whether the schema may have a foreign key that only COMMIT checks."""
-    definitions = session.sql("SELECT sql FROM sqlite_schema WHERE type = 'table' AND sql LIKE '%deferred%'")
+    definitions = handle.sql("SELECT sql FROM sqlite_schema WHERE type = 'table' AND sql LIKE '%deferred%'")
     return any("deferrable" in tokens(sql) for (sql,) in definitions)
 
 
-def require_room_to_commit(session: Session, directory: Path, keep: int = 0) -> None:
+def require_room_to_commit(handle: Handle, directory: Path, keep: int = 0) -> None:
     """Raises OperationalError if the open transaction, which a trial never commits, might fill the disk in its COMMIT.
 
     The commit shrinks the file, so it moves a page from the end into each free one, through the WAL. The checkpoint
     then copies all new pages into the file. ``keep`` bytes must remain free.
     """
-    [(total, free, size)] = session.sql("SELECT * FROM pragma_page_count, pragma_freelist_count, pragma_page_size")
+    [(total, free, size)] = handle.sql("SELECT * FROM pragma_page_count, pragma_freelist_count, pragma_page_size")
     moved = min(free, total - free)
     growth = max((total - free) * size - (directory / FILE_NAME).stat().st_size, 0)
     unwritten = TRIAL_CACHE_KIB * 1024
@@ -160,7 +160,7 @@ def fingerprint(script: str, additions: Collection[tuple[str, int]] = ()) -> str
     return hashlib.sha256(json.dumps([statements, used]).encode()).hexdigest()[:16]
 
 
-def read_additions(session: Session) -> set[tuple[str, int]]:
+def read_additions(handle: Handle) -> set[tuple[str, int]]:
     """Returns the collations and the functions beyond SQLite's core, with 1 for each deterministic function."""
     functions = f"SELECT lower(name), flags & {DETERMINISTIC} != 0 FROM pragma_function_list WHERE NOT builtin"
-    return set(session.sql(f"{functions} UNION SELECT lower(name), 0 FROM pragma_collation_list"))
+    return set(handle.sql(f"{functions} UNION SELECT lower(name), 0 FROM pragma_collation_list"))

@@ -13,12 +13,12 @@ from typing import BinaryIO
 
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.sqlite.db import computed, tables
-from pyraft_lite.sqlite.db.connection import Session
+from pyraft_lite.sqlite.db.connection import Handle
 from pyraft_lite.sqlite.db.errors import is_local
 from pyraft_lite.sqlite.db.integrity import check_integrity
 from pyraft_lite.sqlite.db.statements import tokens
 from pyraft_lite.sqlite.machine import migrations
-from pyraft_lite.sqlite.machine.commands import Program
+from pyraft_lite.sqlite.machine.commands import Definition
 from pyraft_lite.storage.backups import SQLITE_HEADER
 from pyraft_lite.storage.files import CHUNK_BYTES, sync_file
 
@@ -41,26 +41,26 @@ def scratch_directory(directory: Path) -> Iterator[Path]:
         shutil.rmtree(scratch, ignore_errors=True)  # The next start deletes the rest.
 
 
-def create(scratch: Path, program: Program) -> Path:
+def create(scratch: Path, program: Definition) -> Path:
     """Returns a new database that has had the first migration."""
     file = scratch / "new.db"
-    with _editing(file, program) as session:
-        session.sql("PRAGMA auto_vacuum = FULL")  # Each commit returns its free pages to the file system.
-        if not returns_free_space(session):  # With journal_mode = WAL, configure has already written the header.
-            session.sql("VACUUM")
-        session.sql("BEGIN")
+    with _editing(file, program) as handle:
+        handle.sql("PRAGMA auto_vacuum = FULL")  # Each commit returns its free pages to the file system.
+        if not returns_free_space(handle):  # With journal_mode = WAL, configure has already written the header.
+            handle.sql("VACUUM")
+        handle.sql("BEGIN")
         try:
-            migrations.run(session, program.migrations[0])
+            migrations.run(handle, program.migrations[0])
         except (sqlite3.Error, ValueError) as error:
             if is_local(error):
                 raise
             raise StorageError(f"migration 1 failed, so there is no database: {error}") from error
-        tables.create(session, program.migrations[0])
-        session.sql("COMMIT")
+        tables.create(handle, program.migrations[0])
+        handle.sql("COMMIT")
     return file
 
 
-def receive(scratch: Path, program: Program, source: BinaryIO, mark: str) -> Path:
+def receive(scratch: Path, program: Definition, source: BinaryIO, mark: str) -> Path:
     """Returns the database in a snapshot, verified, and with this node's mark."""
     file = scratch / "received.db"
     header = source.read(len(SQLITE_HEADER))
@@ -69,35 +69,35 @@ def receive(scratch: Path, program: Program, source: BinaryIO, mark: str) -> Pat
     with file.open("wb") as content:
         content.write(header)
         shutil.copyfileobj(source, content, CHUNK_BYTES)
-    with _editing(file, program) as session:
-        if problem := _verify(session):
+    with _editing(file, program) as handle:
+        if problem := _verify(handle):
             raise StorageError(f"the database in the snapshot or backup is corrupt: {problem}")
-        if not tables.exist(session) and tables.legacy_mark(session) is None:
-            _check_import(scratch, program, session)
-        if not tables.exist(session) or not returns_free_space(session):
-            return convert(scratch, program, session, mark)
-        migrations.require_known(tables.count_migrations(session), program.migrations)
-        tables.write_mark(session, mark)
+        if not tables.exist(handle) and tables.legacy_mark(handle) is None:
+            _check_import(scratch, program, handle)
+        if not tables.exist(handle) or not returns_free_space(handle):
+            return convert(scratch, program, handle, mark)
+        migrations.require_known(tables.count_migrations(handle), program.migrations)
+        tables.write_mark(handle, mark)
     return file
 
 
-def _verify(session: Session) -> str:
+def _verify(handle: Handle) -> str:
     """Like ``check_integrity``, but rebuilds indexes that a different version of SQLite may have computed."""
-    problem = check_integrity(session)
-    indexes = computed.find_indexes(session) if "index " in problem else []
+    problem = check_integrity(handle)
+    indexes = computed.find_indexes(handle) if "index " in problem else []
     if not any(f"index {each} " in f"{problem} " for each in indexes):
         return problem
     logger.warning("rebuilding the indexes on computed values, which may come from a different SQLite: %s", problem)
-    computed.rebuild_indexes(session, indexes)
-    return check_integrity(session)
+    computed.rebuild_indexes(handle, indexes)
+    return check_integrity(handle)
 
 
-def returns_free_space(session: Session) -> bool:
+def returns_free_space(handle: Handle) -> bool:
     """Returns whether the file shrinks when rows are deleted."""
-    return session.sql("PRAGMA auto_vacuum") == [(AUTO_VACUUM_FULL,)]
+    return handle.sql("PRAGMA auto_vacuum") == [(AUTO_VACUUM_FULL,)]
 
 
-def enable_auto_vacuum(scratch: Path, program: Program, original: Session) -> Path | None:
+def enable_auto_vacuum(scratch: Path, program: Definition, original: Handle) -> Path | None:
     """Returns a copy that returns free space, or None if the node must continue with the original.
 
     Release 0.16 created databases without ``auto_vacuum`` if ``configure`` set ``journal_mode = WAL``.
@@ -114,38 +114,38 @@ def enable_auto_vacuum(scratch: Path, program: Program, original: Session) -> Pa
     return None
 
 
-def convert(scratch: Path, program: Program, original: Session, mark: str) -> Path:
+def convert(scratch: Path, program: Definition, original: Handle, mark: str) -> Path:
     """Returns a copy of a database from elsewhere, with the library's tables, and without free pages."""
     file = scratch / "converted.db"
     original.sql("PRAGMA auto_vacuum = FULL")
     original.sql("VACUUM INTO ?", (str(file),))  # Unlike a plain VACUUM, this keeps all rowids.
-    with _editing(file, program) as session:
-        session.sql("BEGIN")
-        if not tables.exist(session):
-            if tables.legacy_mark(session) is not None:
-                _add_missing_tables(session, program.migrations[0])
-            tables.adopt(session, program.migrations[0])
-        migrations.require_known(tables.count_migrations(session), program.migrations)
-        tables.write_mark(session, mark)
-        session.sql("COMMIT")
+    with _editing(file, program) as handle:
+        handle.sql("BEGIN")
+        if not tables.exist(handle):
+            if tables.legacy_mark(handle) is not None:
+                _add_missing_tables(handle, program.migrations[0])
+            tables.adopt(handle, program.migrations[0])
+        migrations.require_known(tables.count_migrations(handle), program.migrations)
+        tables.write_mark(handle, mark)
+        handle.sql("COMMIT")
     return file
 
 
-def _add_missing_tables(session: Session, schema: str) -> None:
+def _add_missing_tables(handle: Handle, schema: str) -> None:
     """Runs the schema again, as the legacy program did, since a snapshot may be older than some of its tables."""
-    before = session.sql("PRAGMA schema_version")
+    before = handle.sql("PRAGMA schema_version")
     for statement in migrations.statements_of(schema):
-        has_added = session.sql("PRAGMA schema_version") != before
+        has_added = handle.sql("PRAGMA schema_version") != before
         if not has_added and tokens(statement)[0] != "create":
             continue  # Only a new table can need its first rows.
         try:
-            session.sql(statement)
+            handle.sql(statement)
         except sqlite3.OperationalError as error:
             if "already exists" not in str(error):
                 raise
 
 
-def _check_import(scratch: Path, program: Program, imported: Session) -> None:
+def _check_import(scratch: Path, program: Definition, imported: Handle) -> None:
     """Rejects a plain file on which commands would fail, and warns if later migrations would."""
     columns = (
         "SELECT lower(t.name || '.' || c.name) FROM pragma_table_list AS t, pragma_table_xinfo(t.name) AS c "
@@ -163,10 +163,10 @@ def _check_import(scratch: Path, program: Program, imported: Session) -> None:
 
 
 @contextmanager
-def _editing(file: Path, program: Program) -> Iterator[Session]:
-    with closing(Session(file, program.configure, is_writer=True)) as session:
-        session.sql("PRAGMA synchronous = OFF")
-        session.sql("PRAGMA foreign_keys = OFF")
-        yield session
+def _editing(file: Path, program: Definition) -> Iterator[Handle]:
+    with closing(Handle(file, program.configure, is_writer=True)) as handle:
+        handle.sql("PRAGMA synchronous = OFF")
+        handle.sql("PRAGMA foreign_keys = OFF")
+        yield handle
     with file.open("rb") as content:
         sync_file(content.fileno())

@@ -9,7 +9,7 @@ from pathlib import Path
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.runtime.fsm import Sink
 from pyraft_lite.runtime.managed_fsm import ManagedView
-from pyraft_lite.sqlite.db.connection import Session
+from pyraft_lite.sqlite.db.connection import Handle
 from pyraft_lite.sqlite.db.database import Database
 from pyraft_lite.sqlite.db.errors import code_of
 from pyraft_lite.sqlite.db.integrity import check_integrity
@@ -44,7 +44,7 @@ class View(ManagedView):
         self._copy(write)
         file = flush()
         try:
-            copy = Session(file, self._database.configure, is_writer=False, is_copy=True)
+            copy = Handle(file, self._database.configure, is_writer=False, is_copy=True)
         except (Exception, SystemExit) as error:  # configure may insist on a WAL, which the copy lacks.
             logger.info("checking the database itself, since configure has failed on the snapshot's copy: %r", error)
             self._verify(self._reader, write)
@@ -65,7 +65,7 @@ class View(ManagedView):
         for chunk in self._file.pages.read(self._extent):
             write(chunk)  # type: ignore[arg-type]  # Any buffer will do.
 
-    def _verify(self, reader: Session, write: Callable[[bytes], object]) -> None:
+    def _verify(self, reader: Handle, write: Callable[[bytes], object]) -> None:
         reader.should_stop = lambda: write(b"")  # Raises an exception if the node has given up.
         try:
             problem = check_integrity(reader)

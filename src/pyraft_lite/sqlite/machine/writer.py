@@ -16,13 +16,13 @@ from pyraft_lite.core.errors import IncompatibleError, NotLeaderError, RaftError
 from pyraft_lite.runtime.stuck import describing
 from pyraft_lite.runtime.suspects import IF_FATAL, describe_entries
 from pyraft_lite.sqlite.db import computed, lint, tables
-from pyraft_lite.sqlite.db.connection import Session
+from pyraft_lite.sqlite.db.connection import Handle
 from pyraft_lite.sqlite.db.errors import Failure, is_corruption, is_local
 from pyraft_lite.sqlite.db.functions import Mode
 from pyraft_lite.sqlite.db.integrity import using_pragmas
 from pyraft_lite.sqlite.db.temporary import log_fallback
 from pyraft_lite.sqlite.machine import migrations
-from pyraft_lite.sqlite.machine.commands import CommandWriter, Program
+from pyraft_lite.sqlite.machine.commands import CommandWriter, Definition
 from pyraft_lite.sqlite.machine.recording import replay
 from pyraft_lite.sqlite.machine.recording.entry import PREFIX, Batch, decode_batch
 
@@ -38,11 +38,11 @@ class Writer(CommandWriter):
         differing_entry: The index of the last entry that has had a different effect than in its trial, or 0.
     """
 
-    def __init__(self, session: Session, program: Program, stopping: threading.Event) -> None:
-        super().__init__(session, program, stopping)
+    def __init__(self, handle: Handle, program: Definition, stopping: threading.Event) -> None:
+        super().__init__(handle, program, stopping)
         self.differing_entry = 0
-        self.allows_transactions = tables.has_fence(session)
-        self.version = tables.count_migrations(session)
+        self.allows_transactions = tables.has_fence(handle)
+        self.version = tables.count_migrations(handle)
 
     def apply(self, entries: Sequence[Entry], mark: str, mark_after: Callable[[Entry], str] | None) -> list[object]:
         """Applies a batch, and stores ``mark``.
@@ -74,7 +74,7 @@ class Writer(CommandWriter):
                     if self._commits != commits or not self._temporary.may_have_caused(error):
                         raise
                     log_fallback(error)
-                    self._session.roll_back()
+                    self._handle.roll_back()
                     self._temporary.choose(is_in_memory=True)
             if self._temporary.is_in_memory:
                 self._temporary.choose(is_in_memory=False)
@@ -82,13 +82,13 @@ class Writer(CommandWriter):
             raise self._node_failure(error) from error
         finally:
             with suppress(sqlite3.Error):  # It can only fail after the error above.
-                self._session.roll_back()
+                self._handle.roll_back()
         return outcomes
 
     def _apply_first(self, entries: Sequence[Entry], mark_of: Callable[[Entry], str]) -> Sequence[object]:
         """Commits the first entries, at least one, and returns their outcomes."""
         entry = entries[0]
-        if entry.extensions != migrations.EXTENSIONS:
+        if entry.extensions != migrations.LIBRARY_ENTRY:
             return self._apply_commands(entries, mark_of)
         if entry.data.startswith(PREFIX) and self.allows_transactions:
             return [self._apply_records(entry, mark_of(entry))]
@@ -106,7 +106,7 @@ class Writer(CommandWriter):
             self._commit(mark)
             return NotLeaderError()
         if batch.is_schema:
-            with using_pragmas(self._session, legacy_alter_table="OFF"), self._migrating(batch.time):
+            with using_pragmas(self._handle, legacy_alter_table="OFF"), self._migrating(batch.time):
                 error = self._replay(batch, entry.index, mark)
             self._lint_schema()
             return error
@@ -116,11 +116,11 @@ class Writer(CommandWriter):
     def _replay(self, batch: Batch, index: int, mark: str) -> Exception | None:
         self._functions.time, self._functions.mode = batch.time, Mode.RECORDED
         try:
-            difference = replay.apply_batch(self._session, batch, self._begin)
+            difference = replay.apply_batch(self._handle, batch, self._begin)
             self._commit(mark)
         except sqlite3.IntegrityError as violation:  # A deferred foreign key. Such a batch has only one record.
             logger.info("entry %d violates a deferred foreign key, and was rolled back", index)
-            self._session.roll_back()
+            self._handle.roll_back()
             self._begin()
             self._commit(mark)
             return violation
@@ -142,17 +142,17 @@ class Writer(CommandWriter):
 
     def try_migration(self, sql: str, time: int, directory: Path) -> Failure | None:
         """Runs a script, rolls it back, and returns its failure. Not even a local one stops the node."""
-        [(cache_size,)] = self._session.sql("PRAGMA cache_size")
+        [(cache_size,)] = self._handle.sql("PRAGMA cache_size")
         try:
-            self._session.sql(f"PRAGMA cache_size = -{migrations.TRIAL_CACHE_KIB}")
+            self._handle.sql(f"PRAGMA cache_size = -{migrations.TRIAL_CACHE_KIB}")
             with self._migrating(time):
-                migrations.run(self._session, sql)
-                computed.check_generated_columns(self._session)
-                migrations.require_room_to_commit(self._session, directory)
+                migrations.run(self._handle, sql)
+                computed.check_generated_columns(self._handle)
+                migrations.require_room_to_commit(self._handle, directory)
         except Exception as error:
             return Failure.of(error)
         finally:
-            self._session.sql(f"PRAGMA cache_size = {cache_size}")
+            self._handle.sql(f"PRAGMA cache_size = {cache_size}")
         return None
 
     def _migrate(self, entry: Entry, mark: str) -> None:
@@ -164,7 +164,7 @@ class Writer(CommandWriter):
             return
         if migration.number == migrations.FENCE:
             self._begin()
-            tables.record_fence(self._session)
+            tables.record_fence(self._handle)
             self._commit(mark)
             self.allows_transactions = True
             return
@@ -174,35 +174,35 @@ class Writer(CommandWriter):
         logger.info("applying migration %d at entry %d", migration.number, entry.index)
         with self._migrating(migration.time):
             try:
-                migrations.run(self._session, migration.sql)
+                migrations.run(self._handle, migration.sql)
             except (sqlite3.Error, ValueError) as error:
                 if is_local(error):
                     raise
                 raise _cannot_follow(f"migration {migration.number}", str(error)) from error
-            tables.record_migration(self._session, migration.number, migration.sql)
+            tables.record_migration(self._handle, migration.number, migration.sql)
             self._commit(mark)
         self.version = migration.number
         migrations.warn_if_edited(migration.number, migration.sql, self._program.migrations)
         self._lint_schema()
 
     def _lint_schema(self) -> None:
-        lint.warn_of_failing_calls(self._session, takes_commands=self._program.execute is not None)
+        lint.warn_of_failing_calls(self._handle, takes_commands=self._program.execute is not None)
 
     @contextmanager
     def _migrating(self, time: int) -> Iterator[None]:
         """Runs the block in a transaction without foreign keys, and rolls that back unless the block commits it."""
-        session = self._session
+        handle = self._handle
         self._functions.time = time
-        migrations.prepare(session)
+        migrations.prepare(handle)
         try:
             self._begin()
-            tables.write_mark(session, tables.read_mark(session))  # Hides the last rowid, as for a command.
+            tables.write_mark(handle, tables.read_mark(handle))  # Hides the last rowid, as for a command.
             yield
         finally:
-            session.roll_back()
-            session.sql("PRAGMA foreign_keys = ON")
-            session.has_changed_tables = False
-            self._has_deferred_keys = migrations.has_deferred_keys(session)
+            handle.roll_back()
+            handle.sql("PRAGMA foreign_keys = ON")
+            handle.has_changed_tables = False
+            self._has_deferred_keys = migrations.has_deferred_keys(handle)
 
     # -- failures ------------------------------------------------------------------------------------------------------
 
@@ -225,7 +225,7 @@ class Writer(CommandWriter):
 
 
 def _request_ids(entry: Entry) -> list[bytes]:
-    if entry.extensions != migrations.EXTENSIONS:
+    if entry.extensions != migrations.LIBRARY_ENTRY:
         return [entry.extensions]
     batch = decode_batch(entry) if entry.data.startswith(PREFIX) else None
     return [] if batch is None else [each.request_id for each in batch.records]

@@ -11,7 +11,7 @@ from threading import get_ident
 from typing import Any, Self
 
 from pyraft_lite.sqlite.db.classifier import Kind
-from pyraft_lite.sqlite.db.connection import Session
+from pyraft_lite.sqlite.db.connection import Handle
 from pyraft_lite.sqlite.db.statements import split, tokens
 from pyraft_lite.sqlite.machine.recording.recorder import Recorder, RecordingCursor, WriteLock
 
@@ -28,11 +28,11 @@ class Checkout:
 
     __class__ = sqlite3.Connection  # type: ignore[assignment]  # Listeners often test for it.
 
-    def __init__(self, session: Session, connect_args: dict[str, Any]) -> None:
+    def __init__(self, handle: Handle, connect_args: dict[str, Any]) -> None:
         self._connect_args = connect_args  # All checkouts of an engine share them.
-        self._session = session
-        self._owner = session.calls, get_ident()
-        self._is_reconnecting = session.is_configured  # The listeners have had their effect during configure.
+        self._handle = handle
+        self._owner = handle.calls, get_ident()
+        self._is_reconnecting = handle.is_configured  # The listeners have had their effect during configure.
         self._has_begun = False
         self._lock: WriteLock | None = None
         self._savepoints: list[str] = []  # Only in autocommit mode, and if the first has begun the transaction.
@@ -42,7 +42,7 @@ class Checkout:
     def __setattr__(self, name: str, value: Any) -> None:
         object.__setattr__(self, name, value)
         if name in ("autocommit", "isolation_level"):
-            if not self._session.is_configured:  # The listener may not run again.
+            if not self._handle.is_configured:  # The listener may not run again.
                 self._connect_args[name] = value
             if value is True or value is None:  # As in sqlite3, a switch to autocommit commits.
                 self.commit()
@@ -55,7 +55,7 @@ class Checkout:
     def __getattr__(self, name: str) -> Any:
         if name not in _SETTERS:
             raise AttributeError(f"the connection of a session has no {name}: use the function's db")
-        return (lambda *_: None) if self._is_reconnecting else getattr(self._session.db, name)
+        return (lambda *_: None) if self._is_reconnecting else getattr(self._handle.db, name)
 
     def finish_connecting(self) -> None:
         self._is_reconnecting = False
@@ -65,13 +65,13 @@ class Checkout:
             return
         if name == "floor":  # SQLAlchemy adds it. Unlike a function in Python, SQLite's own works in writes.
             with suppress(sqlite3.OperationalError):
-                self._session.sql("SELECT floor(1)")
+                self._handle.sql("SELECT floor(1)")
                 return
-        self._session.db.create_function(name, *arguments, **keywords)
+        self._handle.db.create_function(name, *arguments, **keywords)
 
     def cursor(self) -> "_Cursor":
         self._require_owner()
-        return _Cursor(self, self._session.db.cursor())
+        return _Cursor(self, self._handle.db.cursor())
 
     def execute(self, sql: str, parameters: Any = (), /) -> "_Cursor":
         return self.cursor().execute(sql, parameters)
@@ -89,9 +89,9 @@ class Checkout:
     def commit(self) -> None:
         if self._lock is not None:
             self._require_owner()
-            assert isinstance(self._session, Recorder)
-            self._lock = self._session.lock = None
-            self._session.db.commit()
+            assert isinstance(self._handle, Recorder)
+            self._lock = self._handle.lock = None
+            self._handle.db.commit()
         self._has_begun, self._savepoints = False, []
 
     def rollback(self) -> None:
@@ -105,19 +105,19 @@ class Checkout:
     def run(self, cursor: sqlite3.Cursor, sql: str, parameters: Any, *, is_many: bool) -> None:
         """Starts a statement within the transaction of this checkout."""
         self._require_owner()
-        start, session = cursor.executemany if is_many else cursor.execute, self._session
+        start, handle = cursor.executemany if is_many else cursor.execute, self._handle
         if self._emulate(sql):
             cursor.execute("SELECT 0")
-        elif not (session.is_configured and isinstance(session, Recorder)):
+        elif not (handle.is_configured and isinstance(handle, Recorder)):
             start(sql, parameters)
-        elif (kind := session.classifier.classify(sql).kind) not in (Kind.READ, Kind.FOREIGN_KEYS):
-            with self._writing(session, kind):
+        elif (kind := handle.classifier.classify(sql).kind) not in (Kind.READ, Kind.FOREIGN_KEYS):
+            with self._writing(handle, kind):
                 start(sql, parameters)
                 if kind is Kind.SAVEPOINT and (self._savepoints or not self._has_begun):
                     self._track_savepoint(sql)
-        elif self._lock is None and session.is_locked():
+        elif self._lock is None and handle.is_locked():
             assert isinstance(cursor, RecordingCursor)
-            with session.hiding_uncommitted():
+            with handle.hiding_uncommitted():
                 start(sql, parameters)
                 cursor.buffer_rows()
         else:
@@ -170,12 +170,12 @@ class Checkout:
         self._has_begun = bool(self._savepoints)
 
     def _require_owner(self) -> None:
-        session = self._session
-        if not session.is_configured:
+        handle = self._handle
+        if not handle.is_configured:
             return
-        if not session.is_in_call or self._owner != (session.calls, get_ident()) or session.caller != get_ident():
+        if not handle.is_in_call or self._owner != (handle.calls, get_ident()) or handle.caller != get_ident():
             raise sqlite3.ProgrammingError(_ENDED)
-        if session.functions is not None and not isinstance(session, Recorder):
+        if handle.functions is not None and not isinstance(handle, Recorder):
             raise sqlite3.NotSupportedError("execute runs on every node, and cannot use a session: use transaction")
 
 

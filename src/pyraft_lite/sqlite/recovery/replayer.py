@@ -17,7 +17,7 @@ from pyraft_lite.core.entry import Entry, EntryType
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.history.reader import History
 from pyraft_lite.sqlite.db import computed, tables
-from pyraft_lite.sqlite.db.connection import Session
+from pyraft_lite.sqlite.db.connection import Handle
 from pyraft_lite.sqlite.db.database import prepare_for_writing
 from pyraft_lite.sqlite.machine import migrations, preparation
 from pyraft_lite.sqlite.machine.content import read_content
@@ -78,18 +78,18 @@ class Replayer:
     def write(self, result: Path) -> None:
         """Writes the database as of the target."""
         target = self._target
-        with self._open(self._copy_of(self.start)) as session:
-            if self.entry_count and not computed.rebuild_indexes(session, computed.find_indexes(session)):
+        with self._open(self._copy_of(self.start)) as handle:
+            if self.entry_count and not computed.rebuild_indexes(handle, computed.find_indexes(handle)):
                 raise ReplayError("an index on computed values cannot be rebuilt")
-            self._apply(session, self._entries(self.start + 1, target.entry - 1))
+            self._apply(handle, self._entries(self.start + 1, target.entry - 1))
         shutil.copyfile(self._copy_of(self.start), result)
         if target.number:
             [entry] = self._entries(target.entry, target.entry)
             batch = batch_in(entry)
             assert batch is not None, "no other entry has several transactions"
             del batch.records[target.number :]
-            with self._open(result) as session:
-                self._apply(session, [entry._replace(data=batch.encode())])
+            with self._open(result) as handle:
+                self._apply(handle, [entry._replace(data=batch.encode())])
 
     def verify(self) -> None:
         """Raises ReplayError if the result of :meth:`write` may be wrong."""
@@ -115,11 +115,11 @@ class Replayer:
             if record.entry.type is EntryType.COMMAND:
                 yield record.entry
 
-    def _apply(self, session: Session, entries: Iterable[Entry]) -> None:
-        scripts = [each or "" for each in tables.read_migrations(session)]  # The log decides, not the program.
-        writer = self._machine.start_writer(session, scripts)
+    def _apply(self, handle: Handle, entries: Iterable[Entry]) -> None:
+        scripts = [each or "" for each in tables.read_migrations(handle)]  # The log decides, not the program.
+        writer = self._machine.start_writer(handle, scripts)
         for entry in entries:
-            if entry.extensions != migrations.EXTENSIONS:
+            if entry.extensions != migrations.LIBRARY_ENTRY:
                 if not self._machine.takes_commands:
                     raise ReplayError(f"entry {entry.index} is a command, which only its execute method can run")
                 self.has_commands |= entry.index < self._target.entry
@@ -150,33 +150,33 @@ class Replayer:
             shutil.copyfileobj(state, copy)
         if not is_sqlite_file(file):
             raise RaftError(NOT_SQLITE)
-        with self._open(file) as session:
-            if tables.exist(session):
+        with self._open(file) as handle:
+            if tables.exist(handle):
                 return file
-            converted = preparation.convert(self._scratch, self._machine.program, session, "")  # As after --restore.
+            converted = preparation.convert(self._scratch, self._machine.program, handle, "")  # As after --restore.
         return converted.replace(file)
 
     def _first_migration(self) -> str:
         """It has run outside the log, but each snapshot has its text."""
         if snapshots := self._states - {0}:
-            with self._open(self._copy_of(min(snapshots))) as session:
-                if (script := tables.read_migrations(session)[0]) is not None:
+            with self._open(self._copy_of(min(snapshots))) as handle:
+                if (script := tables.read_migrations(handle)[0]) is not None:
                     return script
         if not self._has_store:
             raise ReplayError("the node has no snapshot, so only the program has the first migration")
         return self._machine.program.migrations[0]
 
     @contextmanager
-    def _open(self, file: Path) -> Iterator[Session]:
-        with closing(Session(file, self._machine.program.configure, is_writer=True)) as session:
-            prepare_for_writing(session)
+    def _open(self, file: Path) -> Iterator[Handle]:
+        with closing(Handle(file, self._machine.program.configure, is_writer=True)) as handle:
+            prepare_for_writing(handle)
             for pragma in _SCRATCH_PRAGMAS:
-                session.sql(f"PRAGMA main.{pragma}")
-            yield session
+                handle.sql(f"PRAGMA main.{pragma}")
+            yield handle
 
 
-def _digests(session: Session) -> set[tuple[str, bytes]]:
+def _digests(handle: Handle) -> set[tuple[str, bytes]]:
     hashes: defaultdict[str, hashlib._Hash] = defaultdict(hashlib.sha256)
-    for name, item in read_content(session):
+    for name, item in read_content(handle):
         hashes[name].update(item)
     return {(name, each.digest()) for name, each in hashes.items()}

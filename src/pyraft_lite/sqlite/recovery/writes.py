@@ -36,7 +36,7 @@ class Write(NamedTuple):
 
 def batch_in(entry: Entry) -> Batch | None:
     """Returns the transactions in an entry; None if it is of a different kind, or void."""
-    is_batch = entry.extensions == migrations.EXTENSIONS and entry.data.startswith(PREFIX)
+    is_batch = entry.extensions == migrations.LIBRARY_ENTRY and entry.data.startswith(PREFIX)
     return decode_batch(entry) if is_batch else None
 
 
@@ -44,7 +44,7 @@ def writes_in(entry: Entry) -> Iterator[Write]:
     """Omits the statements that their own transaction has rolled back."""
     if entry.type is not EntryType.COMMAND:
         return
-    if entry.extensions != migrations.EXTENSIONS:
+    if entry.extensions != migrations.LIBRARY_ENTRY:
         yield Write(1, "(command)", [entry.data])
     elif batch := batch_in(entry):
         for number, record in enumerate(batch.records, 1):

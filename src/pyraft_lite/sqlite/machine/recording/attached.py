@@ -2,17 +2,17 @@
 
 import sqlite3
 
-from pyraft_lite.sqlite.db.connection import ROW_CHANGES, SCHEMA_CHANGES, Session
+from pyraft_lite.sqlite.db.connection import ROW_CHANGES, SCHEMA_CHANGES, Handle
 
 
 class AttachedFiles:
     """Those of one connection. ``temp`` and databases in memory do not count."""
 
-    def __init__(self, session: Session) -> None:
-        self._names = {name.lower() for _, name, file in session.sql("PRAGMA database_list")[1:] if file}
+    def __init__(self, handle: Handle) -> None:
+        self._names = {name.lower() for _, name, file in handle.sql("PRAGMA database_list")[1:] if file}
         self._shadow_tables: list[tuple[str, str]] = []
         if self._names:  # R*Tree prepares its writes to them even for a read.
-            self._shadow_tables = session.sql("SELECT schema, name FROM pragma_table_list WHERE type = 'shadow'")
+            self._shadow_tables = handle.sql("SELECT schema, name FROM pragma_table_list WHERE type = 'shadow'")
 
     def objection(self, action: int, first: str, second: str, database: str) -> str:
         """Returns why an action that SQLite's authorizer reports is forbidden, or ""."""

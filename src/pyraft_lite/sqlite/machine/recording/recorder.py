@@ -14,7 +14,7 @@ import msgspec
 from pyraft_lite.core.errors import CommandTooLargeError
 from pyraft_lite.sqlite.db import tables
 from pyraft_lite.sqlite.db.classifier import Classifier, Kind, Statement
-from pyraft_lite.sqlite.db.connection import ROLLED_BACK, SCHEMA_CHANGES, Cursor, Session, total_changes
+from pyraft_lite.sqlite.db.connection import ROLLED_BACK, SCHEMA_CHANGES, Cursor, Handle, total_changes
 from pyraft_lite.sqlite.db.errors import code_of, is_local
 from pyraft_lite.sqlite.db.functions import Functions, Mode
 from pyraft_lite.sqlite.db.statements import tokens
@@ -91,7 +91,7 @@ class RecordingCursor(Cursor):
         return super().__next__() if self._rows is None else next(self._rows)
 
     def _start(self, sql: str, parameters: Any, *, is_many: bool) -> None:
-        recorder = self.connection._session
+        recorder = self.connection._handle
         assert isinstance(recorder, Recorder)
         self._rows = None
         self._statement = sql
@@ -115,8 +115,8 @@ class RecordingCursor(Cursor):
         return row if row_factory is None else row_factory(self, row)
 
 
-class Recorder(Session):
-    """Outside :meth:`record`, it acts like the writer's session.
+class Recorder(Handle):
+    """Outside :meth:`record`, it acts like the writer's handle.
 
     ``rollback()`` undoes what it would undo by default in ``sqlite3``, where scripts and schema changes commit by
     themselves unless a transaction is open.

@@ -8,14 +8,14 @@ from typing import Any
 import msgspec
 
 from pyraft_lite.sqlite.db import tables
-from pyraft_lite.sqlite.db.connection import Session
+from pyraft_lite.sqlite.db.connection import Handle
 from pyraft_lite.sqlite.machine.recording.entry import COMMIT, ROLLBACK, VIOLATION, Batch, Effect, Record, Step
 from pyraft_lite.sqlite.machine.recording.parameters import bindable
 
 Row = tuple[Any, ...]
 
 
-def apply_batch(session: Session, batch: Batch, begin: Callable[[], None]) -> str:
+def apply_batch(handle: Handle, batch: Batch, begin: Callable[[], None]) -> str:
     """Applies a batch in the open transaction. Returns the first difference from the leader's trial, or "".
 
     A record that violates a constraint only on this node is dropped as a whole. That is rare, and may end the
@@ -24,32 +24,32 @@ def apply_batch(session: Session, batch: Batch, begin: Callable[[], None]) -> st
     records, applied, first_difference = list(batch.records), 0, ""
     while applied < len(records):
         try:
-            difference = replay(session, records[applied])
+            difference = replay(handle, records[applied])
             applied += 1
         except sqlite3.IntegrityError as error:
             difference = f"a transaction was rolled back with {error.sqlite_errorname}"
             del records[applied]
             applied = 0
-            session.roll_back()
+            handle.roll_back()
             begin()
         first_difference = first_difference or difference
-    tables.record_results(session, {each.request_id: each.result for each in records if each.request_id}, batch.time)
+    tables.record_results(handle, {each.request_id: each.result for each in records if each.request_id}, batch.time)
     return first_difference
 
 
-def replay(session: Session, record: Record) -> str:
+def replay(handle: Handle, record: Record) -> str:
     """Runs the steps of one function. Returns the first difference from their recorded effects, or ""."""
-    tables.reset_counters(session)
+    tables.reset_counters(handle)
     if record.has_savepoints:
-        session.sql("SAVEPOINT _raft_command")
-    difference = session.call(run_steps, record.steps)
+        handle.sql("SAVEPOINT _raft_command")
+    difference = handle.call(run_steps, record.steps)
     if record.has_savepoints:
-        session.sql("RELEASE _raft_command")
+        handle.sql("RELEASE _raft_command")
     return difference
 
 
 def run_steps(db: sqlite3.Connection, steps: Sequence[Step]) -> str:
-    """Like :func:`replay`, within a call of the session. Changes the connection's ``text_factory``."""
+    """Like :func:`replay`, within a call of the handle. Changes the connection's ``text_factory``."""
     difference = ""
     db.text_factory = bytearray
     cursor = sqlite3.Cursor(db)

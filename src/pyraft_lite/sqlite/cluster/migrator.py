@@ -2,14 +2,14 @@
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Awaitable
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 from functools import partial
 
 from pyraft_lite.core.errors import CommandTooLargeError, DiskFullError, RaftError
 from pyraft_lite.node.members import ask_other_members
 from pyraft_lite.node.node import Node
 from pyraft_lite.runtime import State
+from pyraft_lite.sqlite.cluster.admission import Admission
 from pyraft_lite.sqlite.db.errors import Failure
 from pyraft_lite.sqlite.machine import migrations
 from pyraft_lite.sqlite.machine.machine import SqliteMachine
@@ -26,51 +26,17 @@ BYPASSED = Failure("RaftError", "commands keep arriving during its trial: send t
 logger = logging.getLogger("node")
 
 
-class Upgrades:
+class Migrator:
     """Runs on every node, and acts on the leader."""
 
-    def __init__(self, node: Node, machine: SqliteMachine) -> None:
+    def __init__(self, node: Node, machine: SqliteMachine, admission: Admission) -> None:
         self._node = node
         self._raft = node.raft
         self._machine = machine
-        self._holds_commands = False
-        self._settled_term = 0  # The last term in which this leader has committed all that it could.
+        self._admission = admission
         self._failure: tuple[int, int, Failure] | None = None  # The term and the number of the migration.
         self._voided_trials = 0
-        self._changed = asyncio.Event()
-        self._raft.observe(lambda _: self._notify())
         self._raft.supervise("committing migrations", self._run())
-
-    def hold(self) -> Awaitable[None] | None:
-        """Returns what a call must await before it starts, or None."""
-        return self._admit() if self._holds_calls else None
-
-    @property
-    def _holds_calls(self) -> bool:
-        """This node is a new leader that may still have a migration to commit."""
-        raft = self._raft
-        return self._is_pending and raft.state is State.LEADER and self._settled_term != raft.term
-
-    async def admit_command(self) -> None:
-        """Returns when a command may be proposed, which must follow without an ``await`` in between."""
-        while (self._holds_commands and self._raft.state is State.LEADER) or self._holds_calls:
-            await self._changed.wait()
-
-    @asynccontextmanager
-    async def holding_commands(self) -> AsyncIterator[None]:
-        """The context for a trial. Admits no command, which would void it, and no other trial."""
-        while self._holds_commands:
-            await self._changed.wait()
-        self._holds_commands = True
-        try:
-            yield
-        finally:
-            self._holds_commands = False
-            self._notify()
-
-    async def _admit(self) -> None:
-        while self._holds_calls:
-            await self._changed.wait()
 
     def failures(self) -> dict[str, str]:
         """Returns the migration that has failed under this leader, with its error."""
@@ -85,10 +51,6 @@ class Upgrades:
     def _is_pending(self) -> bool:
         return self._machine.version < self._machine.level
 
-    def _notify(self) -> None:
-        self._changed.set()
-        self._changed = asyncio.Event()
-
     async def _run(self) -> None:
         while self._is_pending:
             term, state = self._raft.term, self._raft.state
@@ -96,26 +58,26 @@ class Upgrades:
                 try:
                     await self._commit_available(term)
                 except DiskFullError:  # Reads must still work.
-                    self._settled_term = term
+                    self._admission.settled_term = term
                 except RaftError as error:  # The next leader continues, or this one in a moment.
                     logger.debug("could not commit a migration: %s", error)
                 else:
-                    self._settled_term = term
-                self._notify()
+                    self._admission.settled_term = term
+                self._admission.notify()
             with suppress(TimeoutError):
                 async with asyncio.timeout(POLL_INTERVAL):
                     while (self._raft.term, self._raft.state) == (term, state):  # Each trial notifies too.
-                        await self._changed.wait()
-        self._notify()
+                        await self._admission.changed()
+        self._admission.notify()
 
     async def _commit_available(self, term: int) -> None:
-        if self._settled_term != term:
+        if self._admission.settled_term != term:
             await self._raft.read_index()  # Applies the migrations of previous leaders.
         while (number := self._machine.version + 1) <= self._machine.level:
             has_it, silent = await self._ask_who_has(number)
             if silent or not all(has_it):
                 return
-            async with self.holding_commands():
+            async with self._admission.holding_commands():
                 failure = await self._commit(number)
             self._voided_trials = 0
             if failure:
@@ -155,7 +117,7 @@ class Upgrades:
                     raise RaftError("a command has come between the trial and the migration")
                 after = raft.last_proposed_index  # Nothing may be awaited between the checks and the proposal.
                 migration = migrations.Migration(number, machine.program.migrations[number - 1], time, after)
-                await raft.apply(migration.encode(), migrations.EXTENSIONS)
+                await raft.apply(migration.encode(), migrations.LIBRARY_ENTRY)
                 proposals += 1
         except CommandTooLargeError as error:
             return Failure.of(error)

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from pyraft_lite.sqlite.cluster.upgrades import Upgrades
+from pyraft_lite.sqlite.cluster.migrator import Migrator
 from tests.sqlite.stores import FAMILY, script
 from tests.support.timing import until
 
@@ -17,8 +17,8 @@ async def test_barriers_do_not_starve_a_migration(cluster, monkeypatch):
         finally:
             queueing.cancel()
 
-    commit = Upgrades._commit
-    monkeypatch.setattr(Upgrades, "_commit", commit_among_barriers)
+    commit = Migrator._commit
+    monkeypatch.setattr(Migrator, "_commit", commit_among_barriers)
     async with asyncio.TaskGroup() as barriers:
         store = await cluster.form("a", FAMILY, UNIQUE)
         await until(lambda: store.version == 2)
@@ -33,8 +33,8 @@ async def test_command_that_is_only_proposed_voids_the_trial(cluster, monkeypatc
             cluster.nodes["a"].raft.propose(twins, lambda _: None)
         return answers[-1]
 
-    ask, answers = Upgrades._ask_who_has, []
-    monkeypatch.setattr(Upgrades, "_ask_who_has", ask_and_bypass)
+    ask, answers = Migrator._ask_who_has, []
+    monkeypatch.setattr(Migrator, "_ask_who_has", ask_and_bypass)
     store = await cluster.form("a", FAMILY, UNIQUE)
     await cluster.wait_for_verdict("migration 2 has failed with IntegrityError")
     assert store.version == 1
