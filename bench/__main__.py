@@ -19,11 +19,11 @@ import click
 from bench.report import chart
 from bench.report.results import Measurement, Samples, table
 from bench.systems.base import extract, on_sources
-from bench.systems.clusters import ROOT, BenchCluster, EtcdCluster, GoCluster
+from bench.systems.clusters import ROOT, BenchCluster, EtcdCluster, GoCluster, GrpcioCluster
 from bench.systems.peers import Etcd, Redis, install_peers, peer_versions
 from bench.systems.simulated_network import why_unavailable
 from bench.workloads.busy import EmbeddedCluster, ServedCluster, busy
-from bench.workloads.calls import reads, streamed, unary
+from bench.workloads.calls import engines, reads, streamed, unary
 from bench.workloads.classes import CounterCluster, SyncObjCluster, class_failover, classes
 from bench.workloads.embedded import Machines, embedded
 from bench.workloads.failover import failover
@@ -48,13 +48,14 @@ BUILD = ROOT / "build" / "bench"
 Workload = Callable[[Any, Path, float], Iterator[Measurement] | Iterator[tuple[str, Measurement]]]
 """Measures one system. Those in ``INTERLEAVED`` take all systems at once, and yield their titles too."""
 
-INTERLEAVED = ("web", "workers", "unary", "streamed", "reads", "sqlite-writes")
+INTERLEAVED = ("web", "workers", "unary", "engines", "streamed", "reads", "sqlite-writes")
 
 WORKLOADS: dict[str, tuple[Workload, Sequence[Any]]] = {
     "workers": (workers, [TableCluster]),
     "web": (web, [StoreCluster, NoStore]),
     "embedded": (embedded, [Machines]),
     "unary": (unary, [BenchCluster, GoCluster, EtcdCluster]),
+    "engines": (engines, [BenchCluster, GrpcioCluster]),
     "streamed": (streamed, [BenchCluster]),
     "reads": (reads, [BenchCluster, GoCluster, EtcdCluster]),
     "failover": (failover, [BenchCluster, GoCluster]),

@@ -51,6 +51,15 @@ class BenchCluster(ExampleCluster):
             self.wait_for(lambda: ask(timeout=WAIT_TIMEOUT).index >= index, f"{name} has applied {index}")
 
 
+class GrpcioCluster(BenchCluster):
+    """Nodes of raft-example on grpcio's server."""
+
+    title = "on grpcio"
+
+    def command(self, node: LocalNode) -> list[str]:
+        return [*super().command(node), "--grpc_engine=grpcio"]
+
+
 class GoCluster(BenchCluster):
     """Nodes on hashicorp/raft and raft-boltdb with the same services, built by ``tests/interop/go/build``."""
 

@@ -17,6 +17,11 @@ def unary(systems: Systems, directory: Path, seconds: float) -> Results:
     return _calls(systems, directory, seconds, lambda cluster: cluster.write, "caller", (1, 10, 64, 256))
 
 
+def engines(systems: Systems, directory: Path, seconds: float) -> Results:
+    """Like :func:`unary`, with fewer cases."""
+    return _calls(systems, directory, seconds, lambda cluster: cluster.write, "caller", (1, 64))
+
+
 def streamed(systems: Systems, directory: Path, seconds: float) -> Results:
     """Measures writes of 16 bytes in streams, 100 per message; latencies are those of messages."""
     return _calls(systems, directory, seconds, lambda _: "add_words", "stream", (1, 4))
