@@ -102,7 +102,7 @@ async def test_its_calls_work_on_a_node_and_a_backup_holds_a_plain_file(tmp_path
         assert [await guide["pay_and_check"](bank, b"id") for _ in range(2)] == [(1, 750)] * 2
         assert await guide["totals"](bank) == [750, 250]
         assert (await run("raftadmin", options.listen, "backup", str(tmp_path / "bank.backup")))[0] == 0
-    (extract,) = re.findall(r"^tar .*", (ROOT / "docs/services/sqlite.md").read_text(), re.MULTILINE)
+    (extract,) = re.findall(r"^tar .*", (ROOT / "docs/operations/sqlite-storage.md").read_text(), re.MULTILINE)
     if sys.platform == "darwin":
         extract = extract.replace("--wildcards", "")
     await asyncio.to_thread(subprocess.run, extract, shell=True, cwd=tmp_path, check=True)
