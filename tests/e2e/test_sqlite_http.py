@@ -1,0 +1,92 @@
+"""Runs examples/sqlite_http on three nodes behind HAProxy."""
+
+import json
+import shutil
+import signal
+from contextlib import closing
+from http.client import HTTPConnection
+
+import pytest
+
+from pyraft_lite.testing import LocalCluster
+from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
+from tests.docs.walk_through import ROOT
+from tests.e2e.proxies import find_program, is_listening, running
+
+HEADERS = {"Content-Type": "application/json", "Idempotency-Key": "0123456789abcdef"}
+
+
+class WebCluster(LocalCluster):
+    def __init__(self, program, directory):
+        super().__init__(program, directory)
+        self.web_ports = dict(zip(self.nodes, free_ports(3), strict=True))
+        self.http_ports = dict(zip(self.nodes, free_ports(3), strict=True))
+
+    def command(self, node):
+        web, http = self.web_ports[node.name], self.http_ports[node.name]
+        return [*super().command(node), f"--web_port={web}", f"--http_address=127.0.0.1:{http}"]
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    # A busy machine must not exhaust the grace period.
+    program = tmp_path / "no_drain_timeout.py"
+    program.write_text("import server\nserver.DRAIN_TIMEOUT = None\nserver.main()")
+    shutil.copytree(ROOT / "examples/sqlite_http", tmp_path, dirs_exist_ok=True)
+    with WebCluster(program, tmp_path / "nodes") as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def proxy(cluster, tmp_path):
+    (port,) = free_ports(1)
+    file = tmp_path / "haproxy.cfg"
+    text = file.read_text().replace(":8000", f":{port}")
+    for number, name in enumerate(cluster.nodes, 1):
+        ports = f":{cluster.web_ports[name]} port {cluster.http_ports[name]}"
+        text = text.replace(f":800{number} port 808{number}", ports)
+    file.write_text(text)
+    with running([find_program("haproxy"), "-n", "100", "-f", file], cluster, port):
+        yield port
+
+
+def credentials(name):
+    return json.dumps({"name": name, "password": "secret"}).encode()
+
+
+def post(port, path, name, headers=HEADERS):
+    with closing(HTTPConnection("127.0.0.1", port, WAIT_TIMEOUT)) as connection:
+        connection.request("POST", path, credentials(name), headers)
+        response = connection.getresponse()
+        return response.status, response.read()
+
+
+def test_a_request_survives_a_graceful_stop_and_its_retry_is_deduplicated(cluster, proxy):
+    def retry(*request):
+        def attempt():
+            status, body = post(proxy, *request)
+            return None if status in (502, 503, 504) else (status, json.loads(body))
+
+        return cluster.wait_for(attempt, "the leader answers")
+
+    assert retry("/accounts", "ada") == (201, {"id": 1})
+    assert retry("/accounts", "ada", HEADERS | {"Idempotency-Key": "a-different-request"})[0] == 409
+    assert retry("/accounts", "ada", {"Content-Type": "application/json"})[0] == 422
+    leader = cluster.leader()
+    for follower in cluster.nodes.keys() - {leader}:
+        assert post(cluster.web_ports[follower], "/login", "ada")[0] == 503
+
+    process, port, body = cluster.nodes[leader].process, cluster.web_ports[leader], credentials("bob")
+    with closing(HTTPConnection("127.0.0.1", port, WAIT_TIMEOUT)) as connection:
+        connection.request("POST", "/accounts", None, HEADERS | {"Content-Length": len(body), "Expect": "100-continue"})
+        assert b"100 Continue" in connection.sock.recv(1024)  # The request is now in flight.
+        process.send_signal(signal.SIGTERM)
+        cluster.wait_for(lambda: not is_listening(port), "the web port closes")
+        connection.send(body)
+        assert connection.getresponse().status == 201
+    assert process.wait(WAIT_TIMEOUT) == 0
+
+    assert retry("/accounts", "bob") == (201, {"id": 2})
+    assert retry("/login", "ada") == (200, {"id": 1})
+    cluster.kill(cluster.leader())
+    cluster.wait_for(lambda: post(proxy, "/login", "ada")[0] == 503, "HAProxy reports the lost quorum")
