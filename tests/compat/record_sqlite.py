@@ -18,6 +18,7 @@ from tests.compat.recorded import (
     ADDRESS,
     EXAMPLES,
     application_rows,
+    export_history,
     increment,
     pack,
     query,
@@ -49,6 +50,7 @@ def record_sqlite(release: Path) -> None:
         ("/shop.v1.Shop/Place", Order(item="lamp", units=2)),
     ]
     record_transactions(release / "sqlite_shop", in_snapshot=sale, in_log=sale)
+    record_history(release, sale)
     record_transactions(
         release / "sqlite_orm",
         in_snapshot=[("/registry.v1.Registry/Register", DeviceName(name="snapshot"))],
@@ -82,6 +84,19 @@ def record_transactions(example: Path, in_snapshot: Calls, in_log: Calls) -> Non
             cluster.kill("a")
             pack(cluster.directory, example.with_suffix(".tar.xz"))
     example.with_suffix(".json").write_text(json.dumps(stages) + "\n")
+
+
+def record_history(release: Path, sale: Calls) -> None:
+    """Leaves an export with two sales, a stopped node's directory with a third, and the rows after each in JSON."""
+    server = release / "sqlite_shop/server.py"
+    with TemporaryDirectory() as directory, service_cluster(server, Path(directory)) as cluster:
+        stages = [run_calls(cluster, sale), run_calls(cluster, sale)]
+        export_history(cluster, release / "shop_history.backup")
+        stages.append(run_calls(cluster, sale))
+        cluster.operate("a", "Snapshot")  # A replay needs a later state to verify the last sale.
+        cluster.stop("a")
+        pack(cluster.directory, release / "shop_history.tar.xz")
+    (release / "shop_history.json").write_text(json.dumps([stage["rows"] for stage in stages]) + "\n")
 
 
 def run_calls(cluster: LocalCluster, calls: Calls) -> dict[str, object]:

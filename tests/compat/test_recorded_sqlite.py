@@ -6,13 +6,14 @@ import shutil
 import sqlite3
 import subprocess
 import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 
 import pytest
 
 from tests.compat.recorded import ADDRESS, RELEASES, application_rows, increment, send, service_cluster, sqlite_cluster
 from tests.compat.test_compat import at_recorded_address, releases
 from tests.support.archives import unpack
+from tests.support.example_cluster import program
 from tests.support.platforms import needs_loopback_range
 
 SERVICES = [each.with_suffix("") for each in sorted(RELEASES.glob("*/sqlite_*.json"))]
@@ -82,3 +83,26 @@ def test_the_version_files_are_rewritten_only_if_they_differ(tmp_path, file):
         cluster.wait_for(lambda: application.read_text() == expected[application], "the version is stored")
         assert sqlite.read_text() == expected[sqlite]
         assert "took a snapshot, so that version" in cluster.nodes["a"].log.read_text()
+
+
+@releases("shop_history.json")
+@pytest.mark.parametrize(("kind", "sales"), [("export", 2), ("directory", 3)])
+def test_a_history_lists_and_replays_each_sale(tmp_path, file, kind, sales):
+    source = file.with_suffix(".backup")
+    if kind == "directory":
+        unpack(file.with_suffix(".tar.xz"), tmp_path)
+        source = tmp_path / "a"
+    raftadmin = [*program("raftadmin"), source]
+    log = subprocess.check_output([*raftadmin, "log", "--output", "json"], text=True)
+    orders = [each for each in map(json.loads, log.splitlines()) if each["sql"].startswith("INSERT INTO orders")]
+    assert [order["rows"] for order in orders] == [1] * sales
+
+    for number, rows in enumerate(json.loads(file.read_text())[:sales]):
+        replayed = tmp_path / f"{number}.db"
+        replay = [*raftadmin, "replay", "--until", orders[number]["position"], replayed]
+        output = subprocess.check_output(replay, stderr=subprocess.STDOUT, text=True)
+        assert "verified" in output
+        assert "not verified" not in output
+        with closing(sqlite3.connect(replayed)) as db:
+            for table, expected in rows.items():
+                assert [list(row) for row in db.execute(f"SELECT * FROM {table} ORDER BY 1")] == expected
