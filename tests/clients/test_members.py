@@ -26,6 +26,7 @@ from tests.clients.words import Words
 from tests.node.scripted_raft import ScriptedRaft, serving
 from tests.support.certificates import Authority
 from tests.support.platforms import needs_loopback_range
+from tests.support.sizes import size
 from tests.support.timing import until
 
 pytestmark = pytest.mark.usefixtures("short_pauses")
@@ -293,7 +294,7 @@ def unlimited_log(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("unlimited_log")
-@pytest.mark.parametrize("order", list(permutations(range(3))))
+@pytest.mark.parametrize("order", size([(0, 1, 2), (1, 2, 0), (2, 0, 1)], list(permutations(range(3)))))
 @pytest.mark.virtual_time
 async def test_no_call_goes_to_the_leader_of_a_smaller_cluster(order, caplog, monkeypatch):
     monkeypatch.setattr("pyraft_lite.clients.nodes.CLUSTER_CHOICE_TIMEOUT", 0.2)

@@ -14,9 +14,9 @@ from tests.compat.golden import RELEASES
 from tests.compat.test_mixed_cluster import PATIENT, MixedCluster, sources_of
 from tests.compat.till import Till
 from tests.docs.walk_through import ROOT
-from tests.support.sizes import size
+from tests.support.sizes import oldest_and_last_two, size
 
-OLDER = size(["053da39", *RELEASES[RELEASES.index("48d8362") : -1]], RELEASES[RELEASES.index("053da39") : -1])
+OLDER = oldest_and_last_two(RELEASES[RELEASES.index("053da39") :])[:-1]
 WRITES_PER_STEP = size(20, 500)
 WRITES_PER_WAIT = 20
 """Each wait has its own timeout, so a slow machine passes as long as the clients make progress."""

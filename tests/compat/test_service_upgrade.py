@@ -13,6 +13,7 @@ import grpc
 import pytest
 
 from examples.sqlite_kv import kv_pb2
+from examples.sqlite_orm import registry_pb2
 from examples.sqlite_shop import shop_pb2
 from pyraft_lite import CallError, EntryType, LeaderChannel
 from pyraft_lite.storage import JournaledStore
@@ -20,11 +21,11 @@ from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import WAIT_TIMEOUT
 from raftexample.pb.example_pb2 import AddWordRequest
 from raftexample.pb.example_pb2_grpc import ExampleStub
-from tests.compat.recorded import RELEASES
+from tests.compat.recorded import RELEASES, query
 from tests.compat.test_mixed_cluster import PATIENT, sources_of
 from tests.e2e.test_sqlite_kv import call, stored_items
 from tests.e2e.test_sqlite_ledger import wait_until_verified
-from tests.support.sizes import size
+from tests.support.sizes import oldest_and_last_two, size
 
 CALLERS = 4
 WRITES_PER_STEP = size(40, 500)
@@ -33,6 +34,12 @@ SERVICES = {"d908cee": "v0_15_0", "a4e02b4": "v0_16_0", "262f608": "v0_17_0"}
 """The folder with each release's copy of the SQLite example. That of 0.15.0 has its own ``database.py``."""
 
 pytestmark = pytest.mark.timeout(600)
+
+
+def releases_with(example):
+    """Returns the releases that have an example. Only the nightly takes more than the last two."""
+    found = [release for release, folder in SERVICES.items() if (RELEASES / folder / example).exists()]
+    return size(found[-2:], found)
 
 
 def on_sources(sources, *arguments):
@@ -88,8 +95,13 @@ def logged_words(directory):
     return {each.index: each.data.decode() for each in entries if each.type == EntryType.COMMAND}
 
 
-@pytest.mark.parametrize("release", SERVICES)
-@pytest.mark.parametrize("program", ["unchanged", "upgraded"])
+@pytest.mark.parametrize(
+    ("program", "release"),
+    [
+        *(("unchanged", release) for release in size([*SERVICES][-2:], SERVICES)),
+        *(("upgraded", release) for release in size([*SERVICES][:1], SERVICES)),
+    ],
+)
 def test_raft_example_keeps_each_word_once_at_its_index(tmp_path, release, program):
     async def add_word(channel, number):
         """Makes one attempt, since the example has no request ids."""
@@ -117,14 +129,14 @@ def test_raft_example_keeps_each_word_once_at_its_index(tmp_path, release, progr
         assert len({*words.values()}) == len(words)
 
 
-@pytest.mark.parametrize(("release", "folder"), SERVICES.items())
-def test_a_sqlite_service_counts_each_increment_once(tmp_path, release, folder):
+@pytest.mark.parametrize("release", oldest_and_last_two(SERVICES))
+def test_a_sqlite_service_counts_each_increment_once(tmp_path, release):
     async def increment(channel, _number):
         async with asyncio.timeout(WAIT_TIMEOUT):
             response = await call(channel, "Increment", kv_pb2.IncrementRequest(key="n", amount=1))
         return kv_pb2.IncrementResponse.FromString(response).value
 
-    server = RELEASES / folder / "sqlite_kv/server.py"
+    server = RELEASES / SERVICES[release] / "sqlite_kv/server.py"
     old = on_sources(sources_of(release, tmp_path), server)
     with LocalCluster(old, tmp_path / "nodes", flags=[*PATIENT, "--token=secret"]) as cluster:
         values = upgrade_and_roll_back(cluster, server, increment)
@@ -132,7 +144,7 @@ def test_a_sqlite_service_counts_each_increment_once(tmp_path, release, folder):
         assert [stored_items(cluster, name) for name in cluster.nodes] == [{"n": b"%d" % len(values)}] * 3
 
 
-@pytest.mark.parametrize("release", [each for each in SERVICES if (RELEASES / SERVICES[each] / "sqlite_shop").exists()])
+@pytest.mark.parametrize("release", releases_with("sqlite_shop"))
 def test_a_service_with_transactions_counts_each_delivery_once(tmp_path, release):
     async def restock(channel, number):
         send = channel.unary_unary("/shop.v1.Shop/Restock", response_deserializer=shop_pb2.Stock.FromString)
@@ -146,3 +158,21 @@ def test_a_service_with_transactions_counts_each_delivery_once(tmp_path, release
         units = upgrade_and_roll_back(cluster, server, restock)
         assert sorted(units) == [*range(1, len(units) + 1)]
         wait_until_verified(cluster)
+
+
+@pytest.mark.parametrize("release", releases_with("sqlite_orm"))
+def test_an_orm_service_registers_each_device_once(tmp_path, release):
+    async def register(channel, number):
+        """Fails if a retry runs again, since the name is then taken."""
+        send = channel.unary_unary("/registry.v1.Registry/Register")
+        name = f"{number:016}"
+        request = registry_pb2.DeviceName(name=name).SerializeToString()
+        response = await send(request, metadata={"raft-request-id": name}, attempts=1000, timeout=WAIT_TIMEOUT)
+        return [registry_pb2.DeviceId.FromString(response).id, name]
+
+    server = RELEASES / SERVICES[release] / "sqlite_orm/server.py"
+    old = on_sources(sources_of(release, tmp_path), server)
+    with LocalCluster(old, tmp_path / "nodes", flags=PATIENT) as cluster:
+        devices = upgrade_and_roll_back(cluster, server, register)
+        wait_until_verified(cluster)
+        assert query(cluster, "SELECT id, name FROM devices ORDER BY id") == sorted(devices)

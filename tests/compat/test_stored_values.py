@@ -12,6 +12,7 @@ from tests.compat.golden import RELEASES
 from tests.compat.stored_values import CORPUS, Box, digests_of, read, read_rows, snapshot_of, store_rows
 from tests.compat.test_mixed_cluster import sources_of
 from tests.docs.walk_through import ROOT
+from tests.support.sizes import size
 
 PROGRAM = "from tests.compat.stored_values import answer; answer()"
 
@@ -41,7 +42,7 @@ def test_the_releases_share_snapshots_and_report_no_divergence(tmp_path, release
             assert read(case, snapshot) == expected, case
 
 
-@pytest.mark.parametrize("count", [1, 60])
+@pytest.mark.parametrize("count", size([60], [1, 60]))
 @pytest.mark.parametrize("release", RELEASES[-2:])
 def test_a_restore_differs_from_a_previous_release_only_where_that_was_wrong(tmp_path, release, count):
     path = os.pathsep.join(map(str, (sources_of(release, tmp_path), ROOT)))

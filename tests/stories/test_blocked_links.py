@@ -12,6 +12,7 @@ from pyraft_lite.status.phrases import CHECK_FIREWALL
 from pyraft_lite.transport.grpc_transport import GrpcTransport
 from tests.advice.test_flags import status
 from tests.support.sim.harness import add_word, elected, play_tracker
+from tests.support.sizes import size
 
 MTU = 1400
 
@@ -173,7 +174,7 @@ def test_the_status_blames_the_firewall_of_a_leader_that_has_no_successor():
     play_tracker(story, size=2)
 
 
-@pytest.mark.parametrize("round_trip", [0.15, 0.4])
+@pytest.mark.parametrize("round_trip", size([0.4], [0.15, 0.4]))
 def test_every_node_of_a_distant_cluster_reports_it_as_healthy(round_trip):
     async def story(world):
         await world.form()

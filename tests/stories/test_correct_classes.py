@@ -31,6 +31,7 @@ from tests.support.sim.depot_harness import (
 from tests.support.sim.divergence import converge
 from tests.support.sim.harness import elected, operate
 from tests.support.sim.releases import CHANGES, releases, sources_of
+from tests.support.sizes import size
 
 pytestmark = pytest.mark.usefixtures("quick_formation")
 
@@ -108,7 +109,7 @@ def test_a_repair_does_not_erase_a_field_that_the_leader_lacks(change):
     roll_out(tell, change, changes_command=True)
 
 
-@pytest.mark.parametrize("change", REMOVALS)
+@pytest.mark.parametrize("change", size(REMOVALS[:1], REMOVALS))
 def test_a_leader_with_a_default_yields_to_the_only_node_with_the_data(change):
     async def tell(world, operator):
         untouched, (first, second) = world.leader, world.followers
@@ -140,7 +141,7 @@ async def check_kept(world, operator, untouched):
     assert all(findings(each).is_ready for each in world.machines)
 
 
-@pytest.mark.parametrize("change", REMOVALS)
+@pytest.mark.parametrize("change", size(REMOVALS[1:2], REMOVALS))
 def test_a_node_that_returns_with_the_data_keeps_it_and_replaces_unused_defaults(change):
     async def tell(world, operator):
         untouched = world.leader
@@ -157,7 +158,7 @@ def test_a_node_that_returns_with_the_data_keeps_it_and_replaces_unused_defaults
 
 
 @pytest.mark.parametrize("keeps_old_values", [False, True])
-@pytest.mark.parametrize("change", REMOVALS[:2])
+@pytest.mark.parametrize("change", size(REMOVALS[:1], REMOVALS[:2]))
 def test_two_copies_that_clients_have_used_are_kept_until_the_operator_decides(change, keeps_old_values):
     async def tell(world, operator):
         untouched, others = world.leader, world.followers
@@ -332,7 +333,7 @@ def test_a_node_that_replays_records_with_a_new_field_has_no_copy_to_keep():
     roll_out(tell, "add a field to a record")
 
 
-@pytest.mark.parametrize("change", REMOVALS)
+@pytest.mark.parametrize("change", size(REMOVALS[2:], REMOVALS))
 def test_a_node_guards_the_fields_of_its_snapshot_after_a_restart(change):
     async def tell(world, operator):
         canary, restarted = world.followers
@@ -367,7 +368,7 @@ def test_nodes_that_filled_a_field_at_different_times_repair_it_later():
 
 
 @pytest.mark.parametrize("size", [1, 3])
-@pytest.mark.parametrize("mode", ["repair", "report", "off"])
+@pytest.mark.parametrize("mode", size(["repair", "off"], ["repair", "report", "off"]))
 def test_a_cluster_whose_replay_is_interrupted_refuses_calls_until_it_finishes(mode, size):
     async def restart(world, *, has_raised_limit):
         for machine in world.machines:

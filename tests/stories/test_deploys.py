@@ -7,6 +7,7 @@ from pyraft_lite.objects.replica.checks.comparison import WHOLE, Comparison
 from pyraft_lite.objects.replica.checks.repair import Repair
 from tests.support.sim.releases import CHANGES, Change, releases, sources_of
 from tests.support.sim.rollouts import Plan, Rollout, Step
+from tests.support.sizes import size
 
 pytestmark = pytest.mark.usefixtures("quick_formation")
 
@@ -31,9 +32,7 @@ def deploy(change, steps=LEADER_LAST, *, changes_command=True, prices="large rec
     [
         "change a command",
         "add a field to a record",
-        "remove a field from a model",
-        "move a class",
-        "extend a named tuple",
+        *size([], ["remove a field from a model", "move a class", "extend a named tuple"]),
     ],
 )
 def test_clean_stops_keep_results_beyond_the_first_slice(change):

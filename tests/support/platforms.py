@@ -8,6 +8,8 @@ import sys
 
 import pytest
 
+from tests.support.sizes import size
+
 IS_LINUX = sys.platform == "linux"
 
 OPEN_FILES = 4096
@@ -26,7 +28,7 @@ needs_zsh = pytest.mark.skipif(
     not shutil.which("zsh") and not os.environ.get("REQUIRE_ZSH"),
     reason="zsh is missing: run tests/interop/install zsh",
 )
-in_each_shell = pytest.mark.parametrize("shell", ["bash", pytest.param("zsh", marks=needs_zsh)])
+in_each_shell = pytest.mark.parametrize("shell", size(["bash"], ["bash", pytest.param("zsh", marks=needs_zsh)]))
 
 
 def raise_open_files_limit() -> None:

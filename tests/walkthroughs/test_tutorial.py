@@ -10,6 +10,7 @@ import pytest
 
 from tests.docs.walk_through import ROOT, blocks, commands, kept_ports, run, save_files
 from tests.support.platforms import needs_zsh
+from tests.support.sizes import size
 from tests.walkthroughs.distributions import Distributions
 
 TUTORIAL = "docs/tutorial.md"
@@ -41,7 +42,7 @@ def follow_tutorial(directory: Path, python: str, pip: str, url: str, shell: str
     assert seats[-4:] == ["1000 seats are booked", "Ada has booked seat 1", "1000 seats are booked", "1000"]
 
 
-@pytest.mark.parametrize("python", interpreters())
+@pytest.mark.parametrize("python", size(interpreters()[-1:], interpreters()))
 def test_tutorial_works_with_a_wheel_from_the_sdist(tmp_path: Path, distributions: Distributions, python: str) -> None:
     follow_tutorial(tmp_path, python, QUICK_PIP, distributions.wheel.as_uri())
     (web_test,) = (block for block in blocks("docs/classes/testing.md", "python") if "TestClient" in block)

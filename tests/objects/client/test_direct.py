@@ -30,6 +30,7 @@ from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from tests.objects.test_exit import PRELUDE, run
 from tests.support.certificates import Authority
 from tests.support.platforms import needs_linux
+from tests.support.sizes import size
 from tests.support.timing import set_probe_interval
 
 GATE, ENTERED = threading.Event(), []
@@ -344,7 +345,7 @@ def test_an_interrupted_thread_loses_no_call_of_its_batch(app, monkeypatch):
             assert before < other.result() <= app.read() <= before + 2
 
 
-@pytest.mark.parametrize("threads", [4, 30])
+@pytest.mark.parametrize("threads", size([30], [4, 30]))
 def test_threads_get_their_own_results_while_connections_break(app, threads):
     def call(number):
         if not number % 25 and (connection := client_of(app)._own.command_lane.link.connection):
