@@ -100,3 +100,18 @@ tests:
               summary: "b of raft diverged in entries 7 to 7 (fields: unknown; commands: loop)"
               next_step: *next_step
               runbook: runbooks.md#diverged-node
+
+  # A revision has failed on "a", which leads from minute 11. On the previous leader, a different task fails.
+  - interval: 1m
+    input_series:
+      - {series: 'raft_task_failing{job="raft", instance="a", task="revision r2"}', values: 1x20}
+      - {series: 'raft_task_failing{job="raft", instance="b", task="on_leader"}', values: 1x20}
+      - {series: 'raft_state{job="raft", instance="a", state="leader"}', values: 0x10 1x10}
+      - {series: 'raft_state{job="raft", instance="b", state="leader"}', values: 1x10 0x10}
+    promql_expr_test:
+      - expr: &stops_service count by (severity) (ALERTS{alertname="RaftRevisionStopsService", alertstate="firing"})
+        eval_time: 11m
+      - expr: *stops_service
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{severity="critical"}', value: 1}

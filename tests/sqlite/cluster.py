@@ -8,7 +8,7 @@ from dataclasses import replace
 from pyraft_lite import Config, Node, NodeOptions, Settings, State
 from pyraft_lite.admin.entrance import Target
 from pyraft_lite.admin.status_table import ask_all
-from pyraft_lite.testing.processes import free_ports
+from pyraft_lite.testing.processes import begin_cluster, free_ports
 from tests.parity.servers import NAME, Stub, register
 from tests.sqlite.stores import Scripts, script
 from tests.support.timing import WAIT_TIMEOUT, until
@@ -47,8 +47,13 @@ class Cluster:
                     request.value = (await store.submit(script(request.value))).decode()
                 return request
 
+        options = self.options(name, **changes)
+        # Skips the wait before a bootstrap. A node with a version would take the prepared log for a deploy.
+        if options.bootstrap and not (options.restore or options.version) and not any(options.directory.glob("*")):
+            begin_cluster(options.directory, name, self.addresses[name])
+            options = replace(options, bootstrap=False)
         self._exits[name] = stack = AsyncExitStack()
-        node = self.nodes[name] = await stack.enter_async_context(Node(self.options(name, **changes), store))
+        node = self.nodes[name] = await stack.enter_async_context(Node(options, store))
         node.add_service(NAME, Servicer(), register, forward=Stub, interceptors=self.interceptors)
         running = asyncio.create_task(node.run())
         stack.push_async_callback(asyncio.wait_for, running, None)

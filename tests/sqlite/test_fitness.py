@@ -196,3 +196,14 @@ async def test_commands_that_wait_for_disk_space_are_limited(monkeypatch):
         with pytest.raises(OverloadedError, match="wait for disk space"):
             await throttle.__aenter__()
     await waiting
+
+
+async def test_a_leader_starts_a_round_once_its_followers_report_a_different_effect(cluster, monkeypatch):
+    monkeypatch.setattr(Scripts, "compare_interval", 3600)
+    monkeypatch.setattr(Scripts, "execute", SqliteFSM.execute)
+    store = await cluster.form("abc")
+    await store.transaction(run, "INSERT INTO parent VALUES (1, 1)")
+    first = cluster.nodes["a"].raft
+    cluster.edit("a", INSERT)
+    await store.transaction(run, "UPDATE parent SET name = NULL")
+    await until(lambda: first.guard.findings().outcome == "different" and first.state is State.FOLLOWER)

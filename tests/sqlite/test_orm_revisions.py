@@ -8,8 +8,11 @@ from textwrap import dedent, indent
 import pytest
 import sqlalchemy as sa
 
-from pyraft_lite import NotLeaderError, State
-from pyraft_lite.sqlite.orm import OrmFSM
+from pyraft_lite import LeadershipLostError, NotLeaderError, State
+from pyraft_lite.runtime.space import MIB, Space
+from pyraft_lite.sqlite.cluster.service import Service
+from pyraft_lite.sqlite.machine import machine
+from pyraft_lite.sqlite.orm import OrmFSM, rollout
 from pyraft_lite.sqlite.testing import LocalDatabase
 from tests.sqlite.stores import FAMILY, run
 from tests.support.timing import until
@@ -146,3 +149,84 @@ async def test_a_nonvoter_waits_for_a_voter_without_stopping_the_deploy(cluster)
     assert status.verdict.startswith("healthy")
     await cluster.restart("a", CREATE, ADD_COLUMN)
     assert await reading == [(0,)]
+
+
+@pytest.fixture
+def decisions(monkeypatch):
+    """Records each decision of a voter on whether to ask for the leadership."""
+    decisions, should_ask = [], rollout.should_ask
+
+    def record(voter, leader):
+        decisions.append(should_ask(voter, leader))
+        return decisions[-1]
+
+    monkeypatch.setattr(rollout, "should_ask", record)
+    return decisions
+
+
+async def test_a_revision_waits_at_the_floor_while_an_old_voter_serves_reads(cluster, decisions, monkeypatch):
+    old = await cluster.form("abc", CREATE)
+    await old.transaction(run, TWINS)
+    first = cluster.nodes["a"].raft
+    await cluster.stop("c")
+    decisions.clear()
+    with monkeypatch.context() as patch:
+        patch.setattr(machine, "_measure", lambda *_: Space(volume=1024 * MIB, free=48 * MIB))
+        await until(lambda: all(node.raft.managed.rejects_writes for node in cluster.nodes.values()))
+        new = await cluster.start("c", CREATE, ADD_COLUMN)
+        revisions = cluster.nodes["c"].raft.managed.revisions
+        await until(lambda: decisions)
+        assert not any(decisions)
+        with pytest.raises(NotLeaderError, match="until revision r2 has disk space"):
+            await new.query("SELECT 1", local=True)
+        await cluster.stop("b")
+        term = first.term
+        await first.leadership_transfer("c")
+        await until(lambda: first.state is State.LEADER and first.term > term)
+        assert await old.query("SELECT * FROM users") == [("ada",), ("ada",)]
+        assert (revisions.pending, revisions.error) == ("r2", "")
+    await until(lambda: not revisions.pending)
+    assert await new.query("SELECT count(mail) FROM users", local=True) == [(0,)]
+
+
+async def test_a_diverged_voter_does_not_ask_to_run_its_revision(cluster, decisions):
+    await (await cluster.form("abc", CREATE)).transaction(run, TWINS)
+    leader, voter = cluster.nodes["a"].raft, cluster.nodes["b"].raft
+    await until(lambda: all(node.raft.applied_index >= leader.commit_index for node in cluster.nodes.values()))
+    cluster.edit("b", TWINS)
+    leader.guard.verify()
+    await until(lambda: voter.guard.findings().outcome == "different")
+    await cluster.stop("b")
+    decisions.clear()
+    await cluster.start("b", CREATE, ADD_COLUMN)
+    await until(lambda: decisions)
+    assert not any(decisions)
+
+
+async def test_a_cluster_is_unavailable_if_the_revision_has_failed_on_every_voter(cluster):
+    await cluster.form("ab", "1 / 0")
+    await until(lambda: all(node.raft.managed.revisions.error for node in cluster.nodes.values()))
+    status = await cluster.wait_for_verdict("revision r1")
+    assert status.verdict.startswith("unavailable")
+
+
+async def test_a_revision_is_retried_after_a_loss_of_leadership(cluster, monkeypatch):
+    transaction = Service.transaction
+
+    async def fail_once(*_, **__):
+        monkeypatch.setattr(Service, "transaction", transaction)
+        raise LeadershipLostError
+
+    monkeypatch.setattr(Service, "transaction", fail_once)
+    store = await cluster.form("a", CREATE)
+    assert await store.query("SELECT * FROM alembic_version") == [("r1",)]
+
+
+async def test_a_changed_stamp_runs_no_revision_before_a_restart(cluster):
+    store = await cluster.form("a", CREATE, ADD_COLUMN)
+    revisions = cluster.nodes["a"].raft.managed.revisions
+    await store.transaction(run, "UPDATE alembic_version SET version_num = 'typo'")
+    await until(lambda: revisions.unknown)  # Its reset shows that the node has seen the next stamp.
+    await store.transaction(run, "UPDATE alembic_version SET version_num = 'r1'")
+    await until(lambda: not revisions.unknown)
+    assert await store.query("SELECT * FROM alembic_version") == [("r1",)]

@@ -270,3 +270,10 @@ def test_sqlmodel_sessions_work(database):
             return hero.id, session.exec(sqlmodel.select(Hero.id)).all()
 
     assert database.transaction(function, schema=True) == (1, [1, 2])
+
+
+def test_an_error_hides_the_values_of_its_row(database):
+    database.transaction(add, "secret")
+    with pytest.raises(sa.exc.IntegrityError) as caught:
+        database.transaction(add, "secret")
+    assert "secret" not in str(caught.value)

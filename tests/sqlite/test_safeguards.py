@@ -10,7 +10,7 @@ import pytest
 
 from pyraft_lite import RaftError, State
 from pyraft_lite.node.members import ask_other_members
-from pyraft_lite.sqlite.cluster import upgrades, upkeep
+from pyraft_lite.sqlite.cluster import migrator, upkeep
 from pyraft_lite.sqlite.machine import migrations
 from pyraft_lite.sqlite.machine.machine import SqliteMachine
 from pyraft_lite.sqlite.testing import LocalDatabase
@@ -138,7 +138,7 @@ async def test_a_reelected_leader_tries_its_migration_again(cluster, monkeypatch
         return await ask_other_members(raft, channel)
 
     is_formed = asyncio.Event()
-    monkeypatch.setattr(upgrades, "ask_other_members", ask_after_elections)
+    monkeypatch.setattr(migrator, "ask_other_members", ask_after_elections)
     with spy_on(SqliteMachine, "try_migration") as trials:
         store = await cluster.form("ab", FAMILY, "CREATE TABLE added (v)")
         first_term = cluster.nodes["a"].raft.term

@@ -10,7 +10,9 @@ import pytest
 
 from pyraft_lite import NotLeaderError, RaftError
 from pyraft_lite.core.errors import OverloadedError
-from pyraft_lite.sqlite.cluster import transactions
+from pyraft_lite.runtime.gate import Run, current_run
+from pyraft_lite.runtime.proposal_count import ProposalCount, current_count
+from pyraft_lite.sqlite.cluster import fence, transactions
 from tests.node import scripted_raft
 from tests.parity.servers import call
 from tests.sqlite.stores import FAMILY, Scripts, run, script
@@ -218,3 +220,33 @@ async def test_a_call_may_retry_its_request_id_but_not_reuse_it(cluster, caplog)
     assert (await status_of(cluster, reuse))[0] is grpc.StatusCode.UNKNOWN
     assert "give each a suffix" in caplog.text
     assert await store.query(COUNT) == [(1,)]
+
+
+async def test_a_transaction_counts_as_a_command_so_that_its_method_is_not_retried(cluster):
+    async def method():
+        current_count.set(count := ProposalCount())
+        await store.transaction(run, INSERT)
+        return count.commands
+
+    store = await cluster.form("a")
+    assert await asyncio.create_task(method()) == 1
+
+
+async def test_a_superseded_run_starts_no_transaction(cluster):
+    async def method():
+        current_run.set(first := Run())
+        await store.transaction(run, INSERT)
+        first.is_superseded = True
+        await store.transaction(run, INSERT)
+
+    store = await cluster.form("a")
+    with pytest.raises(NotLeaderError):
+        await asyncio.create_task(method())
+    assert await store.query(COUNT) == [(1,)]
+
+
+async def test_the_first_transaction_waits_while_half_of_the_voters_report_no_version(cluster, monkeypatch):
+    store = await cluster.form("ab")
+    monkeypatch.setattr(fence, "ask_other_members", lambda *_: asyncio.sleep(0, {}))
+    with pytest.raises(OverloadedError, match="waits for b to report its version"):
+        await store.transaction(run, INSERT)
