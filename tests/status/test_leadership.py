@@ -69,3 +69,7 @@ def test_an_outvoted_leader_needs_a_voter_that_was_equal_and_predates_a_deploy(e
     trust = is_trusted(voter, differs_at=7, least_uptime=5)
     assert should_yield(condition("outvoted", "healthy"), Condition(), is_trusted=trust) == yields
     assert should_yield(Condition(has_diverged=True, is_corrupt=True), Condition(), is_trusted=trust)
+
+
+def test_no_voter_asks_while_most_disks_are_full():
+    assert not should_ask(condition("pending", "full"), condition("full", "pending"), can_commit=False)

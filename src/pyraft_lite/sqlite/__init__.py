@@ -10,9 +10,9 @@ Each layer imports only those below it:
 
 The path of one transaction:
 
-1. ``cluster/service.py`` queues its function, and ``cluster/transactions.py`` takes a batch of those. Meanwhile,
-   ``cluster/admission.py`` holds all other writes.
+1. ``cluster/service.py`` passes its function to ``cluster/transactions.py``, which queues it for the next batch.
 2. It is *tried*: ``machine/recording/trial.py`` runs each function on the leader, records its SQL, and rolls back.
+   Meanwhile, ``cluster/admission.py`` holds all other writes.
 3. It is *logged*: ``cluster/transactions.py`` proposes the records as one entry.
 4. It is *applied*: ``machine/writer.py`` replays the entry on every node. Only then does the caller get its result.
 
@@ -27,7 +27,8 @@ Six tasks run in the background. In ``cluster/``, ``transactions.py`` runs the b
 scripts in ``migrations``, ``upkeep.py`` trims the files, ``floor.py`` watches the voters' disks, and
 ``deploy_snapshot.py`` takes the snapshot after a new ``execute``. ``orm/rollout.py`` runs Alembic's revisions.
 
-``pyraft_lite/status/leadership.py`` decides when a leader steps down.
+``pyraft_lite/status/leadership.py`` decides when an unfit leader steps down. ``docs/contributing/architecture.md`` lists
+all causes of a transfer.
 """
 
 from pyraft_lite.core.errors import CommandFailedError

@@ -82,11 +82,15 @@ def should_yield(leader: Condition, voter: Condition, *, is_trusted: bool) -> bo
     return leader.is_outvoted or not voter.is_low_on_space
 
 
-def should_ask(voter: Condition, leader: Condition) -> bool:
-    """Returns whether a voter should ask for the leadership, to run its revisions. The leader's own go first."""
+def should_ask(voter: Condition, leader: Condition, *, can_commit: bool = True) -> bool:
+    """Returns whether a voter should ask for the leadership, to run its revisions. The leader's own go first.
+
+    Args:
+        can_commit: Whether the disks of a majority still accept commands.
+    """
     if leader.has_pending_revision and ability(leader) is Ability.WRITE:
         return False
-    return voter.has_pending_revision and ability_as_successor(voter) is Ability.WRITE
+    return can_commit and voter.has_pending_revision and ability_as_successor(voter) is Ability.WRITE
 
 
 def is_trusted(voter: NodeResponse, *, differs_at: int, least_uptime: float) -> bool:

@@ -111,7 +111,7 @@ class Replayer:
             self.on_entry()
             # The comparison does not suffice: the accident may have erased the rows that would differ.
             if record.has_configure and not self._machine.has_configure:
-                raise ReplayError("the program has configure, which can affect its writes")
+                raise ReplayError("the program that made these writes had configure, which can affect them")
             if record.entry.type is EntryType.COMMAND:
                 yield record.entry
 
