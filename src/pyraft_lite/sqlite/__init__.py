@@ -27,8 +27,8 @@ Six tasks run in the background. In ``cluster/``, ``transactions.py`` runs the b
 scripts in ``migrations``, ``upkeep.py`` trims the files, ``floor.py`` watches the voters' disks, and
 ``deploy_snapshot.py`` takes the snapshot after a new ``execute``. ``orm/rollout.py`` runs Alembic's revisions.
 
-``pyraft_lite/status/leadership.py`` decides when an unfit leader steps down. ``docs/contributing/architecture.md`` lists
-all causes of a transfer.
+``pyraft_lite/status/leadership.py`` decides when an unfit leader steps down. ``docs/contributing/architecture.md``
+lists all causes of a transfer.
 """
 
 from pyraft_lite.core.errors import CommandFailedError
