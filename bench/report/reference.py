@@ -42,15 +42,6 @@ def _rewritten_pages(root: Path, results: dict[str, Cases]) -> dict[str, str]:
         raise click.ClickException(f"the run has no results for {missing}; {advice}") from None
 
 
-def _beside_other_stores(results: dict[str, Cases]) -> str:
-    others = ("etcd", "PostgreSQL", "Redis")
-    rows = [
-        [case, *_compared([results["workers"][case][system]["calls/s"] for system in ("Replicated", *others)])]
-        for case in ("set, 1 worker", "set, 8 workers", "get, 1 worker", "get, 8 workers")
-    ]
-    return markdown(["calls/s", "pyraft-lite", *others], rows)
-
-
 def _beside_hashicorp(results: dict[str, Cases]) -> str:
     systems = ("raft-example", "hashicorp/raft")
     figures = {
@@ -82,7 +73,6 @@ def _rounded(value: float) -> str:
 
 
 SUMMARIES: dict[str, Callable[[dict[str, Cases]], str]] = {
-    "beside other stores": _beside_other_stores,
     "beside hashicorp/raft": _beside_hashicorp,
 }
 

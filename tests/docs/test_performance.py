@@ -84,8 +84,10 @@ def test_adopting_a_run_replaces_the_figures_and_keeps_the_text(tmp_path, reposi
 
     classes = {"only ours": {"Replicated": rate(1)}, "in both": {"Replicated": rate(11), "PySyncObj": rate(22)}}
     stores = {"Redis": rate(45_678), "Replicated": rate(123), "PostgreSQL": rate(3), "etcd": rate(2)}
+    lone_writer = {"raft-example": {"ops/s": [123, 100, 200]}, "hashicorp/raft": {"ops/s": [45_678, 40_000, 50_000]}}
     results = KEPT | {
         "classes": classes,
+        "unary": KEPT["unary"] | {"1 caller": lone_writer},
         "class-failover": {"kill -9": {"Replicated": {"lost": [-1234, 0, 0]}}},
         "workers": KEPT["workers"] | {"get, 1 worker": stores},
     }
@@ -93,7 +95,7 @@ def test_adopting_a_run_replaces_the_figures_and_keeps_the_text(tmp_path, reposi
     adopt(tmp_path, repository)
 
     pages = {name: (repository / name).read_text() for name in PAGES}
-    assert "| get, 1 worker | 120 | 2 | 3 | 46,000 |" in pages["README.md"]
+    assert "| writes/s, 1 caller | 120 | 46,000 |" in pages["README.md"]
     assert "| get, 1 worker | Redis | 45,678 |" in pages[FULL_TABLES]
     assert "| kill -9 | Replicated | -1,234 |\n\n" in pages[FULL_TABLES]
     assert f"-->\n\n{table(classes)}\n\n" in pages[FULL_TABLES]
@@ -137,17 +139,12 @@ def test_adopting_unary_replaces_the_chart(tmp_path, repository):
 )
 def test_the_readme_shows_a_tie_as_a_tie(rounds, cell):
     samples = Samples()
-    for workload, case, metric, ours, peers in [
-        ("reads", "64 callers", "ops/s", "raft-example", ["hashicorp/raft"]),
-        ("workers", "get, 1 worker", "calls/s", "Replicated", ["etcd", "PostgreSQL", "Redis"]),
-    ]:
-        for system, values in ({ours: [10, 20, 30, 40, 50]} | dict.fromkeys(peers, rounds)).items():
-            for value in values:
-                samples.add(workload, system, (case, {metric: value}))
+    for system, values in {"raft-example": [10, 20, 30, 40, 50], "hashicorp/raft": rounds}.items():
+        for value in values:
+            samples.add("reads", system, ("64 callers", {"ops/s": value}))
     results = KEPT | {name: KEPT[name] | cases for name, cases in samples.summary().items()}
-    page = rewritten("<!-- bench: beside hashicorp/raft -->\n<!-- bench: beside other stores -->\n", results)
+    page = rewritten("<!-- bench: beside hashicorp/raft -->\n", results)
     assert f"| local reads/s, 64 callers | 30 | {cell} |" in page
-    assert f"| get, 1 worker | 30 | {cell} | {cell} | {cell} |" in page
 
 
 def test_a_new_workload_gets_its_table_from_its_first_run():

@@ -47,14 +47,14 @@ def test_the_failover_of_the_readme_works_as_one_block(tmp_path, monkeypatch, sh
 
 @in_each_shell
 @pytest.mark.xdist_group("documented ports")
-def test_the_applications_of_the_readme_work(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, shell: str) -> None:
+def test_the_service_of_the_readme_works(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, shell: str) -> None:
     demo, tests, install, tools, *shown = commands("README.md")
     assert [install, tools, demo, tests] == [INSTALL, "pip install grpcio-tools", *RUN_ELSEWHERE]
     save_files("README.md", tmp_path)
     monkeypatch.setenv("PATH", f"{ROOT}/.venv/bin", prepend=":")
-    with kept_ports((50051, 50061, 50062, 50063)):
+    with kept_ports((50051,)):
         output, _ = run([*shown, "wait"], tmp_path, timeout=60, shell=shell)
-    assert output == "id: 1\njobs waiting: 1\n"
+    assert output == "id: 1\n"
 
 
 def test_the_script_that_runs_the_tests_is_there() -> None:
