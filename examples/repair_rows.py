@@ -49,8 +49,8 @@ def float_literal(value: float) -> str:
     return f"1.0*{int(fraction * 2**53)}{operator}{2**rest}" + f"{operator}{2**62}" * steps
 
 
-def chunks(query: str, statement: str) -> Iterator[bytes]:
-    """Yields the statement once for each chunk of the query's rows."""
+def chunks(query: str, statement: str) -> Iterator[tuple[int, bytes]]:
+    """Yields the row count and the statement for each chunk of the query's rows."""
     with closing(sqlite3.connect("file:before.db?mode=ro", uri=True)) as db:
         db.text_factory = lambda data: data.decode(errors="surrogateescape")
         db.execute("ATTACH 'file:after.db?mode=ro' AS after")
@@ -60,10 +60,10 @@ def chunks(query: str, statement: str) -> Iterator[bytes]:
             rows.append(f"({','.join(map(literal, row))})")
             size += len(rows[-1])
             if len(rows) == CHUNK_ROWS or size >= CHUNK_CHARACTERS:
-                yield statement.replace("{rows}", ",".join(rows)).encode()
+                yield len(rows), statement.replace("{rows}", ",".join(rows)).encode()
                 rows, size = [], 0
         if rows:
-            yield statement.replace("{rows}", ",".join(rows)).encode()
+            yield len(rows), statement.replace("{rows}", ",".join(rows)).encode()
 
 
 def claim(progress: Path, digest: str) -> str:
@@ -93,7 +93,7 @@ def send_once(command: list[str], sql: bytes, marker: Path) -> None:
     if code in UNCHANGED and not is_retry:
         sent.unlink()
     if code:
-        sys.exit("the repair is incomplete: rerun the same command to resume it")
+        sys.exit("the repair is incomplete: after a temporary error, rerun it; for different SQL, use a new directory")
     sent.rename(done)
 
 
@@ -111,7 +111,7 @@ def main(first_transaction: bool, nodes: str, progress: Path, query: str, statem
     if "{rows}" not in statement:
         raise click.UsageError("STATEMENT must contain {rows}, as in INSERT INTO t VALUES {rows}")
     try:
-        digests = [hashlib.sha256(sql).digest() for sql in chunks(query, statement)]
+        digests = [hashlib.sha256(sql).digest() for _, sql in chunks(query, statement)]
     except sqlite3.Error as error:
         sys.exit(f"cannot query before.db and after.db: {error}")
     if not digests:
@@ -120,8 +120,8 @@ def main(first_transaction: bool, nodes: str, progress: Path, query: str, statem
     command = ["raftadmin", nodes, "sql", "--write"]
     if first_transaction:
         command.append("--first_transaction")
-    for number, sql in enumerate(chunks(query, statement), 1):
-        click.echo(f"chunk {number} of {len(digests)}: ", nl=False)
+    for number, (rows, sql) in enumerate(chunks(query, statement), 1):
+        click.echo(f"chunk {number} of {len(digests)} ({rows} rows): ", nl=False)
         send_once([*command, f"--idempotency_key={key}-{number}", "-"], sql, progress / f"chunk-{number}")
 
 
