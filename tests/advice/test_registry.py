@@ -10,6 +10,7 @@ from tests.advice import test_commands
 from tests.compat import test_interrupted_replay
 from tests.e2e import test_first_run, test_secret
 from tests.history import test_recorder
+from tests.sqlite.recovery import test_commands as test_recovery
 from tests.stories import test_moves
 
 SOURCES = Path(__file__).parents[2] / "src"
@@ -32,12 +33,16 @@ TESTS = {
     ("no_effect.py", "run: "): test_no_effect.test_the_remark_names_a_command_that_has_the_effect,
     ("raftadmin.py", "await {request"): test_raftadmin.test_after_a_timeout_the_outcome_can_be_asked_for,
     ("raftadmin.py", "--help"): test_first_run.test_the_help_of_raftadmin_lists_every_command,
+    ("inspection.py", "FILE log"): test_recovery.test_log_omits_what_was_rolled_back,
+    ("positions.py", "FILE check"): test_interrupted_replay.test_a_later_base_avoids_the_call,
+    ("recovery.py", "backup --history"): test_recovery.test_log_omits_what_was_rolled_back,
+    ("replayer.py", "NODES log"): test_recovery.test_the_history_of_a_class_is_rejected_before_any_output,
     ("run.py", "ADDRESS backup FILE --history --stale"): test_recorder.test_a_stale_export_takes_the_named_node,
     ("verdict.py", "add_voter {shlex"): test_commands.test_the_status_adds_an_empty_node_and_a_removed_one,
 }
 """The tests by file and part of the message."""
 
-USAGE = re.compile(r"Usage: |^raftadmin TARGET \w+$|^f'raftadmin TARGET \{command\}'$")
+USAGE = re.compile(r"Usage: |^raftadmin (TARGET|FILE) \w+$|^f'raftadmin TARGET \{command\}'$")
 
 # Other commands, such as "state" and "leader", are ordinary words. They count only after "raftadmin".
 COMMANDS = [name for name in map(command_name, SERVICE.methods) if "_" in name and not name.endswith("_index")]

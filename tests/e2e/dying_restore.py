@@ -17,7 +17,7 @@ def die(*_):
 
 
 def receive(*arguments, receive=preparation.receive):
-    reader = database.Session(arguments[0].parent / "state.db", lambda db: None, is_writer=False)
+    reader = database.Handle(arguments[0].parent / "state.db", lambda db: None, is_writer=False)
     reader.sql("SELECT * FROM items LIMIT 1")  # Keeps the WAL, as a running read would.
     kept.append(reader)
     setattr(*STEPS[step], die)

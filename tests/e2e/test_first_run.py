@@ -104,7 +104,7 @@ def test_hammer_names_the_missing_nodes_while_it_waits(tmp_path):
 def test_the_help_of_raftadmin_lists_every_command():
     commands = re.findall(r"\w+", run_here("raftadmin")[2].partition("Commands: ")[2])
     rows = re.findall(r"(?m)^    (\w.*?)(?:  |$)", run_here("raftadmin", "--help")[1].partition("Commands for")[2])
-    assert sorted(re.findall(r"[a-z_]+", " ".join(rows))) == commands
+    assert sorted(re.findall(r"[a-z_]+", " ".join(rows))) == sorted([*commands, "log"])  # For nodes, and for a file.
 
 
 def test_the_help_of_a_node_starts_with_an_example_and_the_originals_flags():

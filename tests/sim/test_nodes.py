@@ -134,5 +134,6 @@ def test_each_guarantee_has_a_known_bug() -> None:
     guarantees = re.findall(
         r"^## (G\d+):", (Path(__file__).parents[2] / "docs/reference/guarantees.md").read_text(), re.MULTILINE
     )
+    guarantees.remove("G28")  # No simulation checks it: see tests/node/services/test_forwarder.py.
     assert guarantees
     assert {rule for mutant in MUTANTS.values() for rule in mutant.rules} >= {*guarantees}

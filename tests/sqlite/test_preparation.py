@@ -22,8 +22,8 @@ def test_new_database_has_auto_vacuum(tmp_path):
 def test_legacy_database_gains_auto_vacuum_if_a_copy_fits(tmp_path, monkeypatch, caplog, has_room):
     with opened(store_with_wal(), tmp_path / "new") as machine:
         machine.apply_batch([], "the mark")
-        machine._session.sql("PRAGMA auto_vacuum = NONE")
-        machine._session.sql("VACUUM INTO ?", (str(tmp_path / "state.db"),))
+        machine._handle.sql("PRAGMA auto_vacuum = NONE")
+        machine._handle.sql("VACUUM INTO ?", (str(tmp_path / "state.db"),))
     if not has_room:
         usage = shutil.disk_usage(tmp_path)._replace(free=4096)
         monkeypatch.setattr(shutil, "disk_usage", lambda _: usage)

@@ -70,7 +70,7 @@ async def test_configure_requires_the_store_even_if_no_evidence_is_left(site, cl
     index = await site.write("INSERT INTO parent (name) VALUES ('a' LIKE 'A')")
     await site.write("DELETE FROM parent")
     await site.export()
-    assert "which can affect its writes" in site.replay_error("--until", index)
+    assert "had configure" in site.replay_error("--until", index)
     flags = f"--until={index}", f"--store={__name__}:CaseSensitive"
     assert site.replay(*flags, read=lambda db: run(db, "SELECT name FROM parent")) == [("0",)]
 
