@@ -115,7 +115,11 @@ def test_0_13_opens_a_directory_with_a_history_and_restores_an_export(tmp_path):
 
 
 def test_a_rejected_export_takes_no_snapshot_on_a_service_of_0_17(tmp_path):
-    program = on_sources(sources_of("262f608", tmp_path), str(RELEASES / "v0_17_0/sqlite_shop/server.py"))
+    sources = sources_of("262f608", tmp_path)
+    metadata = sources / "pyraft_lite-0.17.0.dist-info"  # Otherwise the node reports the installed version.
+    metadata.mkdir(exist_ok=True)
+    (metadata / "METADATA").write_text("Name: pyraft-lite\nVersion: 0.17.0\n")
+    program = on_sources(sources, str(RELEASES / "v0_17_0/sqlite_shop/server.py"))
     with LocalCluster(program, tmp_path / "cluster", 1) as cluster:
         cluster.leader()
         for flags in ([], ["--stale"]):

@@ -14,6 +14,8 @@ from tests.support.certificates import Authority
 EXPIRY = datetime(2100, 1, 1, tzinfo=UTC)
 
 CONSTANT = {
+    "raft_history_bytes",
+    "raft_history_seconds",
     "grpc_refused_clients_total",
     "raft_busy_index",
     "raft_busy_seconds",

@@ -156,8 +156,8 @@ def decisions(monkeypatch):
     """Records each decision of a voter on whether to ask for the leadership."""
     decisions, should_ask = [], rollout.should_ask
 
-    def record(voter, leader):
-        decisions.append(should_ask(voter, leader))
+    def record(voter, leader, **facts):
+        decisions.append(should_ask(voter, leader, **facts))
         return decisions[-1]
 
     monkeypatch.setattr(rollout, "should_ask", record)
