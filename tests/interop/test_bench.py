@@ -33,7 +33,8 @@ def test_a_run_saves_its_results(tmp_path: Path) -> None:
 
 
 def test_go_nodes_are_measured(tmp_path: Path) -> None:
-    for case, metrics in unary(GoCluster, tmp_path, seconds=0.5):
+    for _, (case, metrics) in unary([GoCluster], tmp_path, seconds=0.5):
+        assert metrics.pop("failed calls/s") == 0
         assert all(value > 0 for value in metrics.values()), case
 
 
@@ -56,8 +57,12 @@ def test_every_kind_of_record_is_measured(system, cases, tmp_path):
         assert all(value > 0 for value in metrics.values()), case
 
 
+def unary_alone(system, directory, seconds):
+    return unary([system], directory, seconds)
+
+
 @pytest.mark.parametrize(
-    ("workload", "system"), [(classes, CounterCluster), (unary, BenchCluster), (values, ValueCluster)]
+    ("workload", "system"), [(classes, CounterCluster), (unary_alone, BenchCluster), (values, ValueCluster)]
 )
 def test_the_base_runs_its_own_sources(workload, system, tmp_path):
     package = tmp_path / "src" / "pyraft_lite"
