@@ -3,6 +3,7 @@
 import asyncio
 import re
 import threading
+import time
 from functools import partial
 from pathlib import Path
 
@@ -10,6 +11,7 @@ import pytest
 
 from pyraft_lite.clients.leader_channel import LeaderChannel
 from pyraft_lite.objects.hosting import serving
+from pyraft_lite.sqlite.cluster.reads import run_read
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
 from tests.sim.mutants import MUTANTS
@@ -124,8 +126,14 @@ def test_sqlite_commands_are_transactions_and_the_seed_repeats():
     assert (first.log, first.counts) == (second.log, second.counts)
 
 
-def test_transactions_are_linearizable_and_the_seed_repeats():
-    first, second = run_transactions(1), run_transactions(1)
+def test_transactions_are_linearizable_and_the_seed_repeats(monkeypatch):
+    def read_slowly(*arguments):
+        time.sleep(0.01)  # As on a busy machine.
+        return run_read(*arguments)
+
+    first = run_transactions(1)
+    monkeypatch.setattr("pyraft_lite.sqlite.cluster.reads.run_read", read_slowly)
+    second = run_transactions(1)
     assert [kind for kind in KINDS if not first.counts[f"call: {kind}"]] == []
     assert (first.log, first.counts) == (second.log, second.counts)
 
@@ -134,6 +142,5 @@ def test_each_guarantee_has_a_known_bug() -> None:
     guarantees = re.findall(
         r"^## (G\d+):", (Path(__file__).parents[2] / "docs/reference/guarantees.md").read_text(), re.MULTILINE
     )
-    guarantees.remove("G28")  # No simulation checks it: see tests/node/services/test_forwarder.py.
     assert guarantees
     assert {rule for mutant in MUTANTS.values() for rule in mutant.rules} >= {*guarantees}

@@ -7,6 +7,7 @@ from tests.sim.mutants import (
     divergence,
     election,
     fitness,
+    forwarding,
     guarantees,
     links,
     membership,
@@ -25,7 +26,7 @@ from tests.sim.mutants.mutant import Mutant
 
 _MODULES = (
     *(election, storage, replication, commit, membership, snapshots, reads, transfer, clusters, moves, links),
-    *(nodes, guarantees, divergence, databases, replicas, sqlite, transactions, fitness),
+    *(nodes, guarantees, divergence, databases, replicas, sqlite, transactions, fitness, forwarding),
 )
 
 ALL_MUTANTS = [mutant for module in _MODULES for mutant in vars(module).values() if isinstance(mutant, Mutant)]

@@ -6,11 +6,13 @@ import random
 import sqlite3
 from contextlib import closing
 from functools import partial
+from unittest.mock import patch
 
 from pyraft_lite import Node, State
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.sim import Violation
 from pyraft_lite.sqlite import CommandFailedError, SqliteFSM
+from pyraft_lite.sqlite.cluster import reads
 from pyraft_lite.sqlite.machine import migrations
 from pyraft_lite.testing.simulation import FORMATION, draw_faults, draw_profile, play
 from pyraft_lite.testing.world.loop import PROCESS
@@ -52,7 +54,8 @@ def play_sqlite(simulation, seed):
         changed(partial(simulation.run_node, count), snapshot_interval=1, snapshot_threshold=40, trailing_logs=10)
         for count in (1, 2)
     ]
-    world = play(simulation.run, programs, simulation.size, seed)
+    with patch.object(reads, "PATIENCE", 60):  # Reads run on real threads, so virtual time must wait for them.
+        world = play(simulation.run, programs, simulation.size, seed)
     for error in world.loop.errors:
         raise Violation("NoException", str(error)) from error.get("exception")
     return world

@@ -1,0 +1,50 @@
+"""Bugs that let a client notice a planned change of leader, or that repeat its call."""
+
+from functools import partial
+
+from pyraft_lite.node.services.relay import Relay
+from pyraft_lite.runtime.gate import Gate, Run
+from tests.sim.mutants.mutant import NodeMutant, mutant
+from tests.support.sim.forwarding import run_forwarding
+
+
+class ForwardingMutant(NodeMutant):
+    __slots__ = ()
+
+    def run(self, seed):
+        run_forwarding(seed)
+
+
+forwarding_mutant = partial(mutant, "G28", budget=4, kind=ForwardingMutant)
+
+
+@forwarding_mutant()
+def a_leader_does_not_drain(patch):
+    """A leader steps down between two writes of a call."""
+    patch.setattr(Gate, "enter", lambda gate: Run())
+    patch.setattr(Gate, "leave", lambda gate, call: None)
+
+
+@forwarding_mutant()
+def calls_start_during_a_drain(patch):
+    """The gate never closes."""
+    patch.setattr(Gate, "is_closed", False)
+
+
+@forwarding_mutant()
+def a_former_leader_returns_no_call(patch):
+    """A forwarded call that has waited for the transfer starts on the former leader."""
+    patch.setattr(Gate, "has_just_led", False)
+
+
+@forwarding_mutant()
+def a_broken_call_is_repeated(patch):
+    """A follower sends a call to the next leader, although the crashed one may have written."""
+    finish = Relay._finish
+
+    def reenter_without_outcome(relay, response):
+        relay.must_reenter |= bool(relay.forwarded_in) and relay.outcome is None
+        return finish(relay, response)
+
+    patch.setattr(Relay, "_finish", reenter_without_outcome)
+    patch.setattr(Relay, "abort", lambda relay, *_: relay.stay())
