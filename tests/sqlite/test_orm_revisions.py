@@ -210,6 +210,20 @@ async def test_a_cluster_is_unavailable_if_the_revision_has_failed_on_every_vote
     assert status.verdict.startswith("unavailable")
 
 
+async def test_a_cluster_is_unavailable_if_its_last_old_voter_has_diverged(cluster):
+    await (await cluster.form("abc", CREATE)).transaction(run, TWINS)
+    leader, voter = cluster.nodes["a"].raft, cluster.nodes["c"].raft
+    await until(lambda: all(node.raft.applied_index >= leader.commit_index for node in cluster.nodes.values()))
+    cluster.edit("c", TWINS)
+    leader.guard.verify()
+    await until(lambda: voter.guard.findings().outcome == "different")
+    for name in "ba":
+        await cluster.restart(name, CREATE, UNIQUE)
+        await until(lambda name=name: cluster.nodes[name].raft.managed.revisions.error)
+    status = await cluster.wait_for_verdict("revision r2")
+    assert status.verdict.startswith("unavailable: the leader cannot run its revisions")
+
+
 async def test_a_revision_is_retried_after_a_loss_of_leadership(cluster, monkeypatch):
     transaction = Service.transaction
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 
 from pyraft_lite.pb.private.raft_status_pb2 import ClusterResponse, Member, NodeResponse
 from pyraft_lite.runtime import Raft, State
-from pyraft_lite.status.leadership import Ability, ability, condition_of
+from pyraft_lite.status.leadership import Ability, ability, ability_as_successor, condition_of
 from pyraft_lite.status.migrations import describe_pending, describe_refusal
 from pyraft_lite.status.revisions import revision_problems, revision_remarks
 from pyraft_lite.status.verdict import LONGEST_SILENCE
@@ -45,8 +45,10 @@ def _silent_after_snapshot(raft: Raft) -> Iterator[str]:
 def add_trouble(status: ClusterResponse) -> None:
     """Extends the verdict by the trouble that the members report."""
     voters = [each.node for each in status.members if each.suffrage == "Voter" and not each.error]
-    if voters and all(ability(condition_of(each, voters)) is Ability.NOTHING for each in voters):
-        _add_outage(status, "unavailable", "no voter can run its revisions, so none serves calls")
+    leader_abilities = [ability(condition_of(each, voters)) for each in voters if each.role == "Leader"]
+    has_successor = any(ability_as_successor(condition_of(each, voters)) for each in voters)
+    if Ability.NOTHING in leader_abilities and not has_successor:
+        _add_outage(status, "unavailable", "the leader cannot run its revisions, and no voter can take over")
     _add_floor(status)
     problems = "; ".join(_problems(status.members))
     if problems:
