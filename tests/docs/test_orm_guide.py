@@ -50,6 +50,9 @@ class SyncRegistry(RegistryServicer):
             key = devices.register(session, request.name)
         if request.name == "toaster":
             context.abort(grpc.StatusCode.PERMISSION_DENIED, "no toasters")
+        if request.name == "kettle":
+            context.set_code(grpc.StatusCode.FAILED_PRECONDITION)
+            context.set_details("needs approval")
         return pb.DeviceId(id=key)
 
     def Find(self, request, context):
@@ -111,6 +114,10 @@ def test_a_synchronous_servicer_writes_reads_and_aborts(copy, tmp_path):
             call("Register", "toaster")
         with pytest.raises(grpc.RpcError, match="NOT_FOUND"):
             call("Find", "toaster")
+        for _ in range(2):
+            with pytest.raises(grpc.RpcError, match=r"(?s)FAILED_PRECONDITION.*needs approval"):
+                call("Register", "kettle")
+        assert call("Find", "kettle") == 2
 
 
 async def test_create_all_needs_a_schema_transaction():

@@ -200,6 +200,22 @@ def test_reused_ids_are_renumbered(service: Service) -> None:
     service.repair("Deleted rows whose ids were reused")
 
 
+def test_rows_without_a_key_keep_their_parents(service: Service) -> None:
+    service.create("")
+    service.deploy(
+        "CREATE TABLE notes (id INTEGER PRIMARY KEY, body);"
+        "CREATE TABLE tags (id INTEGER PRIMARY KEY, note_id REFERENCES notes ON DELETE CASCADE, name);"
+        "INSERT INTO notes VALUES (1, 'kept'), (2, 'lost'); INSERT INTO tags SELECT id, id, body FROM notes"
+    )
+    service.write("DELETE FROM notes WHERE id = 2; DELETE FROM tags")
+    service.write("INSERT INTO notes VALUES (2, 'new'); INSERT INTO tags VALUES (1, 2, 'new')")
+    service.replay_around("DELETE FROM notes")
+    service.repair("Deleted rows whose only key is the id")
+    with closing(sqlite3.connect(service.directory / "end.db")) as db:
+        pairs = db.execute("SELECT body, name FROM notes JOIN tags ON note_id = notes.id ORDER BY body").fetchall()
+    assert pairs == [("kept", "kept"), ("lost", "lost"), ("new", "new")]
+
+
 def test_repair_from_a_backup_applies_each_chunk_once(service: Service) -> None:
     service.create("AUTOINCREMENT")
     service.shell("raftadmin $NODES backup saved.backup")
