@@ -6,6 +6,7 @@ import sys
 import threading
 import time
 from concurrent.futures import Future
+from contextlib import closing
 
 import pytest
 
@@ -15,7 +16,7 @@ from pyraft_lite.runtime.space import Space
 from pyraft_lite.sqlite.cluster import suspicions, upkeep
 from pyraft_lite.sqlite.db import checkpoints
 from pyraft_lite.sqlite.machine import snapshots
-from tests.sqlite.stores import FAMILY, Scripts, entries, opened, run, script, zero_page
+from tests.sqlite.stores import FAMILY, Scripts, entries, opened, rows, run, script, zero_page
 from tests.support.timing import WAIT_TIMEOUT, until
 
 STALE_INDEX = """
@@ -73,6 +74,18 @@ def test_commits_run_small_checkpoints_and_back_off_beside_a_reader(tmp_path, mo
         view.release()
         count_checkpoints()
         assert machine.database.checkpoints.used_bytes < 30 * 4096
+
+
+def test_a_failed_checkpoint_does_not_fail_its_commit(tmp_path, monkeypatch):
+    def leave_a_read_open():
+        with closing(sqlite3.Cursor(machine._handle.db).execute("SELECT * FROM t")):  # That locks out a checkpoint.
+            machine.database.checkpoints.after_commit()
+
+    monkeypatch.setattr(checkpoints, "CHECKPOINT_FRAMES", 1)
+    with opened(Scripts("CREATE TABLE t (v)"), tmp_path) as machine:
+        machine._writer.after_commit = leave_a_read_open
+        machine.apply_batch(entries(script("INSERT INTO t VALUES (1), (2)")), "mark")
+        assert rows(machine, "SELECT * FROM t") == [(1,), (2,)]
 
 
 @pytest.mark.parametrize("is_low", [False, True])
