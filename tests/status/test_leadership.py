@@ -4,7 +4,8 @@ from itertools import product
 
 import pytest
 
-from pyraft_lite.pb.private.raft_status_pb2 import NodeResponse
+from pyraft_lite.node.services.trouble import add_trouble
+from pyraft_lite.pb.private.raft_status_pb2 import ClusterResponse, NodeResponse
 from pyraft_lite.status.leadership import Condition, condition_of, is_trusted, should_ask, should_yield
 
 LOW, FLOOR = {"low_space": True}, {"low_space": True, "below_floor": True}
@@ -73,3 +74,13 @@ def test_an_outvoted_leader_needs_a_voter_that_was_equal_and_predates_a_deploy(e
 
 def test_no_voter_asks_while_most_disks_are_full():
     assert not should_ask(condition("pending", "full"), condition("full", "pending"), can_commit=False)
+
+
+@pytest.mark.parametrize(("lag", "health"), [(0, ClusterResponse.DEGRADED), (500_000, ClusterResponse.UNAVAILABLE)])
+def test_a_failed_revision_is_an_outage_while_the_only_successor_lags(lag, health):
+    status = ClusterResponse(health=ClusterResponse.DEGRADED)
+    failed = {"revisions": {"pending": "r2", "error": "IntegrityError"}}
+    status.members.add(id="a", suffrage="Voter", node=NodeResponse(role="Leader", trouble=failed))
+    status.members.add(id="b", suffrage="Voter", node=NodeResponse(role="Follower"), lag=lag)
+    add_trouble(status)
+    assert status.health == health

@@ -44,9 +44,10 @@ def _silent_after_snapshot(raft: Raft) -> Iterator[str]:
 
 def add_trouble(status: ClusterResponse) -> None:
     """Extends the verdict by the trouble that the members report."""
-    voters = [each.node for each in status.members if each.suffrage == "Voter" and not each.error]
-    leader_abilities = [ability(condition_of(each, voters)) for each in voters if each.role == "Leader"]
-    has_successor = any(ability_as_successor(condition_of(each, voters)) for each in voters)
+    voters = [each for each in status.members if each.suffrage == "Voter" and not each.error]
+    nodes = [each.node for each in voters]
+    leader_abilities = [ability(condition_of(each, nodes)) for each in nodes if each.role == "Leader"]
+    has_successor = any(ability_as_successor(condition_of(each.node, nodes, each.lag)) for each in voters)
     if Ability.NOTHING in leader_abilities and not has_successor:
         _add_outage(status, "unavailable", "the leader cannot run its revisions, and no voter can take over")
     _add_floor(status)
