@@ -41,7 +41,10 @@ def start(command: list[str], log: IO[bytes], cwd: Path | str = ".") -> "Fork | 
     environment = dict(os.environ)
     if is_python:  # Like a fork, it finds the modules that this process finds.
         environment["PYTHONPATH"] = os.pathsep.join(sys.path)
-    return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=cwd, env=environment)
+    # Linux shares the CPU equally among sessions. Within that of pytest, a program would starve beside busy forks.
+    return subprocess.Popen(
+        command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=cwd, env=environment, start_new_session=True
+    )
 
 
 class Fork:
