@@ -164,12 +164,18 @@ def decisions(monkeypatch):
     return decisions
 
 
+async def forget_first_deploy(cluster, decisions):
+    """A voter that has just joined may still decide on the first revision."""
+    await until(lambda: not any(node.raft.managed.revisions.pending for node in cluster.nodes.values()))
+    decisions.clear()
+
+
 async def test_a_revision_waits_at_the_floor_while_an_old_voter_serves_reads(cluster, decisions, monkeypatch):
     old = await cluster.form("abc", CREATE)
     await old.transaction(run, TWINS)
     first = cluster.nodes["a"].raft
     await cluster.stop("c")
-    decisions.clear()
+    await forget_first_deploy(cluster, decisions)
     with monkeypatch.context() as patch:
         patch.setattr(machine, "_measure", lambda *_: Space(volume=1024 * MIB, free=48 * MIB))
         await until(lambda: all(node.raft.managed.rejects_writes for node in cluster.nodes.values()))
@@ -197,7 +203,7 @@ async def test_a_diverged_voter_does_not_ask_to_run_its_revision(cluster, decisi
     leader.guard.verify()
     await until(lambda: voter.guard.findings().outcome == "different")
     await cluster.stop("b")
-    decisions.clear()
+    await forget_first_deploy(cluster, decisions)
     await cluster.start("b", CREATE, ADD_COLUMN)
     await until(lambda: decisions)
     assert not any(decisions)

@@ -51,11 +51,13 @@ class Gate:
         drain: Seconds that running calls get. Older ones, such as long polls, are not awaited. None if no service uses
             the gate.
         terms_led: How often this node has become the leader.
+        is_lingering: This former leader is about to stop, so it must not look like a successor.
     """
 
     def __init__(self, timeout: float) -> None:
         self.drain: float | None = None
         self.terms_led = 0
+        self.is_lingering = False
         self._timeout = timeout
         self._running: dict[Run, float] = {}  # The start of each call.
         self._transfers = self._held_calls = 0
@@ -157,6 +159,7 @@ class Gate:
     async def linger(self) -> None:
         """Delays a stop until the held calls know where to go, since a stopped server learns of no leader."""
         if self.has_just_led:
+            self.is_lingering = True
             await asyncio.sleep(self._stepped_down_at + LINGER - system.monotonic())
         while self._held_calls and self.is_closed:
             await _wait(self._changed, self._closed_until)
