@@ -15,8 +15,8 @@ from examples.counter import Counter
 from pyraft_lite.admin import raftadmin
 from pyraft_lite.testing import LocalCluster
 from tests.admin.test_entrance import follower_of, from_outside
+from tests.compat.mixed_cluster import sources_of
 from tests.compat.recorded import RELEASES
-from tests.compat.test_mixed_cluster import sources_of
 from tests.compat.test_service_upgrade import on_sources
 from tests.support.programs import run_here
 

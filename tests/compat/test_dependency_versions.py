@@ -15,10 +15,10 @@ from click.testing import CliRunner
 from pyraft_lite.admin import raftadmin
 from pyraft_lite.objects.codec.state.digests import compare
 from pyraft_lite.testing import LocalCluster
+from tests.compat.mixed_cluster import NEWEST_PYTHON, PATIENT, MixedCluster
 from tests.compat.orders import Order, Shop
 from tests.compat.recorded import export_history
 from tests.compat.stored_values import CORPUS, Box, digests_of, read, snapshot_of
-from tests.compat.test_mixed_cluster import NEWEST_PYTHON, PATIENT, MixedCluster
 from tests.compat.test_stored_values import PROGRAM
 from tests.compat.values import MAKERS, checksums
 from tests.docs.walk_through import ROOT

@@ -3,13 +3,13 @@
 import pytest
 
 from pyraft_lite.testing import LocalCluster
-from tests.compat.test_mixed_cluster import sources_of
+from tests.compat.mixed_cluster import sources_of
 from tests.compat.test_service_upgrade import on_sources
 from tests.compat.test_transaction_upgrade import FLAGS, deploy
+from tests.e2e.sqlite_kv import admin
 from tests.e2e.sqlite_ledger import call_blocking
-from tests.e2e.test_sqlite_kv import admin
 from tests.e2e.test_sqlite_ledger import SERVER, wait_until_verified
-from tests.sqlite.test_revised_digests import COVERAGE, FILL
+from tests.sqlite.machine.test_revised_digests import COVERAGE, FILL
 
 
 @pytest.mark.timeout(300)

@@ -8,10 +8,10 @@ from importlib import import_module
 import pytest
 
 from pyraft_lite.testing import LocalCluster, check_replay
+from tests.compat.mixed_cluster import PATIENT, MixedCluster, sources_of
 from tests.compat.orders import Order, Shop
 from tests.compat.recorded import ADDRESS, RELEASES, export_history, object_cluster
 from tests.compat.test_compat import at_recorded_address, releases
-from tests.compat.test_mixed_cluster import PATIENT, MixedCluster, sources_of
 from tests.compat.test_service_upgrade import on_sources
 from tests.docs.walk_through import ROOT
 from tests.support.archives import unpack

@@ -1,28 +1,20 @@
 """Nodes and clients of 0.11.0 and 0.12.0, from the repository's history, work with today's."""
 
 import os
-import shutil
 import subprocess
 import sys
 from dataclasses import dataclass
-from pathlib import Path
 
 import pytest
 
 from pyraft_lite import UpgradeNeededError, call_timeout
 from pyraft_lite.locks import Locks
 from pyraft_lite.objects.machine.machine import ObjectMachine
-from pyraft_lite.testing import LocalCluster
+from tests.compat.mixed_cluster import PATIENT, MixedCluster, sources_of
 from tests.compat.till import Payment, Price, Till
 from tests.docs.walk_through import ROOT
 from tests.objects.replica.checks import diverging_shop
 from tests.objects.replica.checks.test_checks import verified_states
-from tests.support.archives import unpack
-
-NEWEST_PYTHON = os.environ.get("NEWEST_PYTHON")
-"""Set only while the tests run on the lowest versions of the dependencies."""
-
-PATIENT = tuple(f"--{name}_timeout=2s" for name in ("heartbeat", "election", "leader_lease"))
 
 
 @pytest.fixture
@@ -30,59 +22,9 @@ def old_sources(tmp_path):
     return sources_of("1a09c4d", tmp_path)
 
 
-def sources_of(release, tmp_path):
-    if NEWEST_PYTHON:
-        pytest.skip("previous releases need newer dependencies than the lowest")
-    archive = tmp_path / "old.tar"
-    command = ["git", "archive", "--output", archive, release, "src"]
-    if not shutil.which("git") or subprocess.run(command, cwd=ROOT, capture_output=True, check=False).returncode:
-        give_up = pytest.fail if os.environ.get("REQUIRE_GIT_HISTORY") else pytest.skip
-        give_up(f"needs the commit {release}: run git fetch --unshallow")
-    unpack(archive, tmp_path / "old")
-    return tmp_path / "old/src"
-
-
 @dataclass
 class Shop(Till, Locks):
     pass
-
-
-class MixedCluster(LocalCluster):
-    def __init__(self, directory: Path, old_sources: Path, kind: type = Till, size: int = 2):
-        super().__init__(kind, directory, size)
-        self.old = {*self.nodes}
-        self.sources = old_sources
-
-    def command(self, node):
-        python, flag, program, *arguments = super().command(node)
-        if node.name in self.old:
-            program = program.replace("sys.path = [", f"sys.path = [{str(self.sources)!r}, ")
-        return [python, flag, program, *arguments]
-
-    @staticmethod
-    def _run(command, log):
-        """Starts an interpreter: the forks of other tests have imported today's sources."""
-        return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-
-    def lead(self, name):
-        address = self.nodes[name].address
-        if (leader := self.leader()) != name:
-            self.operate(leader, "LeadershipTransferToServer", id=address, address=address)
-        self.wait_for(lambda: self.leader() == name, f"{name} leads")
-
-    def upgrade(self, name):
-        self.stop(name)
-        self.old.remove(name)
-        self.start(name)
-
-    def pay_with_old_client(self):
-        program = f"""
-from tests.compat.till import Payment, Till
-with Till.connect({self.addresses!r}, timeout=30) as till:
-    assert till.pay((Payment(1),)) == (Payment(1),)
-"""
-        path = os.pathsep.join(map(str, (self.sources, ROOT)))
-        subprocess.run([sys.executable, "-c", program], env=os.environ | {"PYTHONPATH": path}, check=True)
 
 
 def test_calls_go_through_a_rolling_upgrade_or_wait_for_its_end(tmp_path, old_sources):

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from pyraft_lite.admin import raftadmin
 from pyraft_lite.testing.processes import WAIT_TIMEOUT
 from tests.compat.golden import RELEASES
-from tests.compat.test_mixed_cluster import PATIENT, MixedCluster, sources_of
+from tests.compat.mixed_cluster import PATIENT, MixedCluster, sources_of
 from tests.compat.till import Till
 from tests.docs.walk_through import ROOT
 from tests.support.sizes import oldest_and_last_two, size

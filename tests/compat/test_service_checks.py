@@ -3,7 +3,7 @@
 import sys
 
 from pyraft_lite.testing import LocalCluster
-from tests.compat.test_mixed_cluster import PATIENT, sources_of
+from tests.compat.mixed_cluster import PATIENT, sources_of
 from tests.support.programs import run_program
 
 PROGRAM = [sys.executable, "-m", "raftexample"]

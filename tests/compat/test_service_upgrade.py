@@ -21,9 +21,9 @@ from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import WAIT_TIMEOUT
 from raftexample.pb.example_pb2 import AddWordRequest
 from raftexample.pb.example_pb2_grpc import ExampleStub
+from tests.compat.mixed_cluster import PATIENT, sources_of
 from tests.compat.recorded import RELEASES, query
-from tests.compat.test_mixed_cluster import PATIENT, sources_of
-from tests.e2e.test_sqlite_kv import call, stored_items
+from tests.e2e.sqlite_kv import call, stored_items
 from tests.e2e.test_sqlite_ledger import wait_until_verified
 from tests.support.sizes import oldest_and_last_two, size
 

@@ -9,8 +9,8 @@ import pytest
 
 from pyraft_lite.objects.codec.state.digests import compare
 from tests.compat.golden import RELEASES
+from tests.compat.mixed_cluster import sources_of
 from tests.compat.stored_values import CORPUS, Box, digests_of, read, read_rows, snapshot_of, store_rows
-from tests.compat.test_mixed_cluster import sources_of
 from tests.docs.walk_through import ROOT
 from tests.support.sizes import size
 

@@ -14,7 +14,7 @@ from pyraft_lite.node import Node, NodeOptions
 from pyraft_lite.runtime import Config, State
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from tests.compat.kiosk import Importer, Kiosk
-from tests.compat.test_mixed_cluster import MixedCluster, sources_of
+from tests.compat.mixed_cluster import MixedCluster, sources_of
 from tests.objects.harness import simulate_briefly
 
 

@@ -8,10 +8,10 @@ import pytest
 from pyraft_lite import CallError
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import WAIT_TIMEOUT
-from tests.compat.test_mixed_cluster import PATIENT, sources_of
+from tests.compat.mixed_cluster import PATIENT, sources_of
 from tests.compat.test_service_upgrade import on_sources
+from tests.e2e.sqlite_kv import admin, restart
 from tests.e2e.sqlite_ledger import OPENING_BALANCE, call_blocking
-from tests.e2e.test_sqlite_kv import admin, restart
 from tests.e2e.test_sqlite_ledger import SERVER, wait_until_verified
 
 FLAGS = [*PATIENT, "--commands"]

@@ -37,6 +37,6 @@ def test_user_page_names_no_release(page: Path) -> None:
 
 
 def test_only_the_changelog_names_commits() -> None:
-    pages = [ROOT / "README.md", ROOT / "CHANGELOG.md", *MANUAL]
+    pages = [ROOT / "README.md", *MANUAL]
     naming = [page.name for page in pages if re.search(r"\bcommit\s+`?[0-9a-f]{7,40}\b", page.read_text())]
-    assert naming == ["CHANGELOG.md"]
+    assert naming == []

@@ -17,8 +17,8 @@ from pyraft_lite.pb.private.raft_admin_pb2 import StatsRequest, StatsResponse
 from pyraft_lite.sqlite.orm.rollout import FIRST_BACKOFF
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import free_ports
+from tests.e2e.sqlite_kv import admin
 from tests.e2e.sqlite_ledger import ACCOUNTS, FEE_ACCOUNT, OPENING_BALANCE, SCHEMA, call, encode
-from tests.e2e.test_sqlite_kv import admin
 from tests.e2e.test_sqlite_ledger import TOTAL, Customers, stored_rows, wait_until_verified
 from tests.support.timing import until
 

@@ -12,8 +12,8 @@ import pytest
 from pyraft_lite import CallError, LeaderChannel
 from pyraft_lite.runtime.space import MIB
 from pyraft_lite.testing import LocalCluster
+from tests.e2e.sqlite_kv import admin
 from tests.e2e.sqlite_ledger import call, call_blocking
-from tests.e2e.test_sqlite_kv import admin
 from tests.e2e.test_sqlite_ledger import SERVER, select_megabytes, stored_rows, wait_until_verified
 from tests.sqlite.volumes import FLOOR, leave_free, volumes  # noqa: F401
 

@@ -7,53 +7,19 @@ import sqlite3
 import subprocess
 import sys
 import time
-import uuid
-from contextlib import closing, contextmanager
+from contextlib import closing
 from pathlib import Path
 
-import grpc
 import pytest
 
 from examples.sqlite_kv import kv_pb2 as pb
-from pyraft_lite import CallError, LeaderChannel
+from pyraft_lite import LeaderChannel
 from pyraft_lite.testing import LocalCluster
-from tests.support.programs import run_program
+from tests.e2e.sqlite_kv import EXAMPLE, FLAGS, SERVER, admin, call, restart, restored, stored_items
 from tests.support.sizes import size
 from tests.support.timing import until
 
-EXAMPLE = Path(pb.__file__).parent
-SERVER = EXAMPLE / "server.py"
-FLAGS = ["--token", "secret", "--trailing_logs", "1"]
 CALLERS = 16
-
-
-async def call(channel, method, request):
-    """Returns the serialized response. Retries under one id, as a client must if it needs the outcome."""
-    metadata = {"authorization": "Bearer secret", "raft-request-id": str(uuid.uuid4())}
-    while True:
-        try:
-            return await channel.unary_unary(f"/kv.v1.KeyValue/{method}")(
-                request.SerializeToString(), metadata=metadata
-            )
-        except CallError as error:
-            if error.code() is not grpc.StatusCode.UNAVAILABLE:
-                raise
-
-
-def stored_items(cluster, name):
-    # Read-only, so that the node itself must recover the WAL.
-    with closing(sqlite3.connect(f"file:{cluster.directory / name}/disk-fsm/state.db?mode=ro", uri=True)) as db:
-        assert db.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
-        return dict(db.execute("SELECT key, value FROM items"))
-
-
-def restart(cluster, *names):
-    for name in names:
-        cluster.kill(name)
-    for name in names:
-        cluster.launch(name)
-    for name in names:
-        cluster.wait_until_serving(name)
 
 
 def kill_during_restores(cluster, name):
@@ -92,23 +58,6 @@ def kill_during_migration(cluster):
         cluster.kill(name)
     cluster.wait_for(has_migrated, "all nodes have migrated")
     assert len(list(cluster.directory.glob("*.died"))) == 3
-
-
-@contextmanager
-def restored(directory, backup):
-    directory.mkdir()
-    cluster = LocalCluster(SERVER, directory, flags=FLAGS)
-    try:
-        for name in cluster.nodes:
-            cluster.launch(name, "--peers", cluster.addresses, "--restore", str(backup))
-        cluster.wait_for(lambda: admin(cluster.addresses, "verify").returncode == 0, "the nodes are equal")
-        yield cluster
-    finally:
-        cluster.__exit__()
-
-
-def admin(target, *arguments):
-    return run_program("raftadmin", target, *map(str, arguments))
 
 
 def put(cluster, key, ttl_seconds=0):

@@ -12,9 +12,9 @@ import pytest
 from pyraft_lite import CallError, LeaderChannel
 from pyraft_lite.testing import LocalCluster
 from tests.e2e import sqlite_ledger
+from tests.e2e.sqlite_kv import admin, restart
 from tests.e2e.sqlite_ledger import ACCOUNTS, FEE_ACCOUNT, OPENING_BALANCE, call, call_blocking
-from tests.e2e.test_sqlite_kv import admin, restart
-from tests.sqlite.test_migrations import small_disk  # noqa: F401
+from tests.sqlite.machine.test_migrations import small_disk  # noqa: F401
 from tests.support.sizes import size
 from tests.support.timing import until
 

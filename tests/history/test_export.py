@@ -10,7 +10,7 @@ import pytest
 from pyraft_lite import RaftError, Replicated, command
 from pyraft_lite.admin.check import check
 from pyraft_lite.testing import LocalCluster
-from tests.compat.test_mixed_cluster import PATIENT, MixedCluster
+from tests.compat.mixed_cluster import PATIENT, MixedCluster
 from tests.history.shop import Site, flip_byte, index_of, replay
 from tests.support.programs import run_program
 

@@ -35,7 +35,7 @@ from tests.objects.combined.app import App
 from tests.objects.combined.flags import Flags
 from tests.objects.combined.jobs import Jobs
 from tests.objects.harness import simulate_briefly
-from tests.objects.machine.test_machine import snapshot_of
+from tests.objects.machine.logs import snapshot_of
 from tests.objects.test_rolling_upgrade import upgrade
 from tests.support.certificates import Authority
 from tests.support.sim.harness import operate

@@ -1,6 +1,6 @@
 import pytest
 
-from tests.sqlite.cluster import Cluster
+from tests.sqlite.nodes import Cluster
 
 
 @pytest.fixture

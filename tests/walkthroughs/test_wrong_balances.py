@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.compat.test_mixed_cluster import PATIENT
+from tests.compat.mixed_cluster import PATIENT
 from tests.docs.walk_through import run
 from tests.walkthroughs.test_bad_deploy import reserve_address, runbook_blocks
 

@@ -28,7 +28,7 @@ from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.methods import methods_of
 from tests.objects.codec.calls.test_encoder import echo_class
 from tests.objects.codec.state.test_codec import restored
-from tests.objects.machine.test_machine import Log
+from tests.objects.machine.logs import Log
 from tests.support.sizes import size
 
 

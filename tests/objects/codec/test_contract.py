@@ -27,7 +27,7 @@ from pyraft_lite.objects.methods import methods_of
 from tests.objects.codec.calls.test_encoder import arrives, echo_class, rejection
 from tests.objects.codec.state.test_codec import Box, machine_with, restart, restored
 from tests.objects.codec.test_any_value import Generator, picture
-from tests.objects.machine.test_machine import Log
+from tests.objects.machine.logs import Log
 from tests.support.sizes import size
 
 

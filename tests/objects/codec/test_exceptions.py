@@ -21,7 +21,7 @@ from pyraft_lite.objects.messages import decode_response
 from pyraft_lite.objects.responses import EXACT
 from tests.objects.codec import http_errors
 from tests.objects.codec.calls.test_encoder import Payment
-from tests.objects.machine.test_machine import Log
+from tests.objects.machine.logs import Log
 
 
 class SoldOutError(LookupError):

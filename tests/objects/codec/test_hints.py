@@ -11,7 +11,7 @@ import pytest
 
 from pyraft_lite import Replicated, command
 from pyraft_lite.objects.machine.machine import ObjectMachine
-from tests.objects.machine.test_machine import Log, snapshot_of
+from tests.objects.machine.logs import Log, snapshot_of
 
 K = TypeVar("K")
 V = TypeVar("V")

@@ -19,7 +19,7 @@ from pyraft_lite.objects.machine.machine import ObjectMachine
 from tests.objects.codec.calls.test_encoder import echo_class, rejection
 from tests.objects.codec.state.test_codec import restored
 from tests.objects.codec.state.test_decoder import TASK, upgrade  # noqa: F401
-from tests.objects.machine.test_machine import Log
+from tests.objects.machine.logs import Log
 
 T = TypeVar("T")
 

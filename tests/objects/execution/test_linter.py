@@ -31,7 +31,7 @@ from pyraft_lite.objects.execution.host import Host
 from pyraft_lite.objects.execution.linter import FIRST_CALLS, Linter
 from pyraft_lite.objects.machine.machine import ObjectMachine
 from tests.objects.harness import simulate_briefly
-from tests.objects.machine.test_machine import Log
+from tests.objects.machine.logs import Log
 from tests.support.sizes import size
 
 

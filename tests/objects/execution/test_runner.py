@@ -26,7 +26,7 @@ from pyraft_lite.objects.messages import Member, decode_response
 from pyraft_lite.runtime import watchdog
 from pyraft_lite.runtime.watchdog import Watchdog
 from pyraft_lite.testing.processes import free_ports
-from tests.objects.machine.test_machine import Log
+from tests.objects.machine.logs import Log
 
 
 def spin(_=None):

@@ -23,7 +23,7 @@ from pyraft_lite.objects.messages import KeyedCommand
 from pyraft_lite.objects.methods import Method, methods_of
 from pyraft_lite.testing import LocalCluster
 from tests.objects.codec.calls.test_encoder import echo_class
-from tests.objects.machine.test_machine import Log, snapshot_of
+from tests.objects.machine.logs import Log, snapshot_of
 from tests.support.sizes import size
 
 

@@ -19,7 +19,7 @@ from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.machine.sessions import MAX_RESPONSE_BYTES
 from pyraft_lite.objects.messages import RESPONSE_DROPPED, SESSION_ENDED, Command, End, SessionCommand
 from pyraft_lite.testing import LocalCluster
-from tests.objects.machine.test_machine import Account, Log
+from tests.objects.machine.logs import Account, Log
 
 
 @dataclass

@@ -16,7 +16,7 @@ from pyraft_lite.clients.leader_channel import LeaderChannel
 from pyraft_lite.objects.codec.calls.encoder import CallEncoder
 from pyraft_lite.objects.replica.local_queries import LocalQueries
 from pyraft_lite.testing.processes import free_ports
-from tests.objects.machine.test_machine import snapshot_of
+from tests.objects.machine.logs import snapshot_of
 
 hooks = {}
 """Functions that methods call, by name. They let a test stop a method halfway."""

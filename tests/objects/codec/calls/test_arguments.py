@@ -14,7 +14,7 @@ import pytest
 
 from pyraft_lite import Replicated, command
 from pyraft_lite.objects.machine.machine import ObjectMachine
-from tests.objects.machine.test_machine import Log
+from tests.objects.machine.logs import Log
 
 
 class Kind(Enum):

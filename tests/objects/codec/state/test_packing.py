@@ -14,7 +14,7 @@ from pyraft_lite import Replicated
 from pyraft_lite.objects.codec.state.packing import MAX_COPY_BYTES
 from pyraft_lite.objects.machine.machine import ObjectMachine
 from tests.objects.codec.state.test_rollback import save
-from tests.objects.machine.test_machine import Log
+from tests.objects.machine.logs import Log
 from tests.support.platforms import needs_linux
 
 

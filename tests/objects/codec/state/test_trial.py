@@ -24,7 +24,7 @@ from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.testing import check_determinism
 from tests.objects.codec.state.test_rollback import save
 from tests.objects.harness import simulate_briefly
-from tests.objects.machine.test_machine import Log
+from tests.objects.machine.logs import Log
 
 EFFECTS = []
 

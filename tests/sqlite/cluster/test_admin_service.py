@@ -16,8 +16,8 @@ from pyraft_lite.pb.private.raft_sql_pb2 import SqlReadRequest, SqlWriteRequest
 from pyraft_lite.pb.private.raft_sql_pb2_grpc import RaftSqlStub
 from pyraft_lite.program.security import Security
 from pyraft_lite.sqlite.cluster.admin_service import MAX_CALLS
-from tests.sqlite.cluster import Cluster
-from tests.sqlite.test_service import ENDLESS
+from tests.sqlite.cluster.test_service import ENDLESS
+from tests.sqlite.nodes import Cluster
 from tests.support.certificates import Authority
 from tests.support.timing import until
 

@@ -6,8 +6,8 @@ from pyraft_lite.admin import backup
 from pyraft_lite.admin.entrance import Target
 from pyraft_lite.pb.private.raft_status_pb2 import ClusterResponse
 from pyraft_lite.status.comparison import compare
+from tests.sqlite.cluster.test_fitness import INSERT, run_round
 from tests.sqlite.stores import Scripts
-from tests.sqlite.test_fitness import INSERT, run_round
 from tests.support.timing import WAIT_TIMEOUT
 
 
