@@ -38,7 +38,10 @@ AS_ON_MACOS = [ROOT / "tests/support/macos/run"] if IS_LINUX else []
 INSTALLER = f"""#!/bin/sh
 case "$*" in
 "-m venv"*) mkdir -p .venv/bin && ln -s "$0" .venv/bin/python ;;
-"-m pip install"*) sleep 0.5 && echo installed >>installations ;;
+"-m pip config list") echo "$PIP_SETTINGS" ;;
+"-m pip install"*" uv") ;;
+"-m uv pip install"*) sleep 0.5 && echo "uv $*" | sed 's/ .* / /' >>installations && [ -z "$UV_FAILS" ] ;;
+"-m pip install"*) echo "pip $*" | sed 's/ .* / /' >>installations ;;
 -m*) echo "$*" ;;
 *) exec "{sys.executable}" "$@" ;;
 esac
@@ -71,15 +74,45 @@ def test_a_node_and_its_clients_need_only_what_macos_has(tmp_path: Path) -> None
     run(sys.executable, "-m", "tests.test_macos", tmp_path)
 
 
-def test_concurrent_scripts_set_up_once_although_python3_is_too_old(tmp_path, monkeypatch):
+@pytest.fixture
+def checkout(tmp_path, monkeypatch):
+    """A copy of the scripts, on a machine whose ``python3`` is too old."""
     monkeypatch.delenv("PYTHON", raising=False)
     shutil.copytree(ROOT / "scripts", tmp_path / "scripts")
+    shutil.copy(ROOT / "pyproject.toml", tmp_path)
     for name, text in {"python3": "#!/bin/sh\nexit 1", "python3.14": INSTALLER}.items():
         (tmp_path / name).write_text(text)
         (tmp_path / name).chmod(0o755)
-    output = run("sh", "-ec", "PATH=$PWD:$PATH; scripts/test & scripts/test; wait $!; scripts/demo", cwd=tmp_path)
+    return tmp_path
+
+
+def test_concurrent_scripts_set_up_once_although_python3_is_too_old(checkout):
+    output = run("sh", "-ec", "PATH=$PWD:$PATH; scripts/test & scripts/test; wait $!; scripts/demo", cwd=checkout)
     assert re.fullmatch(r"(-m pytest -n [1-9].*\n){2}-m scripts.demo\n", output)
-    assert (tmp_path / "installations").read_text() == "installed\n"
+    assert (checkout / "installations").read_text() == "uv .[test]\n"
+
+
+@pytest.mark.parametrize(
+    ("script", "installations"),
+    [
+        (
+            "setup; setup test; setup lint test; setup test; setup lint; setup",
+            ["pip .", "uv .[test]", "uv .[lint,test]"],
+        ),
+        ("setup test; setup lint; setup test", ["uv .[test]", "uv .[lint]"]),
+        ("setup dev; setup browser test", ["uv .[dev]"]),
+        (
+            "setup dev; touch -t 200001010000 .venv/.set-up*; setup test; setup lint",
+            ["uv .[dev]", "uv .[test]", "uv .[lint]"],
+        ),
+        ("UV_FAILS=1 setup test; setup test", ["uv .[test]", "pip .[test]"]),
+        ("PIP_SETTINGS=global.index-url=mirror setup test", ["pip .[test]"]),
+        ("setup tests 2>&1 | grep \"unknown extra 'tests': want any of .* test\"; setup", ["pip ."]),
+    ],
+)
+def test_the_setup_installs_only_missing_extras(checkout, script, installations):
+    run("sh", "-ec", f"PATH=$PWD:$PWD/scripts:$PATH; {script}", cwd=checkout)
+    assert (checkout / "installations").read_text().splitlines() == installations
 
 
 async def check_handshake(tls: Tls | Secret, name: str, ca: Path, key: Path, certificate: Path) -> None:

@@ -4,7 +4,7 @@ import json
 import re
 from pathlib import Path
 
-import pytest
+import yaml
 
 from pyraft_lite.testing.processes import WAIT_TIMEOUT
 from tests.docs.walk_through import ROOT, blocks, run
@@ -35,7 +35,6 @@ kubectl() {
 
 
 def test_the_manifest_spreads_the_nodes_and_leaves_restarts_to_evictions():
-    yaml = pytest.importorskip("yaml")
     (manifest,) = re.findall(r"^```yaml\n(.*?)^```", (ROOT / PAGE).read_text(), re.MULTILINE | re.DOTALL)
     specs = {each["kind"]: each["spec"] for each in yaml.safe_load_all(manifest)}
     template = specs["StatefulSet"]["template"]
@@ -47,7 +46,6 @@ def test_the_manifest_spreads_the_nodes_and_leaves_restarts_to_evictions():
 
 
 def test_the_pods_read_the_secret_that_the_page_creates():
-    yaml = pytest.importorskip("yaml")
     page = (ROOT / PAGE).read_text()
     ((name, file),) = re.findall(r"create secret generic (\S+) --from-file=(\S+)", page)
     _, stateful_set, _ = yaml.safe_load_all(page.partition("```yaml")[2].partition("```")[0])

@@ -537,7 +537,6 @@ print(counter.add() - before)
 
 
 def test_greenlets_share_a_connection_and_can_be_killed(host, address):
-    pytest.importorskip("gevent")
     program = """
 results = [each.get() for each in [gevent.spawn(counter.add) for _ in range(8)]]
 print(sorted(results) == [*range(before + 1, before + 9)])
