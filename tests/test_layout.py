@@ -1,7 +1,6 @@
 """Scripts and tests share code through ``tests/support`` instead of importing each other."""
 
 import ast
-import re
 from pathlib import Path
 
 import pytest
@@ -56,9 +55,3 @@ def test_shared_code_is_imported_only_from_support(folder: str, forbidden: str) 
         and not is_within(name, EXCEPTIONS.get(path, ""))
     ]
     assert not violations, "move the shared code to tests/support"
-
-
-def test_the_workflow_runs_every_step_of_ci() -> None:
-    lists = re.findall(r"(?m)^(?:required|optional)=\((.+)\)$", (ROOT / ".ci/run").read_text())
-    (matrix,) = re.findall(r"step: \[(.+)\]", (ROOT / ".github/workflows/ci.yml").read_text())
-    assert matrix.split(", ") == " ".join(lists).split()

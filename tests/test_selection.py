@@ -3,6 +3,7 @@
 import re
 import subprocess
 import sys
+from itertools import chain
 from pathlib import Path
 
 from tests.support.selection import SLOW_LIST, find_slow, read_slow
@@ -16,6 +17,16 @@ def test_fast(): pass
 
 @pytest.mark.parametrize("case", ["plain", pytest.param("marked", marks=pytest.mark.essential)])
 def test_slow(case): time.sleep(0.3)
+"""
+MANY_TESTS = """
+import pytest
+
+pytestmark = pytest.mark.parametrize("case", range(20))
+
+def test_alone(case): pass
+
+@pytest.mark.xdist_group("group")
+def test_grouped(case): pass
 """
 CONFTEST = """
 from tests.support import selection
@@ -45,6 +56,15 @@ def test_each_option_selects_its_tests(tmp_path):
     assert passing(tmp_path, "--slow") == ["slow[plain]"]
     assert passing(tmp_path, "tests") == everything
     assert passing(tmp_path, "-k", "plain") == ["slow[plain]"]
+
+
+def test_the_parts_hold_each_test_once_and_keep_a_group_together(tmp_path):
+    (tmp_path / "conftest.py").write_text(CONFTEST)
+    (tmp_path / "test_sample.py").write_text(MANY_TESTS)
+    parts = [passing(tmp_path, "--all", f"--part={number}/3") for number in (1, 2, 3)]
+    assert sorted(chain(*parts)) == sorted(passing(tmp_path, "--all"))
+    assert sorted(sum("grouped" in name for name in part) for part in parts) == [0, 0, 20]
+    assert all(any("alone" in name for name in part) for part in parts)
 
 
 def test_each_listed_test_exists():

@@ -5,11 +5,15 @@ A new test runs by default until ``scripts/test --all --record-slow`` finds it s
 """
 
 import re
+import zlib
 from collections import defaultdict
+from collections.abc import Callable
 from pathlib import Path
 from statistics import mean
 
 import pytest
+
+from tests.support.parts import parse_part
 
 SLOW_LIST = Path("tests/slow.txt")
 
@@ -26,6 +30,7 @@ def add_options(parser: pytest.Parser) -> None:
     parser.addoption("--all", action="store_true", help="also run the slow tests")
     parser.addoption("--slow", action="store_true", help="run only the tests that the default run omits")
     parser.addoption("--record-slow", action="store_true", help=f"with --all: rewrite {SLOW_LIST} from this run")
+    parser.addoption("--part", metavar="K/N", help="split the selection into N parts, and run part K")
 
 
 def configure(config: pytest.Config) -> None:
@@ -34,7 +39,7 @@ def configure(config: pytest.Config) -> None:
         config.getoption(name, None) for name in ("keyword", "markexpr", "lf", "quick")
     )
     if config.getoption("record_slow"):
-        omits_tests = any(config.getoption(name) for name in ("ignore", "ignore_glob", "deselect"))
+        omits_tests = any(config.getoption(name) for name in ("ignore", "ignore_glob", "deselect", "part"))
         if is_narrowed or omits_tests or not config.getoption("all"):
             raise pytest.UsageError("--record-slow needs the whole suite: use it with --all, and without a selection")
         if not hasattr(config, "workerinput"):
@@ -43,6 +48,8 @@ def configure(config: pytest.Config) -> None:
         config.pluginmanager.register(Selector(wants_slow=True))
     elif not config.getoption("all") and not is_narrowed:
         config.pluginmanager.register(Selector(wants_slow=False))
+    if part := config.getoption("part"):
+        config.pluginmanager.register(PartSelector(part))
 
 
 def function_of(node_id: str) -> str:
@@ -54,6 +61,11 @@ def read_slow(root: Path) -> set[str]:
     return {line for line in (root / SLOW_LIST).read_text().splitlines() if not line.startswith("#")}
 
 
+def keep_only(config: pytest.Config, items: list[pytest.Item], is_wanted: Callable[[pytest.Item], bool]) -> None:
+    config.hook.pytest_deselected(items=[item for item in items if not is_wanted(item)])
+    items[:] = filter(is_wanted, items)
+
+
 class Selector:
     """Keeps either the default tests or all others."""
 
@@ -62,19 +74,33 @@ class Selector:
 
     def pytest_collection_modifyitems(self, config: pytest.Config, items: list[pytest.Item]) -> None:
         slow = read_slow(config.rootpath)
-        kept, omitted = [], []
-        for item in items:
-            is_slow = function_of(item.nodeid) in slow and not item.get_closest_marker("essential")
-            if is_slow == self._wants_slow:
-                kept.append(item)
-            else:
-                omitted.append(item)
-        config.hook.pytest_deselected(items=omitted)
-        items[:] = kept
+
+        def is_slow(item: pytest.Item) -> bool:
+            return function_of(item.nodeid) in slow and not item.get_closest_marker("essential")
+
+        keep_only(config, items, lambda item: is_slow(item) == self._wants_slow)
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
         if not self._wants_slow:
             terminalreporter.write_line("The slow tests were omitted. To run them too, use scripts/test --all.")
+
+
+class PartSelector:
+    """Keeps one of several parts of the tests. A test stays in its part when others are added or removed."""
+
+    def __init__(self, text: str) -> None:
+        try:
+            self._part = parse_part(text)
+        except ValueError as error:
+            raise pytest.UsageError(str(error)) from None
+
+    def pytest_collection_modifyitems(self, config: pytest.Config, items: list[pytest.Item]) -> None:
+        keep_only(config, items, self._contains)
+
+    def _contains(self, item: pytest.Item) -> bool:
+        group = item.get_closest_marker("xdist_group")  # Its tests may share a cluster.
+        name = group.args[0] if group else item.nodeid
+        return zlib.crc32(name.encode()) % self._part.total == self._part.number - 1
 
 
 class Recorder:
