@@ -86,12 +86,7 @@ def _read(target: Target, request: pb.SqlReadRequest, output: str) -> None:
         raise NoNodeError(f"{error}\nhint: to read from a node without a quorum, add --stale") from None
     if request.stale:
         click.echo(escape_control(f"the result is from {response.node_id}, and may miss the latest writes"), err=True)
-    try:
-        print_rows(response, output)
-    except BrokenPipeError:
-        raise  # click exits quietly.
-    except OSError as error:
-        raise RaftError(f"cannot write the result: {error.strerror}") from error
+    print_rows(response, output)
     if response.truncated:
         raise RaftError("the result is too large, and was truncated: use LIMIT or substr(), or query a backup")
 

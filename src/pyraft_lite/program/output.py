@@ -1,12 +1,15 @@
-"""Standard output and error streams that never block a program, even if their reader stops."""
+"""Standard output and error streams that neither block nor crash a program, if they cannot be written."""
 
 import atexit
+import errno
 import io
 import logging
 import os
 import select
 import sys
 import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
 from datetime import UTC, datetime
 from typing import Any, TextIO
 
@@ -17,6 +20,23 @@ MAX_WAITING = 1024 * 1024
 
 LAST_WORDS = 1.0
 """Seconds that the reader has for the rest when the process ends."""
+
+_WRITE_ERRORS = errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO, errno.EBADF
+
+
+@contextmanager
+def reporting_write_errors() -> Iterator[None]:
+    """Exits with one line if the standard output cannot be written. The block must report the errors of other files.
+
+    A closed pipe is left to click, which exits quietly.
+    """
+    try:
+        yield
+    except OSError as error:
+        if error.errno not in _WRITE_ERRORS or error.filename is not None:
+            raise
+        sys.stdout = None  # Python would flush it again at exit, and print a second error.
+        sys.exit(f"cannot write to stdout: {error.strerror}")
 
 
 def write_in_background() -> None:
