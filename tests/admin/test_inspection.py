@@ -13,6 +13,7 @@ from click.testing import CliRunner
 from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoReflectionDescriptorDatabase
 from pydantic import SecretStr
 
+from grpc_lite import system
 from grpc_lite.client.channel import Channel
 from pyraft_lite import RaftError, Replicated, command, idempotency_key
 from pyraft_lite.admin import inspection, raftadmin
@@ -99,7 +100,15 @@ def test_the_log_has_each_command_once(cluster):
     assert (second["command"], second["arguments"]) == ("write", {"text": "x" * 1000, "times": 20_000})
 
 
-@pytest.mark.parametrize("since", ["0s", "-1h", "yesterday"])
+def test_the_log_starts_at_a_printed_time(cluster):
+    first, second = output(cluster, "log", "--since", "2 hours ago")[0].splitlines()
+    start = second.split()[1]
+    expected = [line for line in (first, second) if line.split()[1] >= start]
+    assert output(cluster, "log", "--since", start)[0].splitlines() == expected
+    assert "is in the future" in run(cluster.addresses, "log", "--since", "2999-01-01")
+
+
+@pytest.mark.parametrize("since", ["0s", "-1h", "yesterday", "1772391731", "2026-03-01 04.30"])
 def test_an_invalid_period_is_rejected(since):
     assert re.search(r"--since.* such as .*\n2$", run("localhost:1", "log", f"--since={since}"))
 
@@ -213,6 +222,8 @@ def test_the_log_says_what_it_lacks(monkeypatch):
             await write(world, "new")
             text, (note,) = await read(log(LogRequest(since=30)))
             assert ("old" in text, "new" in text, "less than" in note) == (False, True, False)
+            text, _ = await read(log(LogRequest(since=3600, start=system.unix_time() - 30)))
+            assert ("old" in text, "new" in text) == (False, True)
             text, (note,) = await read(log(LogRequest(since=3600)))
             assert ("old" in text, "less than --since" in note) == (True, True)
 

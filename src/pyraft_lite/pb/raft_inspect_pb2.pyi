@@ -47,22 +47,26 @@ class LogRequest(_message.Message):
     INDEX_FIELD_NUMBER: _builtins.int
     SINCE_FIELD_NUMBER: _builtins.int
     JSON_FIELD_NUMBER: _builtins.int
+    START_FIELD_NUMBER: _builtins.int
     index: _builtins.int
     """Read the entries up to this one, or more."""
     since: _builtins.float
     """Omit commands that are more than this many seconds old, unless it is 0."""
     json: _builtins.bool
     """Send each command as a JSON object."""
+    start: _builtins.float
+    """Omit commands before this Unix time, unless it is 0. Nodes before 0.19 ignore it, and use `since` instead."""
     def __init__(
         self,
         *,
         index: _builtins.int = ...,
         since: _builtins.float = ...,
         json: _builtins.bool = ...,
+        start: _builtins.float = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["index", b"index", "json", b"json", "since", b"since"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["index", b"index", "json", b"json", "since", b"since", "start", b"start"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

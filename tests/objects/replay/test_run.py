@@ -222,6 +222,11 @@ def test_the_report_says_that_until_lies_past_the_end(site, until):
     assert replay(site.yesterday, until=until)[1].ended.endswith("lies past the last entry")
 
 
+def test_unix_seconds_are_not_taken_for_an_index(site):
+    with pytest.raises(RaftError, match="write a Unix time as @SECONDS"):
+        replay(site.yesterday, since=1772391731)
+
+
 def test_check_and_the_report_give_a_base_the_same_time(site):
     listing = run_program("raftadmin", str(site.export), "check").stdout
     ((index, time),) = re.findall(r"entry (\d+), of (\S+): the last before a change", listing)

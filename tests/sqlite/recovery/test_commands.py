@@ -45,6 +45,20 @@ def test_a_moment_outside_the_history_is_an_error(exported):
     assert exported.replay(f"--until={write['index']}:0") == 0
 
 
+def test_a_number_that_looks_like_a_time_is_no_index(exported):
+    [write] = exported.log()
+    for number in (1772391731, 1772391731482, 20260301, 202603011902):
+        listing = exported.admin("log", "--since", number)
+        assert listing.exit_code == 1
+        assert "write a Unix time as @SECONDS" in listing.output
+        assert "write a Unix time as @SECONDS" in exported.replay_error("--until", number)
+    for earlier in (0, "@1772391731", "2 hours ago"):
+        assert exported.log("--since", earlier) == [write]
+    for later in (write["index"] + 1, 9999, "2999-01-01"):
+        listing = exported.admin("log", "--since", later)
+        assert (listing.exit_code, "warning: no entry comes after --since=" in listing.output) == (0, True)
+
+
 async def test_a_moment_in_a_gap_is_an_error(site):
     await site.start()
     before = await site.write(INSERT)

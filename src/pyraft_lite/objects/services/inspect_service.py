@@ -61,8 +61,8 @@ class InspectService(RaftInspectServicer):
 
     async def Log(self, request: LogRequest, context: object) -> AsyncIterator[InspectPart]:
         await catch_up(self._raft, request.index)
-        since = 0.0
-        if request.since:
+        since = request.start
+        if request.since and not since:
             since = system.unix_time() - request.since
         name = f"the log of {self._raft.id}"
         last = self._raft.applied_index

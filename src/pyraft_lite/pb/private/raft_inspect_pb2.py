@@ -15,7 +15,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _pools.PRIVATE.AddSerializedFile(b'\n!pyraft_lite/pb/raft_inspect.proto\x12\x0bpyraft_lite\"+\n\x0b\x44umpRequest\x12\r\n\x05index\x18\x01 \x01(\x04\x12\r\n\x05\x66ield\x18\x02 \x01(\t\"8\n\nLogRequest\x12\r\n\x05index\x18\x01 \x01(\x04\x12\r\n\x05since\x18\x02 \x01(\x01\x12\x0c\n\x04json\x18\x03 \x01(\x08\")\n\x0bInspectPart\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\x12\x0c\n\x04note\x18\x02 \x01(\t2\x87\x01\n\x0bRaftInspect\x12<\n\x04\x44ump\x12\x18.pyraft_lite.DumpRequest\x1a\x18.pyraft_lite.InspectPart0\x01\x12:\n\x03Log\x12\x17.pyraft_lite.LogRequest\x1a\x18.pyraft_lite.InspectPart0\x01\x62\x06proto3')
+DESCRIPTOR = _pools.PRIVATE.AddSerializedFile(b'\n!pyraft_lite/pb/raft_inspect.proto\x12\x0bpyraft_lite\"+\n\x0b\x44umpRequest\x12\r\n\x05index\x18\x01 \x01(\x04\x12\r\n\x05\x66ield\x18\x02 \x01(\t\"G\n\nLogRequest\x12\r\n\x05index\x18\x01 \x01(\x04\x12\r\n\x05since\x18\x02 \x01(\x01\x12\x0c\n\x04json\x18\x03 \x01(\x08\x12\r\n\x05start\x18\x04 \x01(\x01\")\n\x0bInspectPart\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\x12\x0c\n\x04note\x18\x02 \x01(\t2\x87\x01\n\x0bRaftInspect\x12<\n\x04\x44ump\x12\x18.pyraft_lite.DumpRequest\x1a\x18.pyraft_lite.InspectPart0\x01\x12:\n\x03Log\x12\x17.pyraft_lite.LogRequest\x1a\x18.pyraft_lite.InspectPart0\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -25,9 +25,9 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_DUMPREQUEST']._serialized_start=50
   _globals['_DUMPREQUEST']._serialized_end=93
   _globals['_LOGREQUEST']._serialized_start=95
-  _globals['_LOGREQUEST']._serialized_end=151
-  _globals['_INSPECTPART']._serialized_start=153
-  _globals['_INSPECTPART']._serialized_end=194
-  _globals['_RAFTINSPECT']._serialized_start=197
-  _globals['_RAFTINSPECT']._serialized_end=332
+  _globals['_LOGREQUEST']._serialized_end=166
+  _globals['_INSPECTPART']._serialized_start=168
+  _globals['_INSPECTPART']._serialized_end=209
+  _globals['_RAFTINSPECT']._serialized_start=212
+  _globals['_RAFTINSPECT']._serialized_end=347
 # @@protoc_insertion_point(module_scope)

@@ -46,6 +46,7 @@ def locate(history: History, until: Point | Position | None) -> Position:
     if isinstance(until, Position):
         return _check_position(history, until)
     if until.time == inf:
+        until.check_index(history)
         return Position(int(until.last) + 1, 0)
     return Position(_last_entry_at(history, until) + 1, 0)
 

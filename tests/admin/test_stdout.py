@@ -1,0 +1,59 @@
+"""``-`` never becomes a file name, and an unwritable stdout gives one line."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from examples.counter import Counter
+from pyraft_lite.testing import LocalCluster
+from tests.compat.recorded import RELEASES
+from tests.support.example_cluster import program
+from tests.support.platforms import needs_linux
+from tests.support.programs import TIMEOUT
+
+HISTORY = str(RELEASES / "v0_18_0/shop_history.backup")
+SERVE = "from pyraft_lite import serve; from pyraft_lite.store import Store; serve(Store)"
+
+
+def write_to_full_disk(*command, is_buffered=True):
+    environment = os.environ | {"PYTHONUNBUFFERED": "" if is_buffered else "1"}
+    with open("/dev/full", "w") as full:
+        done = subprocess.run(command, stdout=full, stderr=subprocess.PIPE, text=True, env=environment, timeout=TIMEOUT)
+    return done.returncode, done.stderr
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        [*program("raftadmin"), HISTORY, "replay", "-"],
+        [*program("hammer"), "--target=localhost:1", "--report=-"],
+        [*program("start"), "--raft_id=a", "--raft_data_dir=-"],
+        [sys.executable, "-c", SERVE, "localhost:1", "--data=-"],
+    ],
+    ids=["replay", "report", "raft_data_dir", "data"],
+)
+def test_an_output_path_rejects_a_dash(tmp_path, command):
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=TIMEOUT)
+    assert done.returncode == 2
+    assert (done.stdout, [*tmp_path.iterdir()]) == ("", [])
+    assert "'-' is not supported" in done.stderr
+
+
+@needs_linux("/dev/full")
+@pytest.mark.parametrize(
+    ("arguments", "is_buffered"), [([HISTORY, "log"], True), ([HISTORY, "check"], False), (["--help"], True)]
+)
+def test_an_unwritable_stdout_gives_one_line(arguments, is_buffered):
+    outcome = write_to_full_disk(*program("raftadmin"), *arguments, is_buffered=is_buffered)
+    assert outcome == (1, "cannot write to stdout: No space left on device\n")
+
+
+@needs_linux("/dev/full")
+def test_the_commands_for_a_cluster_report_an_unwritable_stdout(tmp_path):
+    with LocalCluster(Counter, tmp_path, size=1) as cluster:
+        for command in ("status", "status --output json", "state --output json", "methods", "dump"):
+            code, errors = write_to_full_disk(*program("raftadmin"), cluster.addresses, *command.split())
+            assert (code, errors.splitlines()[-1]) == (1, "cannot write to stdout: No space left on device"), command
+            assert "Traceback" not in errors
