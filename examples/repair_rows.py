@@ -1,6 +1,7 @@
 """Copies values from an earlier database into a running service; see the runbook "Wrong data in a service"."""
 
 import hashlib
+import json
 import math
 import sqlite3
 import subprocess
@@ -9,18 +10,31 @@ import time
 import uuid
 from collections.abc import Iterator
 from contextlib import closing
+from itertools import count
 from pathlib import Path
 
 import click
 
-CHUNK_ROWS, CHUNK_CHARACTERS = 2000, 200_000
+CHUNK_ROWS, CHUNK_BYTES = 2000, 200_000
 """Small, since the application's writes wait for each chunk."""
+
+MAX_BYTES = 3_799_000
+"""The longest statement that fits into a transaction."""
 
 RETRY_SECONDS = 50 * 60
 """The cluster remembers an idempotency key for an hour."""
 
 UNCHANGED = 1, 2
 """The exit codes with which raftadmin has changed nothing."""
+
+SKIPPED = """\
+warning: the statement has skipped {count} of the rows. They were changed after the accident, or a new row has reused
+their key. Before you repair rows that refer to them, find them as in "Rows that were left" in the runbook."""
+
+OVERSIZED = """\
+the repair has left {count} of the rows, because each is too large for a transaction of raftadmin sql:
+  {rows}
+A rerun does not help. Write them through your application, as in "Rows that were left" in the runbook."""
 
 
 def literal(value: int | float | str | bytes | None) -> str:
@@ -32,11 +46,22 @@ def literal(value: int | float | str | bytes | None) -> str:
             return float_literal(value)
         case bytes():
             return f"x'{value.hex()}'"
-        case str() if value.isprintable():
-            return "'" + value.replace("'", "''") + "'"
-        case str():  # Without the ||, SQLite could convert the column's other values to text.
-            return f"CAST({literal(value.encode(errors='surrogateescape'))} AS TEXT)||''"
+        case str():
+            return text_literal(value)
     return str(value)
+
+
+def text_literal(text: str) -> str:
+    """Quotes text. SQL can contain any character except NUL, but no invalid UTF-8."""
+    try:
+        text.encode()
+    except UnicodeEncodeError:  # Without the ||, SQLite could convert the column's other values to text.
+        return f"CAST({literal(text.encode(errors='surrogateescape'))} AS TEXT)||''"
+    if "\0" not in text:
+        return "'" + text.replace("'", "''") + "'"
+    unused = next(each for each in map(chr, count(1)) if each not in text)
+    stand_in = text.replace("\0", unused)
+    return f"replace({text_literal(stand_in)},char({ord(unused)}),char(0))"
 
 
 def float_literal(value: float) -> str:
@@ -49,21 +74,27 @@ def float_literal(value: float) -> str:
     return f"1.0*{int(fraction * 2**53)}{operator}{2**rest}" + f"{operator}{2**62}" * steps
 
 
-def chunks(query: str, statement: str) -> Iterator[tuple[int, bytes]]:
-    """Yields the row count and the statement for each chunk of the query's rows."""
+def chunks(query: str, statement: str, oversized: list[str]) -> Iterator[tuple[int, bytes]]:
+    """Yields the row count and the statement for each chunk of the query's rows. Lists the rows that fit into none."""
+    template = statement.encode()
+    max_row_bytes = (MAX_BYTES - len(template)) // template.count(b"{rows}")
     with closing(sqlite3.connect("file:before.db?mode=ro", uri=True)) as db:
         db.text_factory = lambda data: data.decode(errors="surrogateescape")
         db.execute("ATTACH 'file:after.db?mode=ro' AS after")
-        rows: list[str] = []
+        rows: list[bytes] = []
         size = 0
-        for row in db.execute(query):
-            rows.append(f"({','.join(map(literal, row))})")
-            size += len(rows[-1])
-            if len(rows) == CHUNK_ROWS or size >= CHUNK_CHARACTERS:
-                yield len(rows), statement.replace("{rows}", ",".join(rows)).encode()
+        for values in db.execute(query):
+            row = f"({','.join(map(literal, values))})".encode()
+            if len(row) > max_row_bytes:
+                oversized.append(", ".join(f"{value!r:.40}" for value in values))
+                continue
+            if rows and (len(rows) == CHUNK_ROWS or size + len(row) > CHUNK_BYTES):
+                yield len(rows), template.replace(b"{rows}", b",".join(rows))
                 rows, size = [], 0
+            rows.append(row)
+            size += len(row)
         if rows:
-            yield len(rows), statement.replace("{rows}", ",".join(rows)).encode()
+            yield len(rows), template.replace(b"{rows}", b",".join(rows))
 
 
 def claim(progress: Path, digest: str) -> str:
@@ -78,23 +109,25 @@ def claim(progress: Path, digest: str) -> str:
     return key
 
 
-def send_once(command: list[str], sql: bytes, marker: Path) -> None:
-    """Commits a chunk unless a previous run has, or exits."""
-    sent, done = marker.with_suffix(".sent"), marker.with_suffix(".done")
+def send_once(command: list[str], sql: bytes, marker: Path) -> int | None:
+    """Commits a chunk unless a previous run has, or exits. Returns the number of changed rows, if it is known."""
+    sent, done, changed = (marker.with_suffix(each) for each in (".sent", ".done", ".changed"))
     if done.exists():
-        click.echo("already done")
-        return
+        return int(changed.read_text()) if changed.exists() else None
     is_retry = sent.exists()
     if not is_retry:
         sent.write_bytes(sql)
     elif time.time() - sent.stat().st_mtime > RETRY_SECONDS:
         sys.exit(f"the SQL in {sent} may have committed: if so, rename the file to {done}; otherwise, delete it")
-    code = subprocess.run(command, input=sql, check=False).returncode
-    if code in UNCHANGED and not is_retry:
+    result = subprocess.run(command, input=sql, stdout=subprocess.PIPE, check=False)
+    if result.returncode in UNCHANGED and not is_retry:
         sent.unlink()
-    if code:
+    if result.returncode:
         sys.exit("the repair is incomplete: after a temporary error, rerun it; for different SQL, use a new directory")
+    rows: int = json.loads(result.stdout)["changed_rows"]
+    changed.write_text(str(rows))
     sent.rename(done)
+    return rows
 
 
 @click.command()
@@ -110,19 +143,30 @@ def main(first_transaction: bool, nodes: str, progress: Path, query: str, statem
     """
     if "{rows}" not in statement:
         raise click.UsageError("STATEMENT must contain {rows}, as in INSERT INTO t VALUES {rows}")
+    if str(progress) == "-":
+        raise click.UsageError("PROGRESS is '-': give the name of a directory")
+    oversized: list[str] = []
     try:
-        digests = [hashlib.sha256(sql).digest() for _, sql in chunks(query, statement)]
+        digests = [hashlib.sha256(sql).digest() for _, sql in chunks(query, statement, oversized)]
     except sqlite3.Error as error:
         sys.exit(f"cannot query before.db and after.db: {error}")
-    if not digests:
+    if not digests and not oversized:
         sys.exit("the query returns no rows")
     key = claim(progress, hashlib.sha256(b"".join([nodes.encode(), *digests])).hexdigest())
-    command = ["raftadmin", nodes, "sql", "--write"]
+    command = ["raftadmin", nodes, "sql", "--write", "--output=json"]
     if first_transaction:
         command.append("--first_transaction")
-    for number, (rows, sql) in enumerate(chunks(query, statement), 1):
-        click.echo(f"chunk {number} of {len(digests)} ({rows} rows): ", nl=False)
-        send_once([*command, f"--idempotency_key={key}-{number}", "-"], sql, progress / f"chunk-{number}")
+    skipped = 0
+    for number, (rows, sql) in enumerate(chunks(query, statement, []), 1):
+        changed = send_once([*command, f"--idempotency_key={key}-{number}", "-"], sql, progress / f"chunk-{number}")
+        outcome = "already done" if changed is None else f"{changed} changed"
+        click.echo(f"chunk {number} of {len(digests)} ({rows} rows): {outcome}")
+        if changed is not None and changed < rows:
+            skipped += rows - changed
+    if skipped:
+        click.echo(SKIPPED.format(count=skipped), err=True)
+    if oversized:
+        sys.exit(OVERSIZED.format(count=len(oversized), rows="\n  ".join(oversized)))
 
 
 if __name__ == "__main__":

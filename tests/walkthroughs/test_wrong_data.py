@@ -26,9 +26,12 @@ pytestmark = [needs_linux("GNU tar, and ports that stay reserved"), pytest.mark.
 
 ROWS = size(3000, 100_000)
 NOTES = ["a\0b", 2**63 - 1, -(2**63), "it's; {rows} %s", "\r\né", b"\0\xff", b"", "", None, -0.0, 5e-324, -math.inf]
+NOTES += ["\0\1'\0", "\ufeff-- x;\n"]
 
 SCHEMA = """
-CREATE TABLE bookings (id INTEGER PRIMARY KEY {}, ref TEXT NOT NULL UNIQUE, phone TEXT, price REAL, note);
+CREATE TABLE bookings (
+    id INTEGER PRIMARY KEY {}, ref TEXT NOT NULL UNIQUE, phone TEXT COLLATE NOCASE, price REAL, note
+);
 CREATE TABLE invoices (number TEXT PRIMARY KEY, booking_id INTEGER REFERENCES bookings ON DELETE CASCADE);
 CREATE INDEX by_booking ON invoices (booking_id);
 CREATE VIRTUAL TABLE search USING fts5 (ref, content=bookings, content_rowid=id);
@@ -189,6 +192,40 @@ def test_deleted_rows_and_lost_columns_are_recovered(service: Service) -> None:
     service.replay_around("DROP COLUMN")
     service.deploy("ALTER TABLE bookings ADD COLUMN price REAL")
     service.repair("A dropped column")
+
+
+def test_the_search_ranks_by_rows_and_the_repair_ignores_the_collation(service: Service) -> None:
+    service.create("AUTOINCREMENT")
+    service.write("UPDATE bookings SET phone = 'TAXI' WHERE id IN (1, 2)")
+    service.write("INSERT OR REPLACE INTO invoices VALUES ('r1', 1)")
+    service.write(f"INSERT INTO invoices /* {'x' * 200} */ VALUES ('r1', 1) ON CONFLICT DO UPDATE SET booking_id = 1")
+    service.write("UPDATE bookings SET phone = lower(phone) WHERE id < 10")
+    service.write("UPDATE bookings SET phone = 'Taxi' WHERE id = 2")
+    export, find, _ = printed("Wrong data in a service")
+    found = re.findall(r"(?m)^\d+:\d+ \S+ (\d+ \w+ \w+)", service.shell(export, find))
+    assert found == ["9 UPDATE bookings", "2 UPDATE bookings", "1 INSERT OR", "1 INSERT INTO", "1 UPDATE bookings"]
+    service.replay_around("lower")
+    for _ in range(2):  # A rerun sends nothing, and must still warn.
+        output = service.shell("exec 2>&1", *printed("An overwritten column"))
+        assert "warning: the statement has skipped 1 of the rows" in output
+    service.expected["r1"] = service.expected["r1"].replace("+1", "TAXI")
+    service.expected["r2"] = service.expected["r2"].replace("+2", "Taxi")
+    service.check(service.acknowledged())
+    assert service.shell(*printed("Rows that were left")) == "('r2', 'TAXI')\n"
+
+
+def test_large_text_is_repaired_and_an_oversized_row_is_named(service: Service) -> None:
+    service.create("AUTOINCREMENT")
+    service.write("UPDATE bookings SET note = replace(hex(zeroblob(1e6)), '00', 'a' || char(10, 0)) WHERE id = 2")
+    service.write("UPDATE bookings SET note = zeroblob(2e6) WHERE id = 3")
+    service.write("DELETE FROM bookings WHERE id < 5")
+    service.replay_around("DELETE FROM bookings")
+    with pytest.raises(AssertionError, match=r"has left 1 of the rows.*\s+3, 'r3', '\+3'"):
+        service.shell(*printed("Deleted rows"))
+    service.write("INSERT INTO invoices SELECT ref, id FROM bookings WHERE id < 5")
+    service.expected["r2"] = repr(("r2", "r2", "+2", 0.02, "a\n\0" * 10**6))
+    del service.expected["r3"]
+    service.check(service.acknowledged())
 
 
 def test_reused_ids_are_renumbered(service: Service) -> None:
