@@ -1,6 +1,7 @@
 """When the gate closes and opens (G28)."""
 
 import asyncio
+from math import inf
 from types import SimpleNamespace
 
 import pytest
@@ -64,6 +65,34 @@ async def test_drain_awaits_recent_calls_but_no_old_ones(gate, clock):
         assert not await finishes(drain)
         assert gate.is_closed
         gate.leave(call)
+    assert await finishes(drain)
+
+
+@pytest.mark.parametrize(
+    ("timeout", "due_at"), [(0.2, 0.1), (10, 9.75), (DRAIN + 0.1, DRAIN - 0.25), (DRAIN + 0.25, inf), (None, inf)]
+)
+async def test_call_is_due_only_if_it_cannot_wait_for_the_drain(gate, timeout, due_at):
+    call = await enter(gate)
+    drain = asyncio.create_task(step_down(gate))
+    assert not await finishes(drain)
+    assert gate.last_chance(timeout) == due_at
+    gate.leave(call)
+    assert await finishes(drain)
+
+
+async def test_drain_awaits_due_calls_but_admits_none_after_the_others_have_finished(gate, clock):
+    poll = await enter(gate)
+    drain = asyncio.create_task(step_down(gate))
+    assert not await finishes(drain)
+    last_chance = gate.last_chance(10)
+    assert not gate.is_due(last_chance)
+    clock.now = last_chance
+    assert gate.is_due(last_chance)
+    due = await enter(gate)
+    gate.leave(poll)
+    assert not await finishes(drain)
+    assert not gate.is_due(last_chance)
+    gate.leave(due)
     assert await finishes(drain)
 
 

@@ -3,6 +3,8 @@
 The leader closes its gate, so that new calls wait before they start, and lets its running calls finish. No call is
 therefore interrupted between two of its writes, and none has to be repeated. The other nodes close their gates during
 the election. An unplanned election closes no gate, and each closed gate opens by a deadline.
+
+A call that would expire during a long drain starts shortly before that, and the leader waits for it too.
 """
 
 import asyncio
@@ -17,6 +19,9 @@ from pyraft_lite.core.effects import RoleChanged
 
 MAX_DRAIN = 3.0
 """Seconds. New calls wait during the drain, so a long ``stop_grace`` must not apply in full."""
+
+LAST_CHANCE = 0.25
+"""Seconds that a call gets if it cannot wait for the end of the drain, but at most half of its timeout."""
 
 LINGER = 0.25
 """Seconds for which a former leader keeps serving, for the followers that do not know its successor yet."""
@@ -63,7 +68,7 @@ class Gate:
         self._transfers = self._held_calls = 0
         self._leads = False
         self._leader_term: int | None = None  # None without a leader.
-        self._closed_until = self._starting_until = self._stepped_down_at = -inf
+        self._closed_until = self._starting_until = self._stepped_down_at = self._draining_until = -inf
         self._changed = asyncio.Event()
         self._call_finished = asyncio.Event()
 
@@ -95,9 +100,25 @@ class Gate:
         if self._transfers:
             self._call_finished.set()
 
-    async def hold(self) -> None:
-        """Waits until one of the properties may have changed."""
-        await self._hold_until(max(self._closed_until, self._starting_until))
+    def last_chance(self, timeout: float | None) -> float:
+        """Returns when a call that arrives now must start, because it would otherwise expire during the drain."""
+        if timeout is None:
+            return inf
+        deadline, margin = system.monotonic() + timeout, min(LAST_CHANCE, timeout / 2)
+        if deadline - margin >= self._draining_until:
+            return inf
+        return min(deadline, self._draining_until) - margin
+
+    def is_due(self, last_chance: float) -> bool:
+        """Returns whether a held call may start. Once the drain is over, the transfer could interrupt it."""
+        return last_chance <= system.monotonic() < self._draining_until
+
+    async def hold(self, last_chance: float = inf) -> None:
+        """Waits until one of the properties may have changed, or the call is due."""
+        deadline = max(self._closed_until, self._starting_until)
+        if system.monotonic() < self._draining_until:
+            deadline = min(deadline, last_chance)
+        await self._hold_until(deadline)
 
     async def hold_for_leader_after(self, term: int) -> None:
         """Waits until the leader of a later term is known, but for at most an election timeout."""
@@ -124,21 +145,28 @@ class Gate:
         """The context in which the leader steps down."""
         assert self.drain is not None
         now = system.monotonic()
+        deadline = now + self.drain
         if not self._transfers:
-            self._closed_until = now + self.drain + self._timeout
+            self._draining_until, self._closed_until = deadline, deadline + self._timeout
         self._transfers += 1
         try:
-            awaited = {call for call, started_at in self._running.items() if now - started_at < self.drain}
-            awaited -= {current_run.get()}  # A method may ask for the transfer.
-            deadline = now + self.drain
-            while not awaited.isdisjoint(self._running) and system.monotonic() < deadline:
-                await _wait(self._call_finished, deadline)
+            try:
+                await self._wait_for_calls(now - self.drain, deadline)
+            finally:
+                self._draining_until = -inf
+            await self._wait_for_calls(now, deadline)  # Those that were due meanwhile.
             yield
         finally:
             self._transfers -= 1
             if self._leads and not self._transfers:
                 self._closed_until = -inf
                 self._changed.set()
+
+    async def _wait_for_calls(self, started_after: float, deadline: float) -> None:
+        awaited = {call for call, started_at in self._running.items() if started_at > started_after}
+        awaited -= {current_run.get()}  # A method may ask for the transfer.
+        while not awaited.isdisjoint(self._running) and system.monotonic() < deadline:
+            await _wait(self._call_finished, deadline)
 
     def role_changed(self, change: RoleChanged, *, is_transfer: bool, is_member: bool) -> None:
         """``is_transfer`` tells whether the leader has asked for the current election."""

@@ -103,13 +103,13 @@ class Cluster:
     def channel(self, name):
         return grpc.aio.insecure_channel(self.addresses[name], OPTIONS)
 
-    def call(self, name, text):
+    def call(self, name, text, timeout=WAIT_TIMEOUT):
         """Returns a task, whose result is the response or the code of the error."""
 
         async def run():
             async with self.channel(name) as channel:
                 try:
-                    return (await start(channel, "Call", text, timeout=WAIT_TIMEOUT)).value
+                    return (await start(channel, "Call", text, timeout=timeout)).value
                 except grpc.RpcError as error:
                     return error.code()
 
@@ -232,6 +232,20 @@ async def test_call_is_not_forwarded_if_its_node_has_led_meanwhile(cluster):
     a, b = await cluster.form()
     assert await cluster.call("b", "") is UNAVAILABLE
     assert cluster.writes == ["b:one"]
+
+
+async def test_call_that_would_expire_during_the_drain_runs_before_its_deadline(cluster, monkeypatch):
+    monkeypatch.setattr("pyraft_lite.runtime.gate.LAST_CHANCE", NEVER)  # The call then gets half of its timeout.
+    a, _ = await cluster.form()
+    poll = await cluster.half_done_call()
+    transfer = asyncio.create_task(a.leadership_transfer())
+    await until(lambda: a.gate.is_closed)
+    patient = cluster.call("a", "patient", timeout=None)
+    assert await cluster.call("a", "urgent", timeout=8) == "a"
+    cluster.resume.set()
+    assert [await poll, await patient] == ["a", "b"]
+    await transfer
+    assert cluster.writes == ["a:one", "a:urgent", "a:two", "b:patient"]
 
 
 async def test_invalid_target_fails_without_a_drain(cluster):

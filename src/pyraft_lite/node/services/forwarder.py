@@ -3,6 +3,7 @@
 import logging
 from collections.abc import Callable
 from functools import lru_cache
+from math import inf
 from typing import Any
 
 import grpc
@@ -47,7 +48,7 @@ class Forwarder:
             for arrival in range(MAX_ARRIVALS):
                 if gate.is_closed or gate.has_just_led:  # Otherwise the route is HERE.
                     facts = CallFacts(Stage.ARRIVED, is_gated=True, was_forwarded=origin_of(client) is not None)
-                    if await self._route(facts) is Route.RETURN:
+                    if await self._route(facts, gate.last_chance(context.time_remaining())) is Route.RETURN:
                         await context.abort(grpc.StatusCode.UNAVAILABLE, NotLeaderError.message, ((NOT_STARTED, "1"),))
                 runs.append(gate.enter())
                 try:
@@ -87,15 +88,16 @@ class Forwarder:
         # The old leader may be cut off, and would then leave a stream silent.
         return relay.forward(method, context, self._raft.observe if relay.streams_responses else None)
 
-    async def _route(self, call: CallFacts) -> Route:
+    async def _route(self, call: CallFacts, last_chance: float = inf) -> Route:
         """Returns the first route that is not WAIT."""
         raft, gate = self._raft, self._raft.gate
         while True:
             leads, knows_leader = raft.state is State.LEADER, bool(raft.leader.address)
-            chosen = route(call, NodeFacts(leads, knows_leader, gate.is_closed, gate.is_starting, gate.has_just_led))
+            is_closed = gate.is_closed and not (leads and gate.is_due(last_chance))
+            chosen = route(call, NodeFacts(leads, knows_leader, is_closed, gate.is_starting, gate.has_just_led))
             if chosen is not Route.WAIT:
                 return chosen
-            await gate.hold()
+            await gate.hold(last_chance if leads else inf)
 
     def _find_method(self, name: str) -> bool:
         try:
