@@ -42,6 +42,8 @@ class Watchdog:
         self._call: tuple[str, int] | None = None  # Its name and thread. Each call has a new tuple.
         self._interrupted: tuple[str, int] | None = None
         self._is_armed = False
+        self._is_paused = False
+        self._paused_time = 0.0  # CPU time of the current call that does not count toward its limit.
 
     @property
     def running(self) -> str:
@@ -54,6 +56,7 @@ class Watchdog:
     def run(self, name: str, function: Callable[..., Any], state: object, arguments: dict[str, Any]) -> Any:
         """Calls a method. Raises :class:`CallInterrupted` after an interruption, even if the method caught it."""
         call = (name, threading.get_ident())
+        self._is_paused, self._paused_time = False, 0.0
         self._call = call
         try:
             try:
@@ -67,6 +70,18 @@ class Watchdog:
                 self._receive_pending()
             if self._interrupted is call:
                 raise CallInterrupted
+
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        """Exempts the library's own work within a call from the limit. Use it on the thread of the call."""
+        thread = threading.get_ident()
+        started_at = thread_cpu_time(thread)
+        self._is_paused = True
+        try:
+            yield
+        finally:
+            self._paused_time += thread_cpu_time(thread) - started_at
+            self._is_paused = False
 
     def _receive_pending(self) -> None:
         while self._is_armed:
@@ -95,7 +110,7 @@ class Watchdog:
             slow_at = system.monotonic() + SLOW_CALL
             is_logged = False
             while not stop.wait(0.02) and self._call is call:
-                is_overdue = self._cpu_time(call) > deadline
+                is_overdue = not self._is_paused and self._cpu_time(call) > deadline + self._paused_time
                 if not is_logged and (is_overdue or system.monotonic() > slow_at):
                     is_logged = True
                     stack = "".join(traceback.format_stack(sys._current_frames().get(thread), 10)).rstrip()

@@ -4,13 +4,16 @@ import os
 import sqlite3
 import subprocess
 import sys
+import time
 from contextlib import closing, suppress
 from math import inf
+from types import SimpleNamespace
 
 import pytest
 import sqlalchemy as sa
 
 from pyraft_lite.core.errors import CommandTooLargeError, StorageError
+from pyraft_lite.runtime import watchdog
 from pyraft_lite.sqlite import CommandFailedError
 from pyraft_lite.sqlite.db.classifier import Classifier
 from pyraft_lite.sqlite.db.errors import Failure
@@ -96,6 +99,60 @@ def test_many_caught_errors_take_linear_work_and_keep_a_read_open(schema):
         database.transaction(function, schema=schema)
         assert database.query("SELECT count(*) FROM t") == [(200,)]
     assert sum("json_each" in each for each in traced) < 500
+
+
+@pytest.mark.parametrize("errors", [1, 6])
+def test_a_caught_error_keeps_a_read_of_an_rtree_open(errors):
+    def function(db):
+        db.executemany("INSERT INTO boxes VALUES (?, 1, 2)", [(each,) for each in range(9)])
+        for (number,) in db.execute("SELECT id FROM boxes WHERE low > 0"):
+            with suppress(sqlite3.OperationalError):
+                db.execute("INSERT INTO t VALUES (json(?))", ["[" if number < errors else "1"])
+
+    with local(f"{VALUES}; CREATE VIRTUAL TABLE boxes USING rtree(id, low, high)") as database:
+        database.transaction(function)
+        assert database.query("SELECT count(*) FROM t") == [(9 - errors,)]
+
+
+@pytest.mark.parametrize("schema", [False, True])
+def test_the_cursor_of_a_failed_write_can_read_afterwards(schema):
+    def function(db):
+        cursor = db.execute("INSERT INTO t VALUES (1)")
+        with suppress(sqlite3.OperationalError):
+            cursor.execute(HALF_INSERT)
+        return cursor.execute("SELECT * FROM t").fetchall()
+
+    with local(f"{VALUES}; CREATE VIRTUAL TABLE boxes USING rtree(id, low, high)") as database:
+        assert database.transaction(function, schema=schema) == [(1,)]
+
+
+def test_the_replays_after_caught_errors_do_not_count_toward_the_time_limit(monkeypatch):
+    def charge(sql):
+        """Each run of this write takes 4 of the 5 seconds, and lasts long enough for the watchdog to look."""
+        if "costly" in sql:
+            cpu.seconds += 4
+            time.sleep(0.05)
+
+    def function(db):
+        time.sleep(0.2)  # The watchdog starts to count within 0.1 s.
+        db.execute("INSERT INTO t VALUES ('costly')")
+        for _ in range(3):
+            with suppress(sqlite3.OperationalError):
+                db.execute(HALF_INSERT)
+
+    def runaway(db):
+        function(db)
+        while True:
+            cpu.seconds += 1
+            time.sleep(0.01)
+
+    cpu = SimpleNamespace(seconds=0)
+    monkeypatch.setattr(watchdog, "thread_cpu_time", lambda _: cpu.seconds)
+    with local(configure=lambda db: db.set_trace_callback(charge)) as database:
+        database.transaction(function)
+        with pytest.raises(CommandFailedError, match="CPU time"):
+            database.transaction(runaway)
+        assert database.query("SELECT * FROM t") == [("costly",)]
 
 
 # -- other databases --------------------------------------------------------------------------------------------------

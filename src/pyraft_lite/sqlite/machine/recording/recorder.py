@@ -2,7 +2,7 @@
 
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
@@ -93,9 +93,9 @@ class RecordingCursor(Cursor):
     def _start(self, sql: str, parameters: Any, *, is_many: bool) -> None:
         recorder = self.connection._handle
         assert isinstance(recorder, Recorder)
-        self._rows = None
         self._statement = sql
         recorder.before_statement()
+        self._rows = None  # Only now: the recorder may have buffered this cursor's previous read.
         recorder.track(self)
         try:
             rows = recorder.run(self, sql, parameters, is_many=is_many)
@@ -121,16 +121,26 @@ class Recorder(Handle):
     ``rollback()`` undoes what it would undo by default in ``sqlite3``, where scripts and schema changes commit by
     themselves unless a transaction is open.
 
+    Args:
+        untimed: Returns a context whose duration does not count toward the function's time limit.
+
     Attributes:
         stores_dates: Whether an index or a generated column names a date function.
         has_virtual_tables: Whether the schema has any. Where FTS5 flushes its index affects the last rowid, so the
             record then has all savepoints of the trial.
+        has_rtrees: Whether any of them is an R*Tree, which rejects writes while it is being read.
         lock: While this is set, writes, commits and rollbacks fail. Its holder clears it for its own.
     """
 
     functions: Functions
 
-    def __init__(self, file: Path, configure: Callable[[sqlite3.Connection], object]) -> None:
+    def __init__(
+        self,
+        file: Path,
+        configure: Callable[[sqlite3.Connection], object],
+        untimed: Callable[[], AbstractContextManager[None]],
+    ) -> None:
+        self._untimed = untimed
         self._thread: int | None = None  # That of the running function.
         self._failed_writes, self._needs_replay = 0, False
         self._rowid_at_savepoint: int | None = None  # Set while a write has its own savepoint.
@@ -141,6 +151,7 @@ class Recorder(Handle):
         self._size = self._changes = self._committed_steps = 0
         self.lock: WriteLock | None = None
         self._may_change_schema = self._has_begun = self.stores_dates = self.has_virtual_tables = False
+        self.has_rtrees = False
         self._attached = AttachedFiles(self)
         self.enable_interruption()
 
@@ -190,6 +201,7 @@ class Recorder(Handle):
     def hiding_uncommitted(self) -> Iterator[None]:
         """Undoes the writes of the lock's holder for the reads in the block, and then replays them."""
         self._require_complete()
+        self._buffer_reads()
         super().roll_back_within_command()
         try:
             yield
@@ -407,10 +419,12 @@ class Recorder(Handle):
         self._needs_replay = False
         self._require_complete()
         self._changes = -1  # Unless the replay finishes, the function fails.
-        self._roll_back_to("_raft_command")
-        self._has_committed = False
-        self._as_library(tables.reset_counters, self)
-        self._replay(self._steps)
+        self._buffer_reads()
+        with self._untimed():  # At most MAX_RESTARTS times, for writes that have already counted once.
+            self._roll_back_to("_raft_command")
+            self._has_committed = False
+            self._as_library(tables.reset_counters, self)
+            self._replay(self._steps)
 
     def _open_savepoint(self) -> None:
         self._record_flush()
@@ -425,6 +439,7 @@ class Recorder(Handle):
             return
         if self._needs_replay:
             self._as_library(tables.set_last_rowid, self, rowid)
+            self._buffer_reads()
             self._roll_back_to("_raft_write")
             self._needs_replay, self._changes = False, total_changes(self.db)
         self._as_library(self.sql, "RELEASE _raft_write")
@@ -441,13 +456,20 @@ class Recorder(Handle):
                 self._add(Step(sql), Kind.SAVEPOINT)
 
     def _roll_back_to(self, savepoint: str) -> None:
-        if self._may_change_schema:  # After such a change, a rollback aborts all open reads.
-            self._cursors = [each for each in self._cursors if each() is not None]
-            for reference in self._cursors:
-                if isinstance(cursor := reference(), RecordingCursor):
-                    with suppress(sqlite3.ProgrammingError):  # It is closed.
-                        cursor.buffer_rows()
         self._as_library(self.sql, f"ROLLBACK TO {savepoint}")
+
+    def _buffer_reads(self) -> None:
+        """Finishes the open reads before a rollback, which aborts them after a change of the schema.
+
+        An open read of an R*Tree would also block the replay of a write to it.
+        """
+        if not (self._may_change_schema or self.has_rtrees):
+            return
+        self._cursors = [each for each in self._cursors if each() is not None]
+        for reference in self._cursors:
+            if isinstance(cursor := reference(), RecordingCursor):
+                with suppress(sqlite3.ProgrammingError):  # It is closed.
+                    cursor.buffer_rows()
 
 
 def check_size(size: int, *, is_schema: bool) -> None:

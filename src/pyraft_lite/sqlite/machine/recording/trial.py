@@ -4,6 +4,7 @@ After each function, the trial undoes its changes, and replays its record instea
 what the log produces, and a record that cannot be replayed fails only its own caller.
 """
 
+import re
 import shutil
 import sqlite3
 import threading
@@ -43,6 +44,8 @@ ROOM_INTERVAL = 1.0
 MEMORY_SECONDS = 600
 """For so long after a temporary file has failed, trials use memory instead."""
 
+_RTREE_MODULE = re.compile(r"\bUSING\W+(rtree|geopoly)", re.IGNORECASE)
+
 
 @dataclass(eq=False, slots=True)
 class Call:
@@ -61,6 +64,7 @@ class _Schema(NamedTuple):
     has_deferred_keys: bool
     stores_dates: bool
     has_virtual_tables: bool
+    has_rtrees: bool
 
 
 class Trials:
@@ -114,7 +118,7 @@ class Trials:
 
     def _open(self) -> None:
         with ExitStack() as opened:
-            self._recorder = Recorder(self._database.file, self._database.configure)
+            self._recorder = Recorder(self._database.file, self._database.configure, self._watchdog.paused)
             opened.callback(self._recorder.close)
             prepare_for_writing(self._recorder)
             self._temporary = TemporaryStore(self._recorder)
@@ -142,13 +146,16 @@ class Trials:
         if self._schema is None or self._schema.version != version:
             definitions = self._recorder.sql("SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL")
             has_dates = any(stores_dates(tokens(sql)) for (sql,) in definitions)
-            has_virtual_tables = any(sql.startswith("CREATE VIRTUAL") for (sql,) in definitions)
-            self._schema = _Schema(version, migrations.has_deferred_keys(self._recorder), has_dates, has_virtual_tables)
+            virtual_tables = [sql for (sql,) in definitions if sql.startswith("CREATE VIRTUAL")]
+            has_rtrees = any(map(_RTREE_MODULE.search, virtual_tables))
+            has_deferred_keys = migrations.has_deferred_keys(self._recorder)
+            self._schema = _Schema(version, has_deferred_keys, has_dates, bool(virtual_tables), has_rtrees)
         return self._schema
 
     def _run_calls(self, calls: Sequence[Call], batch: Batch) -> None:
         recorder, schema = self._recorder, self._read_schema()
         recorder.stores_dates, recorder.has_virtual_tables = schema.stores_dates, schema.has_virtual_tables
+        recorder.has_rtrees = schema.has_rtrees
         deadline = system.monotonic() + FULL_BATCH_SECONDS
         if schema.has_deferred_keys:  # Only the COMMIT of the entry checks them.
             calls = calls[:1]
