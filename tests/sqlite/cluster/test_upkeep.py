@@ -76,6 +76,30 @@ def test_commits_run_small_checkpoints_and_back_off_beside_a_reader(tmp_path, mo
         assert machine.database.checkpoints.used_bytes < 30 * 4096
 
 
+def test_checkpoints_cover_a_writable_attachment_beside_a_read_only_one(tmp_path, monkeypatch):
+    def attach(db):
+        db.execute(f"ATTACH 'file:{tmp_path}/rates?mode=ro' AS rates")
+        db.execute(f"ATTACH '{tmp_path}/cache' AS \"a cache\"")
+
+    monkeypatch.setattr(checkpoints, "CHECKPOINT_FRAMES", 20)
+    store = Scripts("CREATE TABLE t (v); CREATE INDEX computed ON t (lower(v))")
+    store.configure = attach
+    with closing(sqlite3.connect(tmp_path / "cache")) as cache:
+        cache.execute("CREATE TABLE latest AS SELECT 0 AS n")
+    with closing(sqlite3.connect(tmp_path / "rates")) as owner:
+        if ("USE_URI",) not in run(owner, "PRAGMA compile_options"):
+            pytest.skip("this build of SQLite takes no URIs by default")
+        owner.executescript("PRAGMA journal_mode = WAL; CREATE TABLE rates AS SELECT 1")
+        (tmp_path / "node").mkdir()
+        with opened(store, tmp_path / "node") as machine:
+            for _ in range(200):
+                machine.apply_batch(entries(script("INSERT INTO t VALUES (1)", "UPDATE latest SET n = n + 1")), "mark")
+            assert machine._handle.sql("SELECT n FROM latest") == [(200,)]
+            assert (tmp_path / "cache-wal").stat().st_size < 30 * 4096
+            machine.database.checkpoint()
+            assert machine.database.sizes().wal == 0
+
+
 def test_a_failed_checkpoint_does_not_fail_its_commit(tmp_path, monkeypatch):
     def leave_a_read_open():
         with closing(sqlite3.Cursor(machine._handle.db).execute("SELECT * FROM t")):  # That locks out a checkpoint.

@@ -10,6 +10,7 @@ from contextlib import suppress
 from pyraft_lite.sqlite.db.connection import Handle
 from pyraft_lite.sqlite.db.integrity import using_pragmas
 from pyraft_lite.sqlite.db.pages import PageReader
+from pyraft_lite.sqlite.db.statements import quote
 
 CHECKPOINT_FRAMES = 500
 """New frames after which a commit runs a checkpoint. Fewer cost throughput, and more lengthen the pause."""
@@ -28,6 +29,7 @@ class Checkpoints:
         self._writer = writer
         self._pages = pages
         self._left_behind = 0  # Frames that a reader has kept from the last checkpoint.
+        self._attached = [name for _, name, file in writer.sql("PRAGMA database_list")[1:] if file]
         writer.sql("PRAGMA wal_autocheckpoint = 0")  # Beside a reader, SQLite would try one after every commit.
         writer.sql("PRAGMA journal_size_limit = -1")
 
@@ -58,10 +60,14 @@ class Checkpoints:
         self._copy("TRUNCATE")
 
     def _copy(self, mode: str) -> bool:
-        """Returns whether the checkpoint was complete. It waits for no reader."""
+        """Returns whether the checkpoint of the main file was complete. It waits for no reader."""
         try:
             with using_pragmas(self._writer, busy_timeout=0):
-                [(is_busy, _, _)] = self._writer.sql(f"PRAGMA wal_checkpoint({mode})")
+                [(is_busy, _, _)] = self._writer.sql(f"PRAGMA main.wal_checkpoint({mode})")
+                for name in self._attached:
+                    # Only the error tells that a file is read-only. A command reports a failure of a writable one.
+                    with suppress(sqlite3.DatabaseError):
+                        self._writer.sql(f"PRAGMA {quote(name)}.wal_checkpoint({mode})")
         finally:
             self._left_behind = len(self._pages.pending_frames())
         return not is_busy
