@@ -114,8 +114,8 @@ def response_metadata(headers: Headers) -> grpc.aio.Metadata:
     return grpc.aio.Metadata(*items)
 
 
-def metadata_pairs(metadata: MetadataLike) -> Metadata:
-    """Returns an application's metadata as a tuple of pairs.
+def metadata_pairs(metadata: MetadataLike, *, decode_names: bool = False) -> Metadata:
+    """Returns an application's metadata as a tuple of pairs. ``decode_names`` admits names in bytes, as grpcio does.
 
     Raises:
         TypeError: An item is not a pair of a name and a value.
@@ -130,8 +130,10 @@ def metadata_pairs(metadata: MetadataLike) -> Metadata:
         if isinstance(pair, str | bytes):
             raise TypeError("an item of the metadata is a string: want pairs, as in [('name', 'value')], or a dict")
         name, _ = pair
-        if not isinstance(name, str):
+        if not isinstance(name, str) and not (decode_names and isinstance(name, bytes)):
             raise TypeError(f"the metadata name {name!r} is of type {type(name).__name__}: want str")
+    if decode_names:
+        return tuple((name.decode("latin-1") if isinstance(name, bytes) else name, value) for name, value in pairs)
     return pairs
 
 

@@ -96,6 +96,11 @@ async def test_the_caller_keeps_its_id_and_timeout(style):
     assert servicer.timeout > 61
 
 
+async def test_metadata_names_may_be_bytes(style):
+    servicer = await served(style, {"metadata": [(b"tenant", b"blue"), (b"raft-request-id", OWN_ID.encode())]})
+    assert (servicer.ids, servicer.metadata["tenant"]) == ([OWN_ID, OWN_ID], "blue")
+
+
 async def test_an_interceptor_keeps_its_id_and_timeout(style):
     servicer = await served(style, {}, interceptors=[AioSupplying() if style == "aio" else Supplying()])
     assert servicer.ids == [OWN_ID, OWN_ID]

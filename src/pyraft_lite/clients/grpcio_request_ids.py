@@ -10,6 +10,7 @@ from typing import Any
 
 import grpc
 
+from grpc_lite.metadata import metadata_pairs
 from pyraft_lite.clients.request_ids import DEFAULT_TIMEOUT, new_request_id, with_request_id
 
 _chosen_id: ContextVar[str] = ContextVar("chosen_id", default="")
@@ -27,7 +28,7 @@ class _DetailsWithId:
 
     def __init__(self, details: Any) -> None:
         self._details = details
-        self.metadata = with_request_id(details.metadata, _chosen_id.get())
+        self.metadata = with_request_id(metadata_pairs(details.metadata, decode_names=True), _chosen_id.get())
         self.timeout = DEFAULT_TIMEOUT if details.timeout is None else details.timeout
 
     def __getattr__(self, name: str) -> Any:

@@ -1,6 +1,7 @@
 """The history of a SqliteFSM outlasts an accident, expires, and yields its space."""
 
 import time
+from datetime import timedelta
 from unittest.mock import AsyncMock, PropertyMock
 
 import pytest
@@ -29,6 +30,20 @@ async def test_a_rejected_export_takes_no_snapshot(site, request, monkeypatch, c
         with pytest.raises(CallError, match="has no history"):
             await site.export(save)
     assert site.node.raft.latest_snapshot is None
+
+
+async def test_a_node_restarts_with_durations_as_timedeltas(site, cluster):
+    for _ in range(2):
+        await site.start(history=timedelta(hours=48), max_command_time=timedelta(seconds=3))
+        assert (site.node._options.history, site.node._options.max_command_time) == (48 * 3600, 3)
+        await site.write(INSERT)
+        await site.snapshot()
+        await cluster.stop("a")
+
+
+async def test_a_duration_as_text_fails_the_first_start(site):
+    with pytest.raises(TypeError, match="history is '48h', must be a number of seconds or a timedelta"):
+        await site.start(history="48h")
 
 
 async def test_turning_it_off_deletes_it(site, cluster):
