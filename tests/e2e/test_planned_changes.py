@@ -38,8 +38,32 @@ class JournalCluster(LocalCluster):
         self.wait_for(lambda: all((self.applied_index(x) or 0) >= index for x in self.nodes), "all nodes catch up")
 
 
-def check_planned_changes(cluster, connect):
-    """Changes the leader and restarts the nodes while clients write. Each call must succeed, and take effect once."""
+def transfer_and_restart(cluster):
+    for _ in range(size(4, 20)):
+        cluster.operate(cluster.leader(), "LeadershipTransfer")
+        yield
+    for name in [*cluster.nodes] * size(1, 3):
+        assert cluster.stop(name) == 0
+        cluster.start(name)
+        yield
+
+
+def demote_stop_and_remove(cluster):
+    """Removes the leader and then a follower, as docs/operations/membership.md describes."""
+    for is_leader in (True, False):
+        leader = cluster.leader()
+        name = leader if is_leader else min(cluster.nodes.keys() - {leader})
+        cluster.operate(leader, "DemoteVoter", id=name)
+        yield
+        assert cluster.stop(name) == 0
+        del cluster.nodes[name]
+        yield
+        cluster.operate(cluster.leader(), "RemoveServer", id=name)
+        yield
+
+
+def check_planned_changes(cluster, connect, changes=transfer_and_restart):
+    """Makes changes, which yield after each step, while clients write. Each call must succeed, and take effect once."""
     done = threading.Event()
     acknowledged = [[] for _ in range(4)]
 
@@ -63,12 +87,7 @@ def check_planned_changes(cluster, connect):
         stack.callback(done.set)
         writers = [pool.submit(write, *each) for each in enumerate(journals * 2)]
         wait_for_progress()
-        for _ in range(size(4, 20)):
-            cluster.operate(cluster.leader(), "LeadershipTransfer")
-            wait_for_progress()
-        for name in [*cluster.nodes] * size(1, 3):
-            assert cluster.stop(name) == 0
-            cluster.start(name)
+        for _ in changes(cluster):
             wait_for_progress()
         done.set()
         for writer in writers:
@@ -90,6 +109,12 @@ def test_no_call_fails_or_is_lost_or_doubled(tmp_path, monkeypatch, nodes, has_t
         connect = partial(grpc.secure_channel, credentials=grpc.ssl_channel_credentials(*files))
     with JournalCluster(tmp_path, nodes, *flags) as cluster:
         check_planned_changes(cluster, partial(connect, f"ipv4:{cluster.addresses}"))
+
+
+def test_no_call_fails_if_a_node_is_stopped_before_its_removal(tmp_path):
+    with JournalCluster(tmp_path, 4) as cluster:
+        connect = partial(grpc.insecure_channel, f"ipv4:{cluster.addresses}")
+        check_planned_changes(cluster, connect, demote_stop_and_remove)
 
 
 def test_haproxy_hides_planned_changes_and_skips_a_crashed_node(tmp_path):
