@@ -29,7 +29,7 @@ def write_to_full_disk(*command, is_buffered=True):
     [
         [*program("raftadmin"), HISTORY, "replay", "-"],
         [*program("hammer"), "--target=localhost:1", "--report=-"],
-        [*program("start"), "--raft_id=a", "--raft_data_dir=-"],
+        [*program("raft_example"), "--raft_id=a", "--raft_data_dir=-"],
         [sys.executable, "-c", SERVE, "localhost:1", "--data=-"],
     ],
     ids=["replay", "report", "raft_data_dir", "data"],
