@@ -18,6 +18,7 @@ run_steps() {
     trap print_results EXIT
     # Without this, Ctrl-C would only fail the current step, since pytest handles the signal.
     trap 'note_result interrupted; exit 130' INT
+    trap 'note_result interrupted; exit 143' TERM HUP
     for step; do
         echo "== $step" >&2
         began=$SECONDS

@@ -78,8 +78,11 @@ def test_a_step_fails_if_its_first_command_does(project):
     assert results_in(done.stderr) == [("test", "FAILED"), ("docs", "passed"), ("total", "FAILED")]
 
 
-def test_ctrl_c_stops_the_run_although_the_step_handles_it(project):
-    (project / "scripts/docs").write_text("#!/bin/sh\ntrap 'exit 2' INT\necho ready\nwhile sleep 0.1; do :; done\n")
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_a_signal_fails_the_run_although_the_step_handles_it(project, number):
+    (project / "scripts/docs").write_text(
+        "#!/bin/sh\ntrap 'exit 2' INT TERM\necho ready\nwhile sleep 0.1; do :; done\n"
+    )
     with subprocess.Popen(
         [".ci/run", "check", "docs", "core"],
         cwd=project,
@@ -90,9 +93,9 @@ def test_ctrl_c_stops_the_run_although_the_step_handles_it(project):
         preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),  # A background job ignores the signal.
     ) as process:
         assert process.stdout.readline() == "ready\n"
-        os.killpg(process.pid, signal.SIGINT)
+        os.killpg(process.pid, number)
         _, output = process.communicate(timeout=TIMEOUT)
-    assert process.returncode == 130
+    assert process.returncode == 128 + number
     assert results_in(output) == [("check", "passed"), ("docs", "interrupted"), ("total", "FAILED")]
 
 
