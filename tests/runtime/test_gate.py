@@ -96,6 +96,19 @@ async def test_drain_awaits_due_calls_but_admits_none_after_the_others_have_fini
     assert await finishes(drain)
 
 
+async def test_due_call_may_outlast_the_drain_until_its_own_deadline(gate, clock):
+    poll = await enter(gate)
+    drain = asyncio.create_task(step_down(gate))
+    assert not await finishes(drain)
+    clock.now = gate.last_chance(DRAIN + 0.2)
+    due = await enter(gate)
+    clock.now = DRAIN + 0.1
+    gate.leave(poll)
+    assert not await finishes(drain)
+    gate.leave(due)
+    assert await finishes(drain)
+
+
 async def test_failed_transfers_open_the_gate_after_the_last_one(gate):
     async with gate.draining():
         async with gate.draining():

@@ -147,14 +147,14 @@ class Gate:
         now = system.monotonic()
         deadline = now + self.drain
         if not self._transfers:
-            self._draining_until, self._closed_until = deadline, deadline + self._timeout
+            self._draining_until, self._closed_until = deadline, deadline + LAST_CHANCE + self._timeout
         self._transfers += 1
         try:
             try:
                 await self._wait_for_calls(now - self.drain, deadline)
             finally:
                 self._draining_until = -inf
-            await self._wait_for_calls(now, deadline)  # Those that were due meanwhile.
+            await self._wait_for_calls(now, deadline + LAST_CHANCE)  # The calls that were due expire by then.
             yield
         finally:
             self._transfers -= 1
