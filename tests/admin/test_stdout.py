@@ -50,6 +50,13 @@ def test_an_unwritable_stdout_gives_one_line(arguments, is_buffered):
     assert outcome == (1, "cannot write to stdout: No space left on device\n")
 
 
+@pytest.mark.parametrize("arguments", [[HISTORY, "log"], ["localhost:1", "backup", "-"]])
+def test_a_closed_stdout_is_no_success(arguments):
+    command = ["sh", "-c", '"$@" >&-', "sh", *program("raftadmin"), *arguments]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT)
+    assert (done.returncode, done.stderr) == (1, "cannot write to stdout: it is closed\n")
+
+
 @needs_linux("/dev/full")
 def test_the_commands_for_a_cluster_report_an_unwritable_stdout(tmp_path):
     with LocalCluster(Counter, tmp_path, size=1) as cluster:

@@ -188,6 +188,11 @@ def test_deleted_rows_and_lost_columns_are_recovered(service: Service) -> None:
     service.replay_around("SET phone = ''")
     service.repair("An overwritten column")
 
+    service.write("REPLACE INTO bookings SELECT NULL, ref, phone, price, note FROM bookings WHERE id = 2")
+    service.write("INSERT INTO search (search) VALUES ('rebuild')")  # A REPLACE fires no trigger for its deletion.
+    service.replay_around("REPLACE INTO")
+    service.repair("A replaced row")
+
     service.deploy("ALTER TABLE bookings DROP COLUMN price")
     service.replay_around("DROP COLUMN")
     service.deploy("ALTER TABLE bookings ADD COLUMN price REAL")

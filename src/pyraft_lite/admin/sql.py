@@ -25,6 +25,7 @@ from pyraft_lite.pb.private import raft_sql_pb2 as pb
 from pyraft_lite.pb.private.raft_sql_pb2_grpc import RaftSqlStub
 from pyraft_lite.program.logs import escape_control
 from pyraft_lite.program.process import run_process
+from pyraft_lite.storage.files import trying_to
 
 GRACE = 2.0
 """Seconds by which a call outlasts the timeout of its SQL, so that the node can report the interruption."""
@@ -59,7 +60,8 @@ def sql(
         raise click.UsageError("pass either --write or --stale")
     if not write and (expect_rows is not None or first_transaction or idempotency_key is not None):
         raise click.UsageError("--expect_rows, --first_transaction and --idempotency_key need --write")
-    data = sys.stdin.buffer.read() if statement == "-" else os.fsencode(statement)
+    with trying_to("read the standard input"):
+        data = sys.stdin.buffer.read() if statement == "-" else os.fsencode(statement)
     try:
         text = data.decode("utf-8-sig")
     except UnicodeDecodeError as error:

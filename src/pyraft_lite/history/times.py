@@ -31,7 +31,7 @@ _TIME = re.compile(
     re.VERBOSE | re.ASCII,
 )
 
-_TWO_MEANINGS = re.compile(r"-(0\d|1[0-2])(:?\d\d)?|.\d\d-\d\d")
+_TWO_MEANINGS = re.compile(r"\d{4}-\d\d-\d\d(-(0\d|1[0-2])(:?[03]0)?|.\d\d-\d\d)")
 """After a date, ``-05:00`` may be a time of day or an offset, and so may the end of ``04-05``."""
 
 _DATES = "%Y/%m/%d", "%b %d %Y", "%B %d %Y", "%d %b %Y", "%d %B %Y"
@@ -72,7 +72,7 @@ def parse_time(text: str) -> datetime:
     for pattern, replacement in _REWRITES:
         text = re.sub(pattern, replacement, text)
     parts = _TIME.fullmatch(text)
-    if parts is None or _TWO_MEANINGS.fullmatch(text, parts.end("date")):
+    if parts is None or not text.isascii() or _TWO_MEANINGS.fullmatch(text):
         raise ValueError(f"{text!r} is not a time")
     hour = int(parts["hour"] or 0)
     if parts["half"]:

@@ -39,6 +39,12 @@ def reporting_write_errors() -> Iterator[None]:
         sys.exit(f"cannot write to stdout: {error.strerror}")
 
 
+def require_stdout() -> None:
+    """Exits with one line if the standard output is closed, in which case Python would discard all output."""
+    if sys.stdout is None:
+        sys.exit("cannot write to stdout: it is closed")
+
+
 def write_in_background() -> None:
     """Replaces ``sys.stdout`` and ``sys.stderr``: a terminal, pipe or disk that hangs must not stop a node."""
     for name in ("stdout", "stderr"):

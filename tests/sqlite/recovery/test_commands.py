@@ -54,6 +54,7 @@ def test_a_number_that_looks_like_a_time_is_no_index(exported):
         assert "write a Unix time as @SECONDS" in exported.replay_error("--until", number)
     for earlier in (0, "@1772391731", "2 hours ago"):
         assert exported.log("--since", earlier) == [write]
+    assert "--since is 2026-03-01T19:02:11.000Z" in exported.admin("log", "--since", "2026-03-01 20:02:11+01").output
     for later in (write["index"] + 1, 9999, "2999-01-01"):
         listing = exported.admin("log", "--since", later)
         assert (listing.exit_code, "warning: no entry comes after --since=" in listing.output) == (0, True)
