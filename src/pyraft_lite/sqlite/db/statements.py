@@ -7,7 +7,7 @@ from collections.abc import Iterator
 _TOKEN = re.compile(
     r"""
       (?P<comment> --[^\n]* | /\*.*?(?:\*/|\Z) )
-    | (?P<string> '(?:[^']|'')*+' )
+    | (?P<string> '(?:[^']+|'')*+' )  # The inner + keeps a long text from holding the GIL.
     | (?P<quoted> "(?:[^"]|"")*+" | `(?:[^`]|``)*+` | \[[^]]*] )
     | \w+
     | [^\s\ufeff]
