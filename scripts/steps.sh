@@ -13,15 +13,13 @@ check_steps() {
 
 # Runs each of the steps once, also after a failure. Then prints their results, and exits with 1 if any has failed.
 run_steps() {
-    local step began status exit_code=0
-    results=()
+    local step status exit_code=0
+    results=() running= verdict=FAILED
     trap print_results EXIT
-    # Without this, Ctrl-C would only fail the current step, since pytest handles the signal.
-    trap 'note_result interrupted; exit 130' INT
-    trap 'note_result interrupted; exit 143' TERM HUP
+    trap 'exit 130' INT # Otherwise, Ctrl-C would only fail the current step, since pytest handles the signal.
     for step; do
         echo "== $step" >&2
-        began=$SECONDS
+        running=$step began=$SECONDS
         # In a condition, bash would ignore "set -e", and a step would continue after a failed command.
         set +e
         (
@@ -37,16 +35,18 @@ run_steps() {
             exit_code=1
         fi
     done
+    [ $exit_code != 0 ] || verdict=passed
     exit $exit_code
 }
 
 note_result() {
-    results+=("$(format_row "$step" "$1" $((SECONDS - began)))")
+    results+=("$(format_row "$running" "$1" $((SECONDS - began)))")
+    running=
 }
 
 print_results() {
-    local verdict=$([ $? = 0 ] && echo passed || echo FAILED)
-    printf '%s\n' "" "${results[@]}" "$(format_row total "$verdict" $SECONDS)" >&2
+    [ -z "$running" ] || note_result interrupted
+    printf '%s\n' "" "${results[@]}" "$(format_row total $verdict $SECONDS)" >&2
 }
 
 format_row() {

@@ -95,7 +95,7 @@ def test_a_signal_fails_the_run_although_the_step_handles_it(project, number):
         assert process.stdout.readline() == "ready\n"
         os.killpg(process.pid, number)
         _, output = process.communicate(timeout=TIMEOUT)
-    assert process.returncode == 128 + number
+    assert process.returncode in (128 + number, -number)
     assert results_in(output) == [("check", "passed"), ("docs", "interrupted"), ("total", "FAILED")]
 
 
