@@ -189,7 +189,6 @@ def test_deleted_rows_and_lost_columns_are_recovered(service: Service) -> None:
     service.repair("An overwritten column")
 
     service.write("REPLACE INTO bookings SELECT NULL, ref, phone, price, note FROM bookings WHERE id = 2")
-    service.write("INSERT INTO search (search) VALUES ('rebuild')")  # A REPLACE fires no trigger for its deletion.
     service.replay_around("REPLACE INTO")
     service.repair("A replaced row")
 

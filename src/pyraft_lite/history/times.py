@@ -31,8 +31,11 @@ _TIME = re.compile(
     re.VERBOSE | re.ASCII,
 )
 
-_TWO_MEANINGS = re.compile(r"\d{4}-\d\d-\d\d(-(0\d|1[0-2])(:?[03]0)?|.\d\d-\d\d)")
-"""After a date, ``-05:00`` may be a time of day or an offset, and so may the end of ``04-05``."""
+_TWO_MEANINGS = re.compile(r"(?<!\d{8})-(0\d|1[0-2])([03]0)?|-(0\d|1[0-2]):[03]0|\D+\d\d-\d\d")
+"""After a date, ``-05:00`` may be a time of day or an offset, and so may the end of ``04-05``.
+
+The usual stamp of a file name, ``20260301-0930``, is exempt.
+"""
 
 _DATES = "%Y/%m/%d", "%b %d %Y", "%B %d %Y", "%d %b %Y", "%d %B %Y"
 """The forms of a date besides ISO 8601."""
@@ -72,13 +75,15 @@ def parse_time(text: str) -> datetime:
     for pattern, replacement in _REWRITES:
         text = re.sub(pattern, replacement, text)
     parts = _TIME.fullmatch(text)
-    if parts is None or not text.isascii() or _TWO_MEANINGS.fullmatch(text):
+    if parts is None or not text.isascii() or _TWO_MEANINGS.fullmatch(text, parts.end("date")):
         raise ValueError(f"{text!r} is not a time")
     hour = int(parts["hour"] or 0)
     if parts["half"]:
         hour = datetime.strptime(f"{hour} {parts['half']}", "%I %p").hour
     zone = "Z" if parts["zone"] in ("UTC", "GMT") else parts["zone"]
-    return datetime.fromisoformat(f"{_parse_date(parts['date'])}T{hour:02}{parts['rest'] or ''}{zone or ''}")
+    moment = datetime.fromisoformat(f"{_parse_date(parts['date'])}T{hour:02}{parts['rest'] or ''}{zone or ''}")
+    moment.astimezone(UTC)  # Raises an error if it is out of range.
+    return moment
 
 
 def check_local_time(moment: datetime) -> None:

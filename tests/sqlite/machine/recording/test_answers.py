@@ -126,6 +126,18 @@ def test_the_cursor_of_a_failed_write_can_read_afterwards(schema):
         assert database.transaction(function, schema=schema) == [(1,)]
 
 
+def test_a_half_read_cursor_on_an_rtree_can_be_reused_after_a_caught_error():
+    def function(db):
+        db.executemany("INSERT INTO boxes VALUES (?, 1, 2)", [(each,) for each in range(5)])
+        cursor = db.execute("SELECT id FROM boxes WHERE low > 0")
+        with suppress(sqlite3.OperationalError):
+            db.execute(HALF_INSERT)
+        return cursor.execute("SELECT count(*) FROM boxes").fetchall()
+
+    with local(f"{VALUES}; CREATE VIRTUAL TABLE boxes USING rtree(id, low, high)") as database:
+        assert database.transaction(function) == [(5,)]
+
+
 def test_the_replays_after_caught_errors_do_not_count_toward_the_time_limit(monkeypatch):
     def charge(sql):
         """Each run of this write takes 4 of the 5 seconds, and lasts long enough for the watchdog to look."""
@@ -139,6 +151,7 @@ def test_the_replays_after_caught_errors_do_not_count_toward_the_time_limit(monk
         for _ in range(3):
             with suppress(sqlite3.OperationalError):
                 db.execute(HALF_INSERT)
+        time.sleep(0.1)
 
     def runaway(db):
         function(db)

@@ -94,9 +94,8 @@ class RecordingCursor(Cursor):
         recorder = self.connection._handle
         assert isinstance(recorder, Recorder)
         self._statement = sql
-        self._rows = iter(())  # If the recorder starts over, it must not buffer this cursor's previous read.
         recorder.before_statement()
-        self._rows = None
+        self._rows = None  # Only now: the recorder may have buffered this cursor's previous read.
         recorder.track(self)
         try:
             rows = recorder.run(self, sql, parameters, is_many=is_many)
