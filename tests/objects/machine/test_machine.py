@@ -258,14 +258,14 @@ class PickyError(Exception):
 
 
 def test_the_client_raises_what_the_method_raised() -> None:
-    known, own = to_exception(Account, "KeyError", ["x"]), to_exception(Account, "EmptyAccountError", [])
+    known, own = to_exception(Careless, "KeyError", ["x"]), to_exception(Careless, "EmptyAccountError", [])
     assert (type(known), known.args) == (KeyError, ("x",))
     assert type(own) is EmptyAccountError
-    picky = to_exception(Account, "PickyError", [3])
+    picky = to_exception(Careless, "PickyError", [3])
     assert (type(picky), str(picky)) == (PickyError, "3")
-    unknown = to_exception(Account, "Foreign", ["x", 1])
+    unknown = to_exception(Careless, "Foreign", ["x", 1])
     assert (type(unknown), str(unknown)) == (CommandError, "Foreign: x: 1")
-    assert type(to_exception(Account, "SystemExit", [])) is CommandError
+    assert type(to_exception(Careless, "SystemExit", [])) is CommandError
 
 
 async def test_a_command_needs_a_connection() -> None:
