@@ -2,6 +2,9 @@
 
 The forks are children of the process that starts them. A command that begins with ``env`` gets its own interpreter.
 So does every command outside Linux, where a process cannot adopt another's fork.
+
+All programs stay in the session of pytest. Linux shares the CPU equally among sessions, so a dozen sessions of busy
+nodes would starve the tests themselves, and each program that they start directly.
 """
 
 import atexit
@@ -41,9 +44,8 @@ def start(command: list[str], log: IO[bytes], cwd: Path | str = ".") -> "Fork | 
     environment = dict(os.environ)
     if is_python:  # Like a fork, it finds the modules that this process finds.
         environment["PYTHONPATH"] = os.pathsep.join(sys.path)
-    # Linux shares the CPU equally among sessions. Within that of pytest, a program would starve beside busy forks.
     return subprocess.Popen(
-        command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=cwd, env=environment, start_new_session=True
+        command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=cwd, env=environment, process_group=0
     )
 
 
@@ -94,7 +96,7 @@ def _server(_: int) -> socket.socket:
     ours, theirs = socket.socketpair()
     with theirs:
         command = [sys.executable, __file__, str(theirs.fileno()), *sys.path]
-        subprocess.Popen(command, stdin=subprocess.DEVNULL, pass_fds=[theirs.fileno()], start_new_session=True)
+        subprocess.Popen(command, stdin=subprocess.DEVNULL, pass_fds=[theirs.fileno()], process_group=0)
     atexit.register(ours.close)
     return ours
 
