@@ -28,7 +28,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        step: [test, check, docs, core, compat, writes, interop, slow, python314, walkthroughs, lowest, monitoring, grpcio, simulations]
+        step: [test, check, docs, core, compat, writes, interop, slow, python314, walkthroughs, lowest, monitoring, grpcio, simulations, workloads]
     steps:
       - name: Install Python and Git
         run: |
