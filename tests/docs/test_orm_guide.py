@@ -1,14 +1,17 @@
 """The example and the code of docs/services/orm.md work in a copy of the example's folder."""
 
+import asyncio
 import shutil
 import subprocess
 import sys
+from types import SimpleNamespace
 
 import grpc
 import pytest
+import sqlalchemy as sa
 from sqlalchemy.exc import NotSupportedError
 
-from examples.sqlite_orm.devices import Base
+from examples.sqlite_orm.devices import Base, Device
 from examples.sqlite_orm.registry_pb2 import DeviceId, DeviceName
 from pyraft_lite import grpcio_channel
 from pyraft_lite.sqlite.orm import OrmFSM
@@ -17,7 +20,8 @@ from pyraft_lite.testing import LocalCluster
 from tests.docs.walk_through import ROOT, blocks
 
 EXAMPLE = ROOT / "examples/sqlite_orm"
-*EXCERPTS, WRAPPER, CREATE_ALL, FILTER, BACKUP_TEST, BACKFILL = blocks("docs/services/orm.md", "python")
+BLOCKS = blocks("docs/services/orm.md", "python")
+*EXCERPTS, WRAPPER, BUILT_ONCE, TEMPLATE, CHECKED_WRITE, CREATE_ALL, FILTER, BACKUP_TEST, BACKFILL = BLOCKS
 
 NEXT_RELEASE = f"""
 import asyncio
@@ -39,14 +43,14 @@ SYNCHRONOUS_SERVER = f"""
 import grpc
 import server
 from server import RegistryServicer, devices, pb, request_id
-from sqlalchemy.orm import sessionmaker
+from sqlalchemy.orm import Session
 
 class SyncRegistry(RegistryServicer):
     def __init__(self, engine):
-        self.session = sessionmaker(engine)
+        self.engine = engine
 
     def Register(self, request, context):
-        with self.session() as session:
+        with Session(self.engine) as session:
             key = devices.register(session, request.name)
         if request.name == "toaster":
             context.abort(grpc.StatusCode.PERMISSION_DENIED, "no toasters")
@@ -56,7 +60,7 @@ class SyncRegistry(RegistryServicer):
         return pb.DeviceId(id=key)
 
     def Find(self, request, context):
-        with self.session() as session:
+        with Session(self.engine) as session:
             key = devices.find(session, request.name)
         if key is None:
             context.abort(grpc.StatusCode.NOT_FOUND, "no such device")
@@ -65,6 +69,17 @@ class SyncRegistry(RegistryServicer):
 {WRAPPER}
 server.Registry = Registry
 server.main()
+"""
+
+IMPORTS = """
+from __future__ import annotations
+import asyncio, copy, grpc
+from pathlib import Path
+from sqlalchemy import create_engine, select
+from sqlalchemy.orm import sessionmaker
+from examples.sqlite_orm import registry_pb2 as pb
+from pyraft_lite import request_id
+from pyraft_lite.sqlite.orm import OrmFSM
 """
 
 
@@ -128,3 +143,92 @@ async def test_create_all_needs_a_schema_transaction():
             await store.transaction(lambda db: Base.metadata.create_all(db.engine))
         await names["create_tables"](store)
         assert await store.query("SELECT * FROM devices") == []
+
+
+class ObservedStore(OrmFSM):
+    """Records the compiled form of each statement that SQLAlchemy runs."""
+
+    migrations = ("CREATE TABLE devices (id INTEGER PRIMARY KEY, name TEXT); INSERT INTO devices VALUES (1, 'fax')",)
+
+    def __init__(self):
+        super().__init__()
+        self.compiled = set()
+
+    def configure(self, db):
+        @sa.event.listens_for(db.engine, "before_cursor_execute", named=True)
+        def record(context, **_):
+            self.compiled.add(context.compiled)
+
+
+class DataStore:
+    def __init__(self, engine):
+        self.engine = engine
+        self.table = Device.__table__.to_metadata(sa.MetaData())
+
+    def count(self):
+        with self.engine.connect() as connection:
+            return connection.scalar(sa.select(sa.func.count(self.table.c.id)))
+
+
+class Context:
+    def invocation_metadata(self):
+        return [("raft-request-id", "the-same-for-each-retry")]
+
+    async def abort(self, code, details):
+        raise grpc.aio.AbortError(code.name)
+
+
+@pytest.fixture
+def store():
+    store = ObservedStore()
+    with LocalDatabase(store):
+        yield store
+
+
+def load(code, **names):
+    names |= {"__file__": __file__, "Device": Device, "RegistryServicer": object}
+    exec(IMPORTS + EXCERPTS[0] + code, names)
+    return SimpleNamespace(**names)
+
+
+async def test_a_servicer_for_each_call_reuses_its_compiled_statement(store):
+    registry = load(WRAPPER + BUILT_ONCE).Registry(store)
+    assert [(await registry.Find(DeviceName(name=name), None)).id for name in ("fax", "a", "b")] == [1, 0, 0]
+    assert len(store.compiled) == 1
+
+
+@pytest.mark.parametrize("method", ["read", "transaction"])
+async def test_copies_share_a_compiled_statement_but_new_tables_do_not(store, method):
+    page, run = load(TEMPLATE, DataStore=DataStore), getattr(store, method)
+    for _ in range(5):
+        assert await run(lambda db: page.data_store(db).count()) == 1
+    assert len(store.compiled) == 1
+    for _ in range(5):
+        assert await run(lambda db: DataStore(db.engine).count()) == 1
+    assert len(store.compiled) == 6
+
+
+def load_checked_write(store, concurrent_names):
+    """Returns ``translate_name``. During each computation, a different transaction writes the next name."""
+    loop, names = asyncio.get_running_loop(), iter(concurrent_names)
+
+    def translate(old):
+        if name := next(names, None):
+            write = store.transaction(lambda db: db.execute("UPDATE devices SET name = ?", (name,)).rowcount)
+            asyncio.run_coroutine_threadsafe(write, loop).result(60)
+        return f"le {old}"
+
+    return load(CHECKED_WRITE, translate=translate).translate_name
+
+
+async def test_a_checked_write_recomputes_after_a_change_and_deduplicates_its_retry(store):
+    translate_name = load_checked_write(store, ["scanner"])
+    for _ in range(2):
+        assert await translate_name(store, 1, Context()) == "le scanner"
+        assert await store.query("SELECT name FROM devices") == [("le scanner",)]
+
+
+async def test_a_checked_write_aborts_if_its_input_keeps_changing(store):
+    with pytest.raises(grpc.aio.AbortError, match="ABORTED"):
+        await load_checked_write(store, ["a", "b", "c"])(store, 1, Context())
+    assert await store.query("SELECT name FROM devices") == [("c",)]
