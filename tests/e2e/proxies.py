@@ -101,11 +101,12 @@ class Nginx:
 def haproxy(cluster, directory, changes, section="leader"):
     """Yields the address of the proxy. The log is ``haproxy.log``."""
     (port,) = free_ports(1)
-    changes = {":6000": f"127.0.0.1:{port}", **changes}
+    changes = dict(changes)
     for number, node in enumerate(cluster.nodes.values(), 1):
         changes[f"node{number}:50051 port 808{number}"] = f"{node.address} port {cluster.http_ports[node.name]}"
     configuration = directory / "haproxy.cfg"
-    configuration.write_text(from_manual("text", changes, f"listen {section}"))
+    text = from_manual("text", changes, f"listen {section}")
+    configuration.write_text(re.sub(r"bind \S+", f"bind 127.0.0.1:{port}", text))
     command = [find_program("haproxy"), "-n", "100", "-f", configuration]
     with (directory / "haproxy.log").open("w") as log, running(command, cluster, port, log):
         yield f"127.0.0.1:{port}"
