@@ -16,6 +16,7 @@ from grpc_lite.http2.headers import encode_literally
 from grpc_lite.http2.protocol import Http2Protocol
 from grpc_lite.http2.server_rules import ServerConnection
 from grpc_lite.metadata import RESPONSE_HEADERS, encode_metadata
+from grpc_lite.server.pacing import Pacer
 from grpc_lite.status import OVERLOADED, encode_status, reason_metadata
 
 MAX_REFUSED = 512
@@ -64,13 +65,21 @@ class ServiceLimits:
             always may.
         stays: True: a connection that calls the service gets a reserved place, which no client can take. False: it
             counts as the connection of a client. None: it does so only if a stream lasts, so health checks always work.
+        pacer: The server's pacer, if calls may wait for their start.
     """
 
     def __init__(
-        self, calls: int, streams: int, clients: frozenset[str] | None = None, *, stays: bool | None = False
+        self,
+        calls: int,
+        streams: int,
+        clients: frozenset[str] | None = None,
+        *,
+        stays: bool | None = False,
+        pacer: Pacer | None = None,
     ) -> None:
         self.clients = clients
         self.stays = stays
+        self.pacer = pacer
         self.calls = CallLimit("calls", calls)
         self.streams = CallLimit("streams", streams)
 

@@ -21,6 +21,7 @@ from grpc_lite.server.connections import Connections, Places, connection_limit
 from grpc_lite.server.interface import CANCELLATION_TIMEOUT
 from grpc_lite.server.listener import Listener
 from grpc_lite.server.methods import Methods, RequestHeaders, ServerMethod, parse_headers
+from grpc_lite.server.pacing import Pacer
 from grpc_lite.server.peer import Certificate
 from grpc_lite.server.series import IdleSeries
 from grpc_lite.status import Status
@@ -70,6 +71,7 @@ class AsyncioServer(Methods):
         self.expiring: dict[ServerCall, None] = {}  # Those with a deadline.
         self.connections = Connections[AcceptedConnection](connection_limit())
         self.shedding = LoadShedding()
+        self.pacer = Pacer()
         self.tls = tls
         self.plaintext = plaintext
         self.denied = LimitedLog(logger)

@@ -17,6 +17,7 @@ from pyraft_lite.core.recovery import restored_id
 from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.program.addresses import check_address
 from pyraft_lite.program.flags import nodes_in
+from pyraft_lite.program.own_threads import in_own_thread
 from pyraft_lite.runtime import Raft, read_peers_json, recover_cluster
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore
 from pyraft_lite.storage.backups import open_restore_source
@@ -148,7 +149,7 @@ async def _stage(backup: Path, raft: Raft, *, is_alone: bool) -> StagedBackup:
         return StagedBackup(str(backup), MISSING)
     with ExitStack() as opened:
         source = open_restore_source(backup, accepts_database=raft.managed is not None)
-        meta, state = await asyncio.to_thread(opened.enter_context, source)
+        meta, state = await in_own_thread(opened.enter_context, source)
         if is_alone:
             await raft.preload(state, str(backup))
     return StagedBackup(str(backup), restored_id(meta))

@@ -1,7 +1,6 @@
 """Runs a program that is only a node or a client, with the interpreter tuned for it."""
 
 import asyncio
-import gc
 import logging
 import os
 import sys
@@ -11,6 +10,7 @@ from typing import Any, TypeVar
 
 from grpc_lite.portable import soft_limit
 from grpc_lite.server.connections import MAX_FILES, OTHER_FILES, client_limit, connection_limit
+from pyraft_lite.program.collector import tune_collector
 from pyraft_lite.program.portable import USUAL_FILE_LIMIT, new_fast_loop, raise_file_limit
 
 logger = logging.getLogger("node")
@@ -19,10 +19,6 @@ SWITCH_INTERVAL = 0.0005
 """Seconds after which a thread that waits for the GIL gets it. After a disk write, a thread needs the GIL briefly, to
 report to the busy event loop. Python's default of 5 ms is longer than most writes."""
 
-YOUNG_OBJECTS = 50_000
-"""How many new objects start a garbage collection. A node creates hardly any reference cycles, so Python's default of
-700 wastes time: with 10,000, a node needs a fifth more for each write."""
-
 T = TypeVar("T")
 
 
@@ -30,7 +26,8 @@ def run_process(main: Coroutine[Any, Any, T]) -> T:
     """Runs ``main`` like :func:`asyncio.run`, but on uvloop and with the interpreter tuned for a node or client.
 
     The tuning affects the whole process. It shortens the thread switch interval, so that a finished disk write is
-    reported sooner, and makes garbage collections rarer, so that they do not delay heartbeats.
+    reported sooner, and makes garbage collections rarer, so that they do not delay heartbeats. It keeps thresholds
+    that the program has set with ``gc.set_threshold``.
 
     Call it after all imports. The garbage collector then ignores all objects that already exist, even at exit.
 
@@ -45,8 +42,7 @@ def tune_process() -> None:
     """Tunes the interpreter as :func:`run_process` describes."""
     _open_standard_streams()
     sys.setswitchinterval(SWITCH_INTERVAL)
-    gc.freeze()
-    gc.set_threshold(YOUNG_OBJECTS, 10, 100)  # A full collection would delay heartbeats.
+    tune_collector()
 
 
 def run_on_uvloop(main: Coroutine[Any, Any, T]) -> T:

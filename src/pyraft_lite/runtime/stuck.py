@@ -1,6 +1,5 @@
 """Reports the command of a service that does not finish. Replicated classes have their own watchdog."""
 
-import asyncio
 import logging
 import sys
 import threading
@@ -11,6 +10,7 @@ from typing import NamedTuple
 
 from grpc_lite import system
 from pyraft_lite.core.entry import Entry
+from pyraft_lite.program.own_threads import in_own_thread
 from pyraft_lite.runtime.api import Busy
 from pyraft_lite.runtime.state_thread import STUCK
 from pyraft_lite.runtime.suspects import describe_entries
@@ -81,7 +81,7 @@ class ApplyWatch:
     async def stop(self) -> None:
         self._stop.set()
         if self._thread.is_alive():
-            await asyncio.to_thread(self._thread.join)
+            await in_own_thread(self._thread.join)
 
     def _watch(self) -> None:
         logged_start = None

@@ -1,10 +1,11 @@
 """A thread that works through a queue."""
 
-import asyncio
 import threading
 from collections.abc import Callable, Sequence
 from queue import Empty, SimpleQueue
 from typing import Generic, TypeVar
+
+from pyraft_lite.program.own_threads import in_own_thread
 
 T = TypeVar("T")
 
@@ -31,7 +32,7 @@ class Worker(Generic[T]):
 
     async def wait_ended(self) -> None:
         """Returns when the function is not called again."""
-        await asyncio.to_thread(self._thread.join)
+        await in_own_thread(self._thread.join)
 
     def _run(self) -> None:
         pause: float | None = 0.0

@@ -12,6 +12,7 @@ from pyraft_lite.core.messages import SnapshotMeta
 from pyraft_lite.history.recorder import Recorder
 from pyraft_lite.pb.private.raft_backup_pb2 import BackupPart, BackupRequest, ResponsesPart, ResponsesRequest
 from pyraft_lite.pb.private.raft_backup_pb2_grpc import RaftBackupServicer
+from pyraft_lite.program.own_threads import in_own_thread
 from pyraft_lite.runtime import Raft
 from pyraft_lite.storage import FileSnapshotStore
 from pyraft_lite.storage.backups import backup_parts
@@ -47,7 +48,7 @@ class BackupService(RaftBackupServicer):
                 parts = chain(export.chunks(), parts)
             yield head
             parts = filter(None, parts)  # A member may need no padding.
-            while part := await asyncio.to_thread(next, parts, None):
+            while part := await in_own_thread(next, parts, None):
                 yield BackupPart(data=part)
 
     async def ReadResponses(self, request: ResponsesRequest, context: CallContext) -> AsyncIterator[ResponsesPart]:
@@ -55,7 +56,7 @@ class BackupService(RaftBackupServicer):
             raise RaftError(f"{self._raft.id} keeps no history")
         async with self._history.holding(verify=False):
             segments = (await self._history.export()).leader_responses()
-            while (files := await asyncio.to_thread(next, segments, None)) is not None:
+            while (files := await in_own_thread(next, segments, None)) is not None:
                 for start in range(0, len(files), CHUNK_BYTES):
                     yield ResponsesPart(data=files[start : start + CHUNK_BYTES])
                 yield ResponsesPart(is_complete=True)
@@ -72,13 +73,13 @@ class BackupService(RaftBackupServicer):
     async def _open(self, index: int) -> tuple[SnapshotMeta, bytes, BinaryIO]:
         """Returns a snapshot that has the entry ``index``, the content of its description, and its verified state."""
         meta = await self._snapshot(index)
-        description = await asyncio.to_thread(self._snapshots.read_description, meta.id)
-        return meta, description, await asyncio.to_thread(self._snapshots.open, meta.id)
+        description = await in_own_thread(self._snapshots.read_description, meta.id)
+        return meta, description, await in_own_thread(self._snapshots.open, meta.id)
 
     async def _snapshot(self, index: int) -> SnapshotMeta:
         """Returns the newest snapshot. Takes one if it lacks the entry ``index``."""
         while True:
-            stored = await asyncio.to_thread(self._snapshots.list)
+            stored = await in_own_thread(self._snapshots.list)
             if stored and stored[0].index >= index:
                 return stored[0]
             await catch_up(self._raft, index)

@@ -1,6 +1,5 @@
 """The service RaftInspect: shows the state and the log to administrators. Threads do the decoding and formatting."""
 
-import asyncio
 from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import suppress
 from itertools import chain
@@ -24,6 +23,7 @@ from pyraft_lite.pb.private.raft_inspect_pb2_grpc import (
 )
 from pyraft_lite.program.logs import escape_control
 from pyraft_lite.program.output import format_time
+from pyraft_lite.program.own_threads import in_own_thread
 from pyraft_lite.runtime import Raft
 
 MAX_STREAMS = 2
@@ -126,7 +126,7 @@ async def _stream(texts: Iterable[str]) -> AsyncIterator[InspectPart]:
     """Yields the texts in messages. A thread consumes ``texts``, which may decode and format large values."""
     parts = _in_parts(texts)
     while True:
-        part = await asyncio.to_thread(next, parts, None)
+        part = await in_own_thread(next, parts, None)
         if part is None:
             return
         yield part

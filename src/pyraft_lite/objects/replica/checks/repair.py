@@ -22,6 +22,7 @@ from pyraft_lite.node.options import NodeOptions
 from pyraft_lite.objects.machine.field_copies import FieldCopies
 from pyraft_lite.objects.replica.checks.comparison import Comparison
 from pyraft_lite.objects.replica.checks.peers import Fetch, Peers
+from pyraft_lite.program.own_threads import in_own_thread
 from pyraft_lite.runtime import Raft, State
 from pyraft_lite.runtime.fsm import FSMSnapshot, Sink, failure, redact
 from pyraft_lite.runtime.guard import Difference, Replacement
@@ -125,7 +126,7 @@ class Repair:
         """Returns whether it succeeded. The repair continues anyway: the state may be corrupt, or the disk full."""
         try:
             meta, frozen = await self._raft.freeze()
-            path = await asyncio.to_thread(_save, self._options.directory / "diverged", meta, frozen)
+            path = await in_own_thread(_save, self._options.directory / "diverged", meta, frozen)
         except (RaftError, OSError) as error:
             logger.warning("could not save the state of this node before its repair: %s", error)
             return False
@@ -153,7 +154,7 @@ class Repair:
         data = b"".join(parts[1:])
         parts.clear()
         try:
-            contents, codec = await asyncio.to_thread(machine.load, data)
+            contents, codec = await in_own_thread(machine.load, data)
         except Exception as error:  # The application's code runs, such as ``__post_init__``.
             raise RaftError(f"cannot restore the state of {name}: {redact(failure('restore it', error))}") from error
         await self._check_loss(FieldCopies(contents.filled), codec.filled)
@@ -214,7 +215,7 @@ async def send_state(meta: SnapshotMeta, frozen: FSMSnapshot) -> AsyncIterator[b
     """Yields the responses of ``State``."""
     yield msgspec.msgpack.encode(meta.index)
     state = BytesIO()
-    await asyncio.to_thread(frozen.persist, state)
+    await in_own_thread(frozen.persist, state)
     state.seek(0)
     for part in iter(partial(state.read, CHUNK_BYTES), b""):
         yield part

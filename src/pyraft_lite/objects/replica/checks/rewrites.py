@@ -11,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from grpc_lite import system
+from pyraft_lite.program.own_threads import in_own_thread
 from pyraft_lite.runtime import Raft
 from pyraft_lite.runtime.guard import Difference
 from pyraft_lite.storage.files import sync_directory, write_file
@@ -47,7 +48,7 @@ class Rewrites:
             logger.error("this node has rewritten acknowledged data again: %s", text)
             return
         try:
-            await asyncio.to_thread(self._write, text)
+            await in_own_thread(self._write, text)
         except OSError as error:
             logger.warning("could not write %s: %s", self._file, error)
             self._report(text, system.unix_time(), f"restart {self._raft.id}")
@@ -71,6 +72,6 @@ class Rewrites:
         while self.pending is not None:
             await asyncio.sleep(POLL_INTERVAL)
             with suppress(OSError):
-                if not await asyncio.to_thread(self._file.exists):
+                if not await in_own_thread(self._file.exists):
                     self.pending = None
         logger.info("the rewritten data is accepted, since %s was deleted", self._file)

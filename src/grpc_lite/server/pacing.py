@@ -1,0 +1,97 @@
+"""Spreads the starts of many calls over several turns of the event loop, so that a burst does not delay heartbeats.
+
+Only starts wait. Pacing the later steps of a method would reorder them, and time out writes that are committed.
+"""
+
+import asyncio
+from collections import OrderedDict
+from itertools import islice
+from math import inf
+from typing import Any, NoReturn, Protocol
+
+import grpc
+
+from grpc_lite import system
+
+SLICE = 0.02
+"""Seconds of a turn after which further calls wait."""
+
+BREAK = 0.001
+"""Seconds between two full slices. A heartbeat takes several turns, and would otherwise meet a slice in each."""
+
+
+class _Context(Protocol):
+    def time_remaining(self) -> float | None: ...
+    async def abort(self, code: grpc.StatusCode, details: str = "") -> NoReturn: ...
+
+
+class Pacer:
+    """Starts calls in slices of time, first in, first out. A call asks :meth:`must_wait` before it starts."""
+
+    def __init__(self) -> None:
+        self._waiting = OrderedDict[object, asyncio.Future[None]]()
+        self._slice_ends_at = -inf
+        self._is_same_turn = False  # As at the start of the slice.
+        self._is_wakeup_due = False
+        self._released = 0  # Since the last wakeup.
+        self._starting: asyncio.Task[Any] | None = None
+
+    def must_wait(self) -> bool:
+        """Returns whether the current call must wait. It may ask again, in case something else has held it since."""
+        if not self._waiting and (system.monotonic() < self._slice_ends_at or self._start_slice()):
+            return False
+        return asyncio.current_task() is not self._starting
+
+    async def wait_to_start(self, context: _Context) -> None:
+        """Like :meth:`wait`, but aborts a call that has expired. Its server might notice that only after the start."""
+        await self.wait()
+        if context.time_remaining() == 0:
+            await context.abort(grpc.StatusCode.DEADLINE_EXCEEDED, "Deadline Exceeded")
+
+    async def wait(self) -> None:
+        """Returns once all previous calls have started, and a slice has time left."""
+        loop, ticket = asyncio.get_running_loop(), object()
+        if not self._is_wakeup_due:
+            self._is_wakeup_due = True
+            loop.call_soon(self._wake, None)
+        try:
+            while True:
+                self._waiting[ticket] = loop.create_future()
+                await self._waiting[ticket]
+                is_first = next(iter(self._waiting)) is ticket
+                if is_first and (system.monotonic() < self._slice_ends_at or self._start_slice()):
+                    break
+        finally:
+            del self._waiting[ticket]
+        self._released += 1
+        self._starting = asyncio.current_task()
+
+    def _start_slice(self) -> bool:
+        """Returns False if this turn has started one already. A slice may span many turns, which then cost nothing."""
+        if self._is_same_turn:
+            return False
+        self._is_same_turn = True
+        self._slice_ends_at = system.monotonic() + SLICE
+        asyncio.get_running_loop().call_soon(self._note_new_turn)
+        return True
+
+    def _note_new_turn(self) -> None:
+        self._is_same_turn = False
+
+    def _wake(self, count: int | None) -> None:
+        """Wakes the first calls, or all of them. Those that do not fit into the slice keep their places."""
+        self._released, self._slice_ends_at = 0, -inf
+        for future in islice(self._waiting.values(), count):
+            if not future.cancelled():
+                future.set_result(None)
+        asyncio.get_running_loop().call_soon(self._after_starts)
+
+    def _after_starts(self) -> None:
+        self._starting = None
+        loop = asyncio.get_running_loop()
+        if not self._waiting:
+            self._is_wakeup_due = False
+        elif system.monotonic() < self._slice_ends_at:
+            loop.call_soon(self._wake, None)
+        else:  # Waking thousands of calls for each slice would take longer than the slice.
+            loop.call_later(BREAK, self._wake, 2 * self._released + 1)

@@ -1,0 +1,112 @@
+"""A burst of calls starts over several turns of the event loop, in order."""
+
+import asyncio
+import random
+import time
+from contextlib import asynccontextmanager
+
+import grpc
+import pytest
+
+from grpc_lite import messages
+from grpc_lite.http2.frames import PREFACE
+from grpc_lite.server import pacing
+from grpc_lite.server.admission import ServiceLimits
+from grpc_lite.server.engines import ENGINES, new_server
+from tests.grpc_lite.http2.peers import DATA, END_STREAM, frame, settings
+from tests.grpc_lite.server.held_calls import raw_client, request
+from tests.support.bursts import Burst
+from tests.support.timing import WAIT_TIMEOUT, until
+from tests.transport.peers import listening
+
+
+@asynccontextmanager
+async def serving(engine, compute):
+    """Yields the pacer, the limits and the address of a server. Its service Paced waits, and Free does not."""
+
+    async def unary(request, context):
+        compute(request)
+        return request
+
+    async def download(request, context):
+        yield await unary(request, context)
+
+    async def upload(requests, context):
+        return await unary(await anext(requests), context)
+
+    handlers = {
+        "Unary": grpc.unary_unary_rpc_method_handler(unary),
+        "Download": grpc.unary_stream_rpc_method_handler(download),
+        "Upload": grpc.stream_unary_rpc_method_handler(upload),
+    }
+    server = new_server(engine)
+    limits = ServiceLimits(512, 64, pacer=server.pacer)
+    server.limit_service("Paced", limits)
+    for name in ("Paced", "Free"):
+        server.add_registered_method_handlers(name, handlers)
+    async with listening(server) as address:
+        yield server.pacer, limits, address
+
+
+@pytest.mark.parametrize("method", [b"Unary", b"Download", b"Upload"])
+async def test_requests_that_arrive_together_start_in_order_over_several_turns(method):
+    burst, streams = Burst(), range(1, 40, 2)
+    async with serving("asyncio", burst.compute) as (_, _, address), raw_client(address) as client:
+        client.send(PREFACE, settings(), *(request(each, b"/Paced/" + method) for each in streams))
+        await client.settle()
+        client.send(*(frame(DATA, END_STREAM, each, messages.frame(b"%d" % each)) for each in streams))
+        await until(lambda: len(burst.started) == len(streams))
+    assert [int(each) for each in burst.started] == [*streams]
+    assert burst.most_per_turn <= Burst.MOST_PER_TURN
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+@pytest.mark.parametrize("method", ["Unary", "Download", "Upload"])
+async def test_other_services_overtake_and_abandoned_calls_never_start(engine, method, monkeypatch):
+    started = []
+    async with (
+        serving(engine, started.append) as (pacer, limits, address),
+        grpc.aio.insecure_channel(address) as channel,
+    ):
+        call = channel.unary_unary(f"/Paced/{method}")
+        limit = limits.calls if method == "Unary" else limits.streams
+        with monkeypatch.context() as patch:
+            patch.setattr(pacer, "_start_slice", bool)  # As if other calls used up each slice.
+            cancelled, patient = call(b"cancelled"), call(b"patient", timeout=WAIT_TIMEOUT)
+            await until(lambda: limit.in_flight == 2)
+            assert await channel.unary_unary("/Free/Unary")(b"free") == b"free"
+            cancelled.cancel()
+            await until(lambda: limit.in_flight == 1)
+            expiring = call(b"expiring", timeout=0.2)
+            await until(lambda: limit.in_flight == 2 or expiring.done())
+            time.sleep(0.25)  # noqa: ASYNC251  # The server has no chance to notice the deadline.
+        assert await patient == b"patient"
+        assert await expiring.code() is grpc.StatusCode.DEADLINE_EXCEEDED
+    assert started == [b"free", b"patient"]
+
+
+@pytest.mark.virtual_time
+@pytest.mark.parametrize("seed", range(20))
+async def test_random_calls_start_in_order_and_leave_time_for_others(seed):
+    number, pacer, loop = random.Random(seed), pacing.Pacer(), asyncio.get_running_loop()
+    started, tasks, longest_turn, longest_call = [], [], 0, 0.03
+
+    async def call(name, seconds):
+        for _ in range(2):
+            if pacer.must_wait():
+                await pacer.wait()
+        started.append(name)
+        loop.clock.now += seconds
+
+    while len(tasks) < 300 or not all(each.done() for each in tasks):
+        if len(tasks) < 300:
+            for _ in range(number.choice([1, 1, 5, 40])):
+                seconds = number.choice([0, 0, 0.001, 0.005, longest_call])
+                tasks.append(asyncio.create_task(call(len(tasks), seconds)))
+            number.choice(tasks).cancel()
+        before = loop.time()
+        await asyncio.sleep(0)
+        longest_turn = max(longest_turn, loop.time() - before)
+    assert started == [name for name, task in enumerate(tasks) if not task.cancelled()]
+    assert longest_turn <= 2 * (pacing.SLICE + longest_call)
+    assert not pacer._waiting
