@@ -19,7 +19,16 @@ import click
 from bench.report import chart
 from bench.report.results import Measurement, Samples, table
 from bench.systems.base import extract, on_sources
-from bench.systems.clusters import ROOT, BenchCluster, EtcdCluster, GoCluster, GrpcioCluster
+from bench.systems.clusters import (
+    ROOT,
+    BenchCluster,
+    EchoServer,
+    EtcdCluster,
+    FollowerCluster,
+    ForwardingCluster,
+    GoCluster,
+    GrpcioCluster,
+)
 from bench.systems.peers import Etcd, Redis, install_peers, peer_versions
 from bench.systems.simulated_network import why_unavailable
 from bench.workloads.busy import EmbeddedCluster, ServedCluster, busy
@@ -48,14 +57,15 @@ BUILD = ROOT / "build" / "bench"
 Workload = Callable[[Any, Path, float], Iterator[Measurement] | Iterator[tuple[str, Measurement]]]
 """Measures one system. Those in ``INTERLEAVED`` take all systems at once, and yield their titles too."""
 
-INTERLEAVED = ("web", "workers", "unary", "engines", "streamed", "reads", "sqlite-writes")
+INTERLEAVED = ("web", "workers", "unary", "engines", "forwarding", "streamed", "reads", "sqlite-writes")
 
 WORKLOADS: dict[str, tuple[Workload, Sequence[Any]]] = {
     "workers": (workers, [TableCluster]),
     "web": (web, [StoreCluster, NoStore]),
     "embedded": (embedded, [Machines]),
     "unary": (unary, [BenchCluster, GoCluster, EtcdCluster]),
-    "engines": (engines, [BenchCluster, GrpcioCluster]),
+    "engines": (engines, [BenchCluster, GrpcioCluster, EchoServer]),
+    "forwarding": (engines, [ForwardingCluster, FollowerCluster]),
     "streamed": (streamed, [BenchCluster]),
     "reads": (reads, [BenchCluster, GoCluster, EtcdCluster]),
     "failover": (failover, [BenchCluster, GoCluster]),
@@ -78,6 +88,8 @@ COMPARABLE = (
     "workers",
     "embedded",
     "unary",
+    "engines",
+    "forwarding",
     "streamed",
     "reads",
     "failover",
@@ -158,7 +170,8 @@ def plan_comparison(names: Sequence[str], base: str, directory: Path) -> dict[st
         sources = extract(base, directory)
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--base") from None
-    ours = {name: TransactionCluster if name == "sqlite-writes" else WORKLOADS[name][1][0] for name in names}
+    special = {"sqlite-writes": TransactionCluster, "engines": GrpcioCluster, "forwarding": FollowerCluster}
+    ours = {name: special.get(name, WORKLOADS[name][1][0]) for name in names}
     return {name: [system, on_sources(system, sources, f"{system.title} at {base}")] for name, system in ours.items()}
 
 

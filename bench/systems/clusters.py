@@ -2,12 +2,14 @@
 
 import contextlib
 import json
+import socket
 import sys
 import urllib.request
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
+from grpc_lite.addresses import split_address
 from pyraft_lite.core import State
 from pyraft_lite.pb.raft_admin_pb2 import AppliedIndexRequest
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
@@ -40,6 +42,10 @@ class BenchCluster(ExampleCluster):
             *("--raft_id", node.name, "--address", node.address, "--raft_data_dir", str(self.directory)),
         ]
 
+    def called_node(self, leader: LocalNode) -> LocalNode:
+        """Returns the node that the load generator calls."""
+        return leader
+
     def transfer_leadership(self, leader: str) -> None:
         """Transfers leadership to another node."""
         self.operate(leader, "LeadershipTransfer")
@@ -58,6 +64,42 @@ class GrpcioCluster(BenchCluster):
 
     def command(self, node: LocalNode) -> list[str]:
         return [*super().command(node), "--grpc_engine=grpcio"]
+
+
+class EchoServer(BenchCluster):
+    """A single grpc.aio server without Raft, which bounds the rate of a node on grpcio."""
+
+    title = "bare grpc.aio"
+
+    def command(self, node: LocalNode) -> list[str]:
+        return [sys.executable, "-m", "bench.programs.echo_server", node.address]
+
+    def form(self) -> None:
+        self.launch(NODES[0])
+        self.wait_until_serving(NODES[0])
+
+    def state(self, name: str) -> State | None:
+        with contextlib.suppress(OSError), socket.create_connection(split_address(self.nodes[name].address)):
+            return State.LEADER
+        return None
+
+
+class ForwardingCluster(BenchCluster):
+    """Nodes of raft-example that forward writes, although the load generator calls their leader."""
+
+    title = "to the leader"
+
+    def command(self, node: LocalNode) -> list[str]:
+        return [*super().command(node), "--forward_to_leader"]
+
+
+class FollowerCluster(ForwardingCluster):
+    """The same nodes, called through a follower."""
+
+    title = "through a follower"
+
+    def called_node(self, leader: LocalNode) -> LocalNode:
+        return next(each for each in self.nodes.values() if each is not leader)
 
 
 class GoCluster(BenchCluster):

@@ -43,7 +43,8 @@ def call_leader(cluster: BenchCluster, request: str, callers: int, seconds: floa
     """Measures a closed loop, in which each caller waits for its response before the next call."""
     leader = cluster.nodes[cluster.leader()]
     cpu_before = cpu_seconds(leader)
-    result = run_load([leader.address], request, seconds, concurrency=callers, authorization=authorization)
+    target = cluster.called_node(leader).address
+    result = run_load([target], request, seconds, concurrency=callers, authorization=authorization)
     return {
         "ops/s": result.per_second,
         "p50 ms": result.p50_ms,

@@ -33,6 +33,7 @@ class Pacer:
         self._slice_ends_at = -inf
         self._is_same_turn = False  # As at the start of the slice.
         self._is_wakeup_due = False
+        self._wake_count: int | None = None  # None: all.
         self._released = 0  # Since the last wakeup.
         self._starting: asyncio.Task[Any] | None = None
 
@@ -53,7 +54,7 @@ class Pacer:
         loop, ticket = asyncio.get_running_loop(), object()
         if not self._is_wakeup_due:
             self._is_wakeup_due = True
-            loop.call_soon(self._wake, None)
+            loop.call_soon(self._wake)
         try:
             while True:
                 self._waiting[ticket] = loop.create_future()
@@ -78,20 +79,21 @@ class Pacer:
     def _note_new_turn(self) -> None:
         self._is_same_turn = False
 
-    def _wake(self, count: int | None) -> None:
+    def _wake(self) -> None:
         """Wakes the first calls, or all of them. Those that do not fit into the slice keep their places."""
         self._released, self._slice_ends_at = 0, -inf
-        for future in islice(self._waiting.values(), count):
+        for future in islice(self._waiting.values(), self._wake_count):
             if not future.cancelled():
                 future.set_result(None)
         asyncio.get_running_loop().call_soon(self._after_starts)
 
     def _after_starts(self) -> None:
-        self._starting = None
+        self._starting = self._wake_count = None
         loop = asyncio.get_running_loop()
         if not self._waiting:
             self._is_wakeup_due = False
         elif system.monotonic() < self._slice_ends_at:
-            loop.call_soon(self._wake, None)
+            loop.call_soon(self._wake)
         else:  # Waking thousands of calls for each slice would take longer than the slice.
-            loop.call_later(BREAK, self._wake, 2 * self._released + 1)
+            self._wake_count = 2 * self._released + 1
+            loop.call_later(BREAK, self._wake)
