@@ -9,7 +9,7 @@ import pytest
 
 from bench.report.results import Samples
 from bench.systems.base import on_sources
-from bench.systems.clusters import BenchCluster, GoCluster
+from bench.systems.clusters import BenchCluster, EchoServer, FollowerCluster, GoCluster
 from bench.systems.processes import tree_cpu_seconds
 from bench.workloads import sqlite_size
 from bench.workloads.calls import unary
@@ -32,8 +32,9 @@ def test_a_run_saves_its_results(tmp_path: Path) -> None:
     assert "| 4 streams | raft-example |" in result.stdout
 
 
-def test_go_nodes_are_measured(tmp_path: Path) -> None:
-    for _, (case, metrics) in unary([GoCluster], tmp_path, seconds=0.5):
+@pytest.mark.parametrize("system", [GoCluster, EchoServer, FollowerCluster])
+def test_other_systems_are_measured(system, tmp_path):
+    for _, (case, metrics) in unary([system], tmp_path, seconds=0.5):
         assert metrics.pop("failed calls/s") == 0
         assert all(value > 0 for value in metrics.values()), case
 
