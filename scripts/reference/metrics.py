@@ -3,11 +3,20 @@
 from collections.abc import Sequence
 from typing import Any
 
-from pyraft_lite.node.metrics import APPLICATION_METRICS, NODE_METRICS, STATE_CHECK_METRICS, Definition
+from pyraft_lite.node.metrics import (
+    APPLICATION_METRICS,
+    DATABASE_METRICS,
+    NODE_METRICS,
+    SLOWNESS_METRICS,
+    STATE_CHECK_METRICS,
+    Definition,
+)
 from reference import code_list, table
 
 TABLES: dict[str, Sequence[Definition[Any]]] = {
     "node": NODE_METRICS,
+    "slowness": SLOWNESS_METRICS,
+    "database": DATABASE_METRICS,
     "application": APPLICATION_METRICS,
     "state checks": STATE_CHECK_METRICS,
 }

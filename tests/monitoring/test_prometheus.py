@@ -4,7 +4,7 @@ import json
 import re
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -13,6 +13,7 @@ from urllib.parse import quote
 import grpc
 import pytest
 
+from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import free_ports
 from tests.docs.walk_through import ROOT
 from tests.e2e.harness import FLAGS, Cluster, Writers, add_word
@@ -22,6 +23,9 @@ from tests.support.certificates import Authority
 MONITORING = ROOT / "docs/monitoring"
 
 NODES = ("a", "b", "c")
+
+PANELS = json.loads((MONITORING / "dashboard.json").read_text())["panels"]
+SQLITE_ROW = [panel["title"] for panel in PANELS].index("SQLite")
 
 
 @contextmanager
@@ -54,13 +58,33 @@ def ask(address: str, path: str) -> Any:
     return json.loads(get(address, f"/api/v1/{path}")[1])["data"]
 
 
+def check_panels(panels, cluster, address, node):
+    def has_data(query: str) -> bool:
+        query = query.replace("$job", "raft").replace("$__rate_interval", "10s")
+        with suppress(OSError, ValueError):  # Prometheus is still starting.
+            return any(each["value"][1] != "NaN" for each in ask(address, f"query?query={quote(query)}")["result"])
+        return False
+
+    for query in [target["expr"] for panel in panels for target in panel.get("targets", ())]:
+        cluster.wait_for(partial(has_data, query), f"there is data for {query}")
+    lint = ["promtool", "check", "metrics"]
+    checked = subprocess.run(lint, input=get(node, "/metrics")[1], capture_output=True, text=True)
+    assert (checked.returncode, checked.stderr) == (0, "")
+
+
+def test_the_dashboard_shows_a_database(tmp_path):
+    http = f"127.0.0.1:{free_ports(1)[0]}"
+    cluster = LocalCluster(ROOT / "examples/sqlite_kv/server.py", tmp_path, 1, flags=["--token=t"])
+    cluster.flags += ("--http_address", http)
+    with cluster, prometheus(tmp_path, [http]) as address:
+        check_panels(PANELS[SQLITE_ROW:], cluster, address, http)
+
+
 def test_dashboard_and_alerts_work_with_a_real_cluster(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     certificate, key = authority.issue("node")
     tls = f"--tls_mode allow --tls_cert {certificate} --tls_key {key} --tls_ca {authority.file}".split()
     http = {name: f"127.0.0.1:{port}" for name, port in zip(NODES, free_ports(len(NODES)), strict=True)}
-    panels = json.loads((MONITORING / "dashboard.json").read_text())["panels"]
-    queries = [target["expr"] for panel in panels for target in panel.get("targets", ())]
 
     with Cluster(tmp_path, NODES, (*FLAGS, *tls, "--trailing_logs", "1")) as cluster:
         cluster.start("a", "--raft_bootstrap", "--http_address", http["a"])
@@ -73,16 +97,7 @@ def test_dashboard_and_alerts_work_with_a_real_cluster(tmp_path: Path) -> None:
             with pytest.raises(grpc.RpcError):
                 add_word(cluster, "b", "refused")
 
-            def has_data(query: str) -> bool:
-                query = query.replace("$job", "raft").replace("$__rate_interval", "10s")
-                samples = ask(address, f"query?query={quote(query)}")["result"]
-                return any(sample["value"][1] != "NaN" for sample in samples)
-
-            for query in queries:
-                cluster.wait_for(partial(has_data, query), f"there is data for {query}")
-            lint = ["promtool", "check", "metrics"]
-            checked = subprocess.run(lint, input=get(http["a"], "/metrics")[1], capture_output=True, text=True)
-            assert (checked.returncode, checked.stderr) == (0, "")
+            check_panels(PANELS[:SQLITE_ROW], cluster, address, http["a"])
 
             expected = {"RaftNodeDown", "RaftQuorumAtRisk"}
 

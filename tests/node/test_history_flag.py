@@ -1,4 +1,4 @@
-"""A program's own ``--history`` or ``RAFT_HISTORY`` wins over the library's."""
+"""A program's own ``--history`` or ``RAFT_HISTORY`` wins over the library's, as does ``--slow_call_time``."""
 
 import asyncio
 
@@ -21,9 +21,9 @@ def run(kind, monkeypatch, tmp_path):
     monkeypatch.setattr(command_line, "configure", lambda *_: None)
     monkeypatch.setitem(command_line.node_flags.__kwdefaults__, "runner", asyncio.run)
 
-    def run(decorators, *flags, **variables):
-        async def main(options, history=None, versions=None):
-            click.echo(f"{options.history:g} {history or versions}")
+    def run(decorators, *flags, shown="history", **variables):
+        async def main(options, history=None, versions=None, slow_call_time=None):
+            click.echo(f"{getattr(options, shown):g} {history or versions or slow_call_time}")
 
         for decorate in (*decorators, click.command(cls=kind)):
             main = decorate(main)
@@ -51,3 +51,11 @@ def test_the_programs_own_option_wins(run, kind, order, name):
     assert run(with_option("--keep"), "--keep=all", "--history=1s") == "1 all\n"
     if kind is Program:
         assert run(with_option("--history"), RAFT_HISTORY="all") == f"{DAY} all\n"
+
+
+@pytest.mark.filterwarnings("ignore:The parameter --slow_call_time is used more than once")
+def test_slow_call_time_sets_the_option_unless_the_program_has_its_own(run):
+    assert run([node_program()], "--slow_call_time=250ms", shown="slow_call_time") == "0.25 None\n"
+    assert "-2s is negative: want a duration such as 1s" in run([node_program()], "--slow_call_time=-2s")
+    with_own = [node_program(), click.option("--slow_call_time")]
+    assert run(with_own, "--slow_call_time=never", shown="slow_call_time") == "1 never\n"

@@ -8,7 +8,7 @@ import asyncio
 from collections import deque
 from collections.abc import Mapping
 from sys import maxsize
-from typing import Any, TypeAlias
+from typing import Any, Protocol, TypeAlias
 
 import grpc
 
@@ -55,6 +55,18 @@ class CallLimit:
         return self.in_flight >= self.most
 
 
+class CallObserver(Protocol):
+    """Learns of the admitted calls of a service, in their own tasks."""
+
+    observes_starts: bool
+
+    def call_started(self, path: str, context: Any, is_unary: bool) -> None:
+        """Called only with ``observes_starts``, to keep other calls cheap."""
+
+    def call_ended(self, path: str, context: Any, code: object, seconds: float, queued: float) -> None:
+        """Called after a unary call. ``code`` may be None for OK, and ``queued`` is the time at the pacer."""
+
+
 class ServiceLimits:
     """The limits of a service.
 
@@ -76,10 +88,12 @@ class ServiceLimits:
         *,
         stays: bool | None = False,
         pacer: Pacer | None = None,
+        observer: CallObserver | None = None,
     ) -> None:
         self.clients = clients
         self.stays = stays
         self.pacer = pacer
+        self.observer = observer
         self.calls = CallLimit("calls", calls)
         self.streams = CallLimit("streams", streams)
 

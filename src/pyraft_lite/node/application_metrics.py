@@ -38,6 +38,7 @@ class ApplicationMetrics:
     def __init__(self, collectors: Sequence[Collector], own: Collector) -> None:
         self._collectors = collectors
         self._own = own
+        self._served: set[str] = set()  # Never shrinks, so a failed collection changes no name's meaning.
         self._thread = DaemonPool(1, "raft-metrics")
         self._rendering: asyncio.Future[bytes] | None = None
         self._log = LimitedLog(logger)
@@ -56,6 +57,10 @@ class ApplicationMetrics:
             return b""
         return rendering.result()
 
+    def render_unless_served(self, families: Iterable[Metric]) -> bytes:
+        """Returns those of the node's metrics as text whose names the application does not use."""
+        return generate_latest(Families([each for each in families if self._served.isdisjoint(_names([each]))]))
+
     def close(self) -> None:
         self._thread.shutdown(wait=False)
 
@@ -68,6 +73,7 @@ class ApplicationMetrics:
                     if taken.isdisjoint(names):  # Prometheus would reject or mix up duplicates.
                         texts.append(generate_latest(Families([family])))
                         taken |= names
+                        self._served.update(names)
             except BaseException as error:  # Even SystemExit, which would stop the event loop.
                 self._log.write(f"omitting the application's metrics: {type(collector).__name__} raised {error!r:.300}")
         return b"".join(texts)

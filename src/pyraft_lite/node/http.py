@@ -166,6 +166,7 @@ class HttpServer:
         # Once in a turn of the event loop, since a flood of requests would delay heartbeats.
         if not self._rendered_metrics:
             self._rendered_metrics = generate_latest(self._registry)
+            self._rendered_metrics += self._application_metrics.render_unless_served(self._metrics.collect_yielding())
             asyncio.get_running_loop().call_soon(self._forget_metrics)
         return web.Response(body=self._rendered_metrics + added, headers={"Content-Type": CONTENT_TYPE_LATEST})
 

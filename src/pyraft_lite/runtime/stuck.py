@@ -27,7 +27,7 @@ _describers: dict[int, Callable[[], str]] = {}  # By thread.
 
 @contextmanager
 def describing(describe_running: Callable[[], str]) -> Iterator[None]:
-    """Lets a state machine tell the log which command of its batch is running on this thread, or "" for none."""
+    """Lets a state machine tell the log which command or function is running on this thread, or "" for none."""
     thread = threading.get_ident()
     _describers[thread] = describe_running
     try:
@@ -96,7 +96,7 @@ class ApplyWatch:
             return logged_start
         frame = sys._current_frames().get(batch.thread)
         stack = "".join(traceback.format_stack(frame, STACK_FRAMES)).rstrip()
-        describe_running = _describers.get(batch.thread)
+        describe_running = _describers.get(batch.thread) if batch.running else None
         suspects = describe_running() if describe_running else describe_entries(batch.running)
         text = 'the state machine %s, and all later commands wait%s; see the runbook "Stuck node":\n%s'
         logger.warning(text, busy, f"; {suspects}" if suspects else "", stack)
@@ -110,7 +110,8 @@ def _describe(batch: _Batch | None) -> Busy | None:
     if seconds < SLOW:
         return None
     if isinstance(batch.entries, str):
-        return Busy(batch.entries, seconds, seconds >= STUCK)
+        describe_running = _describers.get(batch.thread, str)
+        return Busy(describe_running() or batch.entries, seconds, seconds >= STUCK)
     running = batch.running
     if not running:
         return None

@@ -28,19 +28,34 @@ class CallInterrupted(BaseException):
     """
 
 
+def _traceback_of(thread: int) -> str:
+    return "".join(traceback.format_stack(sys._current_frames().get(thread), 10)).rstrip()
+
+
 class Watchdog:
     """Watches calls that run one at a time. The calling thread takes no lock, which an interruption could leak.
 
     Args:
         may_interrupt: Says whether the current call may be interrupted once it has exceeded the limit.
         option: The name under which users set the limit.
+        stack_of: Describes the stack of a thread for the log.
+
+    Attributes:
+        interrupted_stack: Where the last interrupted call was.
     """
 
-    def __init__(self, may_interrupt: Callable[[], bool] = lambda: True, option: str = "--max_command_time") -> None:
+    def __init__(
+        self,
+        may_interrupt: Callable[[], bool] = lambda: True,
+        option: str = "--max_command_time",
+        stack_of: Callable[[int], str] = _traceback_of,
+    ) -> None:
+        self.interrupted_stack = ""
+        self._stack_of = stack_of
         self._option = option
         self._may_interrupt = may_interrupt
-        self._call: tuple[str, int] | None = None  # Its name and thread. Each call has a new tuple.
-        self._interrupted: tuple[str, int] | None = None
+        self._call: tuple[object, int] | None = None  # Its name and thread. Each call has a new tuple.
+        self._interrupted: tuple[object, int] | None = None
         self._is_armed = False
         self._is_paused = False
         self._paused_time = 0.0  # CPU time of the current call that does not count toward its limit.
@@ -51,9 +66,9 @@ class Watchdog:
         call = self._call
         if call is None:
             return ""
-        return call[0]
+        return str(call[0])
 
-    def run(self, name: str, function: Callable[..., Any], state: object, arguments: dict[str, Any]) -> Any:
+    def run(self, name: object, function: Callable[..., Any], state: object, arguments: dict[str, Any]) -> Any:
         """Calls a method. Raises :class:`CallInterrupted` after an interruption, even if the method caught it."""
         call = (name, threading.get_ident())
         self._is_paused, self._paused_time = False, 0.0
@@ -105,7 +120,7 @@ class Watchdog:
             call = self._call
             if call is None:
                 continue
-            name, thread = call
+            name, thread = str(call[0]), call[1]
             deadline = self._cpu_time(call) + limit
             slow_at = system.monotonic() + SLOW_CALL
             is_logged = False
@@ -113,19 +128,21 @@ class Watchdog:
                 is_overdue = not self._is_paused and self._cpu_time(call) > deadline + self._paused_time
                 if not is_logged and (is_overdue or system.monotonic() > slow_at):
                     is_logged = True
-                    stack = "".join(traceback.format_stack(sys._current_frames().get(thread), 10)).rstrip()
+                    stack = self._stack_of(thread)
                     logger.warning("%s is slow and delays other calls (%s=%gs):\n%s", name, self._option, limit, stack)
                 if is_overdue and _CAN_INTERRUPT and self._may_interrupt():
+                    if self._interrupted is not call:
+                        self.interrupted_stack = self._stack_of(thread)
                     self._interrupt(call)
 
-    def _cpu_time(self, call: tuple[str, int]) -> float:
+    def _cpu_time(self, call: tuple[object, int]) -> float:
         """Returns the CPU time of a call's thread; 0 after the call, since that thread may have exited."""
         with suppress(OSError):
             if self._call is call:
                 return thread_cpu_time(call[1])
         return 0
 
-    def _interrupt(self, call: tuple[str, int]) -> None:
+    def _interrupt(self, call: tuple[object, int]) -> None:
         import ctypes  # Python can be built without it.
 
         self._is_armed = True  # Before the test: a call that finishes after the test waits for the exception.

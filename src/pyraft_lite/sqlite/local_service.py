@@ -32,10 +32,12 @@ class LocalService:
     async def submit(self, command: bytes, request_id: bytes) -> object:
         return self.apply(command, request_id)
 
-    async def transaction(self, function: Callable[[sqlite3.Connection], T], request_id: bytes, is_schema: bool) -> T:
+    async def transaction(
+        self, function: Callable[[sqlite3.Connection], T], request_id: bytes, is_schema: bool, logged_as: object = None
+    ) -> T:
         return self.transact(function, request_id, is_schema)
 
-    async def read(self, job: Callable[[Handle], T], local: bool) -> T:
+    async def read(self, job: Callable[[Handle], T], local: bool, logged_as: object = None) -> T:
         return run_read(self._machine.database, job)
 
     def apply(self, command: bytes, extensions: bytes) -> object:

@@ -5,7 +5,9 @@ import sqlite3
 import threading
 import weakref
 from collections.abc import Callable
+from math import inf
 from pathlib import Path
+from time import perf_counter
 from typing import Any, Literal, NoReturn, Self, TypeVar
 
 from pyraft_lite.core.errors import ShutdownError
@@ -23,6 +25,12 @@ CACHED_STATEMENTS = 256
 
 STEPS_PER_POLL = 200_000
 """Instructions of SQLite between two checks whether a read should stop. Each check has to regain the GIL."""
+
+NOTABLE_STEP = 0.00005
+"""Seconds from which a step of a statement counts toward its time. Counting all would slow fast reads down."""
+
+MAX_TIMED, SLOW_STEP = 1000, 0.01
+"""Once a function has timed so many distinct statements, a further one must take so many seconds."""
 
 _OWN = "/* pyraft-lite */ "
 """Starts each statement of the library. A cached one skips the authorizer, so the application must not share it."""
@@ -64,6 +72,7 @@ class Handle:
             Such a search reports a stale index with the code of a corrupt file.
         collation_error: The first exception of a writer's collation in the last call. SQLite continues as if all
             values were equal, and may then report a corrupt index.
+        statement_times: If it is set, it receives the seconds of the application's statements, by their SQL.
         calls, caller: The number of calls so far, and the thread of the last one.
         python_functions, python_collations: The names of those that ``configure`` has added, in lower case.
     """
@@ -93,6 +102,7 @@ class Handle:
         self.should_stop: Callable[[], Any] = bool
         self._needs_transaction = self._has_committed = False
         self.calls = self.caller = 0
+        self.statement_times: dict[str, float] | None = None
         self._objection = ""
         self._cursors: list[weakref.ref[Cursor]] = []
         self.functions = Functions(self.db, self._reject) if is_writer else None
@@ -220,8 +230,18 @@ class Handle:
             self._cursors.pop()
         self._cursors.append(weakref.ref(cursor))
 
+    def note_time(self, sql: object, seconds: float) -> None:
+        times = self.statement_times
+        if times is None or not isinstance(sql, str):
+            return
+        if sql in times or len(times) < MAX_TIMED or abs(seconds) > SLOW_STEP:
+            times[sql] = times.get(sql, 0) + seconds
+
     def raise_for(self, error: BaseException) -> NoReturn:
         """Remembers a local failure, or raises a better error than SQLite's "not authorized"."""
+        if code_of(error) == sqlite3.SQLITE_ERROR or isinstance(error, sqlite3.ProgrammingError):
+            # Invalid SQL must never be the slowest statement: after a stray quote, its values look like names.
+            self.note_time(getattr(error, "_statement", None), -inf)
         if code_of(error) == sqlite3.SQLITE_READONLY and not self.is_configured:
             raise sqlite3.NotSupportedError("configure cannot change the database: use a migration") from error
         if code_of(error) == sqlite3.SQLITE_READONLY and not self._is_writer:
@@ -301,11 +321,15 @@ def _running(method: Callable[..., Any]) -> Any:
         handle.before_statement()
         handle.track(cursor)
         cursor._statement = arguments[0] if arguments else ""
+        began = perf_counter()
         try:
             method(cursor, *arguments)
         except (sqlite3.Error, MemoryError) as error:
             vars(error)["_statement"] = cursor._statement
             handle.raise_for(error)
+        finally:
+            if (seconds := perf_counter() - began) > NOTABLE_STEP:
+                handle.note_time(cursor._statement, seconds)
         return cursor
 
     return run
@@ -315,13 +339,20 @@ def _fetching(method: Callable[..., Any]) -> Any:
     """Wraps a method of the cursor that continues a statement."""
 
     def fetch(cursor: "Cursor", *arguments: Any, **keywords: Any) -> Any:
+        began = perf_counter()
         try:
             return method(cursor, *arguments, **keywords)
         except (sqlite3.Error, MemoryError) as error:
             vars(error)["_statement"] = cursor._statement
             cursor.connection._handle.raise_for(error)
+        finally:
+            if (seconds := perf_counter() - began) > NOTABLE_STEP:
+                cursor.connection._handle.note_time(cursor._statement, seconds)
 
     return fetch
+
+
+_next_row = sqlite3.Cursor.__next__
 
 
 class Cursor(sqlite3.Cursor):
@@ -335,7 +366,18 @@ class Cursor(sqlite3.Cursor):
     fetchone = _fetching(sqlite3.Cursor.fetchone)
     fetchmany = _fetching(sqlite3.Cursor.fetchmany)
     fetchall = _fetching(sqlite3.Cursor.fetchall)
-    __next__ = _fetching(sqlite3.Cursor.__next__)
+
+    def __next__(self) -> Any:
+        """Works like the other methods that fetch. Without their variable arguments, it makes up for the clock."""
+        began = perf_counter()
+        try:
+            return _next_row(self)
+        except (sqlite3.Error, MemoryError) as error:
+            vars(error)["_statement"] = self._statement
+            self.connection._handle.raise_for(error)
+        finally:
+            if (seconds := perf_counter() - began) > NOTABLE_STEP:
+                self.connection._handle.note_time(self._statement, seconds)
 
     def executescript(self, script: str, /) -> Self:
         """Runs the statements one by one, since the original would commit first."""

@@ -19,6 +19,12 @@ _PLACEHOLDER = re.compile(
     r"(?P<placeholder> \?\d+ | (?:[:@#]|(?<![\w$])\$) (?:[\w$]|[^\x00-\x7f])+ ) |" + _TOKEN.pattern, _TOKEN.flags
 )
 
+MAX_REDACTED, MAX_SHOWN = 20_000, 300
+"""The characters of a statement that :func:`without_values` reads, and that it returns."""
+
+_DOUBTFUL = re.compile(r"""['"`[] | [$:@#] (?:[\w$:]|[^\x00-\x7f])* \(""", re.VERBOSE)
+"""An unclosed quote, or a variable in Tcl's form, whose parentheses may contain quotes."""
+
 
 def tokens(sql: str, *, keeps_quotes: bool = False) -> list[str]:
     """Returns the tokens without comments. Keywords and names are in lower case, and names lose their quotes.
@@ -40,6 +46,33 @@ def tokens(sql: str, *, keeps_quotes: bool = False) -> list[str]:
 def placeholders(sql: str) -> list[str]:
     """Returns the distinct placeholders that have a name or a number, such as ``:id`` and ``?1``."""
     return list(dict.fromkeys(match[0] for match in _PLACEHOLDER.finditer(sql) if match.lastgroup == "placeholder"))
+
+
+def without_values(sql: str) -> str:
+    """Returns a statement for the log, with ``?`` for each literal, and without comments."""
+    read, shown, end = sql[:MAX_REDACTED], "", 0
+    is_complete, previous = len(read) == len(sql), ("", "")
+    for match in _TOKEN.finditer(read):
+        token = match[0]
+        if match.lastgroup == "comment":
+            continue
+        if match.lastgroup is None and _DOUBTFUL.match(read, match.start()):
+            is_complete = False
+            break
+        if token[0] == '"':  # SQLite takes it for a string if no column has this name.
+            is_qualified = previous[1] == "." or read.startswith(".", match.end())
+            is_table = previous[1] in ("from", "join", "into", "update") and previous[0] != "distinct"
+            is_value = not (is_qualified or is_table)
+        else:
+            is_value = match.lastgroup == "string" or token[0].isdigit() or token.lower() in ("true", "false")
+        if shown and match.start() > end:
+            shown += " "
+        shown += "?" if is_value else token
+        previous, end = (previous[1], token.lower()), match.end()
+    shown = re.sub(r"\?\.[eE]\w*", "?", shown)  # The exponent of 1.e5 looks like a name.
+    if len(shown) > MAX_SHOWN:  # Keeps both ends, since an ORM starts with a list of columns.
+        shown = f"{shown[: MAX_SHOWN // 3]} ... {shown[-2 * MAX_SHOWN // 3 :]}"
+    return shown if is_complete else f"{shown} ..."
 
 
 def split(script: str) -> Iterator[str]:

@@ -13,11 +13,14 @@ from pyraft_lite.core.entry import Entry, EntryType
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.pb.private.raft_status_pb2 import NodeResponse
 from pyraft_lite.runtime.managed_fsm import ManagedFSM
+from pyraft_lite.runtime.slowness.work import Lane
 from pyraft_lite.runtime.space import Space
+from pyraft_lite.runtime.stuck import describing
 from pyraft_lite.sqlite.db import computed, lint, tables
 from pyraft_lite.sqlite.db.connection import Handle
 from pyraft_lite.sqlite.db.database import FILE_NAME, Database, provide_temporary_directory
 from pyraft_lite.sqlite.db.errors import Failure, is_corruption
+from pyraft_lite.sqlite.db.statements import without_values
 from pyraft_lite.sqlite.machine import migrations, preparation
 from pyraft_lite.sqlite.machine.commands import Definition
 from pyraft_lite.sqlite.machine.content import SCHEMA_PART
@@ -67,6 +70,8 @@ class SqliteMachine(ManagedFSM):
         self.revisions = NodeResponse.Trouble.Revisions()
         self.transactions_wait = False
         self.failures: Callable[[], dict[str, str]] = dict
+        self.transactions = Lane("transaction", without_values)
+        self.waiting = dict
         self.stopping = threading.Event()
         self._min_sqlite = min_sqlite
         self.fingerprints: dict[int, str] = {}
@@ -195,7 +200,8 @@ class SqliteMachine(ManagedFSM):
             self._handle.sql("PRAGMA writable_schema = RESET")  # Reloads them, since a rollback does not.
             self._handle.has_analyzed = False
             self._trials.close()
-        self._trials.run(calls, batch)
+        with describing(self.transactions.describe_running):
+            self._trials.run(calls, batch)
 
     def migrate(self, mark: str, time: int = 0) -> None:
         number = self.version + 1
@@ -276,7 +282,7 @@ def _measure(database: Database, previous: Space, entries: int) -> Space:
     disk = shutil.disk_usage(database.file.parent)
     if not disk.total:  # The file system does not report its size.
         return Space()
-    space = Space(disk.total, disk.free - previous.pending, previous.pending, previous.content)
+    space = Space(disk.total, disk.free - previous.pending, previous.pending, previous.content, previous.wal)
     if entries and space.is_ample:
         return space
     sizes = database.sizes()
@@ -285,7 +291,7 @@ def _measure(database: Database, previous: Space, entries: int) -> Space:
         database.checkpoint()
         sizes = database.sizes()
         free = shutil.disk_usage(database.file.parent).free - sizes.pending
-    return Space(disk.total, free, sizes.pending, sizes.content)
+    return Space(disk.total, free, sizes.pending, sizes.content, sizes.wal)
 
 
 def _has_pragmas_for_writes(handle: Handle) -> bool:

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
 from threading import get_ident
+from time import perf_counter
 from typing import Any, Self, TypeVar
 
 import msgspec
@@ -14,7 +15,7 @@ import msgspec
 from pyraft_lite.core.errors import CommandTooLargeError
 from pyraft_lite.sqlite.db import tables
 from pyraft_lite.sqlite.db.classifier import Classifier, Kind, Statement
-from pyraft_lite.sqlite.db.connection import ROLLED_BACK, SCHEMA_CHANGES, Cursor, Handle, total_changes
+from pyraft_lite.sqlite.db.connection import NOTABLE_STEP, ROLLED_BACK, SCHEMA_CHANGES, Cursor, Handle, total_changes
 from pyraft_lite.sqlite.db.errors import code_of, is_local
 from pyraft_lite.sqlite.db.functions import Functions, Mode
 from pyraft_lite.sqlite.db.statements import tokens
@@ -97,11 +98,15 @@ class RecordingCursor(Cursor):
         recorder.before_statement()
         self._rows = None  # Only now: the recorder may have buffered this cursor's previous read.
         recorder.track(self)
+        began = perf_counter()
         try:
             rows = recorder.run(self, sql, parameters, is_many=is_many)
         except (sqlite3.Error, MemoryError) as error:
             vars(error)["_statement"] = sql
             recorder.raise_for(error)
+        finally:
+            if (seconds := perf_counter() - began) > NOTABLE_STEP:
+                recorder.note_time(sql, seconds)
         if rows:
             self._rows = iter([self._convert(row) for row in rows])
 

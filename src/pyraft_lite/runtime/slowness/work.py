@@ -1,0 +1,140 @@
+"""Where the time of a transaction or read goes, and which function it has waited for."""
+
+from collections import defaultdict, deque
+from collections.abc import Callable
+from math import inf
+
+from grpc_lite import system
+from pyraft_lite.program.logs import escape_control
+from pyraft_lite.runtime.slowness.frames import name_of
+
+NOTABLE = 0.002
+"""Seconds from which a function is remembered as a possible cause of waiting."""
+
+RELEVANT_SHARE = 0.1
+"""A statement or a function ahead in the queue is named only if it explains this share of the time."""
+
+
+class Lane:
+    """The transactions, or the reads, of a database.
+
+    Attributes:
+        redact: Removes the values from a statement.
+        seconds: How long all functions have run.
+        recent: The start, end and name of the last notable functions. A function itself would hold its request.
+    """
+
+    def __init__(self, kind: str, redact: Callable[[str], str]) -> None:
+        self.kind = kind
+        self.redact = redact
+        self.seconds = 0.0
+        self.running: set[Work] = set()
+        self.recent: deque[tuple[float, float, str]] = deque(maxlen=1024)
+
+    def describe_running(self) -> str:
+        return ", ".join(map(str, self.running.copy()))
+
+    def seconds_by_name(self, *periods: tuple[float, float]) -> dict[str, float]:
+        """Returns how long each function has run within some periods."""
+        running = [(each.began, inf, each.name) for each in self.running.copy()]
+        seconds = defaultdict[str, float](float)
+        for began, ended, name in (*self.recent.copy(), *running):
+            for start, end in periods:
+                if ended > start and began < end:
+                    seconds[name] += min(ended, end) - max(began, start)
+        return seconds
+
+
+class Work:
+    """One transaction, command or read. A moment that it has not reached is infinite.
+
+    Attributes:
+        function: The application's function, or a name.
+        method: The path of the gRPC method, or "".
+        queued, released: Between these moments, it runs or waits for others. Otherwise it waits for a quorum.
+        began, ended: When its function ran.
+        finished: When its caller resumed. If that was cancelled, the function may still be running.
+        statements: The seconds of the function's statements, by their SQL.
+    """
+
+    __slots__ = (
+        "began",
+        "created",
+        "ended",
+        "finished",
+        "function",
+        "lane",
+        "method",
+        "queued",
+        "released",
+        "statements",
+    )
+
+    def __init__(self, lane: Lane, function: object, method: str = "") -> None:
+        self.lane, self.function, self.method = lane, function, method
+        self.created = self.queued = system.monotonic()
+        self.began = self.ended = self.released = self.finished = inf
+        self.statements: dict[str, float] = {}
+
+    def __str__(self) -> str:
+        return f"a {self.lane.kind} ({escape_control(self.name)})"
+
+    def begin(self) -> None:
+        self.began = system.monotonic()
+        self.lane.running.add(self)
+
+    def end(self) -> None:
+        lane, self.ended = self.lane, system.monotonic()
+        seconds = self.ended - self.began
+        lane.seconds += seconds
+        lane.running.discard(self)
+        if seconds > NOTABLE:
+            lane.recent.append((self.began, self.ended, self.name))
+
+    @property
+    def name(self) -> str:
+        function = name_of(self.function)
+        return f"{function} in {self.method.rpartition('/')[2]:.100}" if self.method else function
+
+    @property
+    def is_running(self) -> bool:
+        return self.began < self.ended == inf
+
+    @property
+    def seconds(self) -> float:
+        return self.finished - self.created
+
+    @property
+    def running(self) -> float:
+        """The seconds of the function: infinite while it runs."""
+        return 0.0 if self.began == inf else self.ended - self.began
+
+    @property
+    def waiting(self) -> float:
+        return sum(end - start for start, end in self._waits())
+
+    def explain(self) -> dict[str, object]:
+        """Returns the fields for the log. Call it once the function has ended, or if it will never run."""
+        in_queue = min(self.released, self.finished) - min(self.queued, self.finished)
+        fields: dict[str, object] = {
+            "function": name_of(self.function),
+            "waiting": self.waiting,
+            "running": self.running,
+            "confirm" if self.lane.kind == "read" else "commit": self.seconds - in_queue,
+        }
+        name, seconds = _longest(self.lane.seconds_by_name(*self._waits()))
+        if min(seconds, self.waiting) > RELEVANT_SHARE * self.seconds:
+            fields["behind"] = name
+        sql, seconds = _longest(self.statements.copy())
+        if seconds > max(RELEVANT_SHARE * self.running, NOTABLE):
+            fields |= {"sql_seconds": seconds, "sql": self.lane.redact(sql)}
+        return fields
+
+    def _waits(self) -> list[tuple[float, float]]:
+        """Returns the period before its function, and the one in which it waited for the rest of its batch."""
+        end = min(self.released, self.finished)
+        return [(min(self.queued, end), min(self.began, end)), (min(self.ended, end), end)]
+
+
+def _longest(seconds: dict[str, float]) -> tuple[str, float]:
+    return max(seconds.items(), key=lambda item: item[1], default=("", 0.0))
