@@ -23,8 +23,8 @@ READ_TIME = 0.003
 SPARE_CALLS = 64
 """A service with less room below its limit gathers nothing, so that held calls do not cause rejections."""
 
-FIRST_GROUP = 4
-"""Groups start at this size, and at most double. The methods of a group resume together after their commit, and
+FIRST_GROUP, LARGEST_GROUP = 4, 64
+"""Groups start small, and at most double. The methods of a group resume together after their commit, and
 would stall the event loop if they compute then."""
 
 RESTART_AFTER = 0.1
@@ -32,7 +32,7 @@ RESTART_AFTER = 0.1
 
 
 class GatheringPacer(Pacer):
-    """Postpones each slice while grpcio keeps accepting calls. Health checks behind them get through sooner, too."""
+    """Postpones each slice while grpcio keeps accepting calls."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -78,7 +78,7 @@ class GatheringPacer(Pacer):
             self._release()
 
     def _release(self) -> None:
-        size = min(len(self._waiting), self._group_size)
+        size = min(len(self._waiting), self._group_size, LARGEST_GROUP // 2)
         self._group_size = max(2 * size, self._group_size // 2, FIRST_GROUP)
         self._last_group_at, self._next_check = system.monotonic(), None
         super()._wake()

@@ -19,6 +19,9 @@ SLICE = 0.02
 BREAK = 0.001
 """Seconds between two full slices. A heartbeat takes several turns, and would otherwise meet a slice in each."""
 
+LONG_WAIT, LONG_QUEUE = 1.0, 4096
+"""Beyond so many seconds or calls, the queue shows an overload rather than a burst."""
+
 
 class _Context(Protocol):
     def time_remaining(self) -> float | None: ...
@@ -29,13 +32,22 @@ class Pacer:
     """Starts calls in slices of time, first in, first out. A call asks :meth:`must_wait` before it starts."""
 
     def __init__(self) -> None:
-        self._waiting = OrderedDict[object, asyncio.Future[None]]()
+        self._waiting = OrderedDict[tuple[float, object], asyncio.Future[None]]()  # Each key starts with its arrival.
         self._slice_ends_at = -inf
         self._is_same_turn = False  # As at the start of the slice.
         self._is_wakeup_due = False
         self._wake_count: int | None = None  # None: all.
         self._released = 0  # Since the last wakeup.
         self._starting: asyncio.Task[Any] | None = None
+
+    @property
+    def has_backlog(self) -> bool:
+        return bool(self._waiting)
+
+    @property
+    def is_overloaded(self) -> bool:
+        oldest, _ = next(iter(self._waiting), (inf, None))
+        return len(self._waiting) >= LONG_QUEUE or system.monotonic() - oldest > LONG_WAIT
 
     def must_wait(self) -> bool:
         """Returns whether the current call must wait. It may ask again, in case something else has held it since."""
@@ -51,7 +63,7 @@ class Pacer:
 
     async def wait(self) -> None:
         """Returns once all previous calls have started, and a slice has time left."""
-        loop, ticket = asyncio.get_running_loop(), object()
+        loop, ticket = asyncio.get_running_loop(), (system.monotonic(), object())
         if not self._is_wakeup_due:
             self._is_wakeup_due = True
             loop.call_soon(self._wake)

@@ -63,9 +63,11 @@ async def test_groups_double_and_start_small_again_after_a_stall():
         asyncio.get_running_loop().clock.now += 2 * gathering.RESTART_AFTER
 
 
-async def test_an_endless_flood_does_not_hold_calls_for_long():
+async def test_an_endless_flood_does_not_hold_calls_for_long(monkeypatch):
+    assert max(await Calls().flood(1000)) == gathering.LARGEST_GROUP
+    monkeypatch.setattr(gathering, "MAX_HOLD", 50 * TURN)
     calls = Calls()
-    assert max(await calls.flood(1000)) > 64
+    await calls.flood(1000)
     assert max(calls.waits) < gathering.MAX_HOLD + 10 * TURN
 
 

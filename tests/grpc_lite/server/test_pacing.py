@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+import sys
 import time
 from contextlib import asynccontextmanager
 
@@ -83,6 +84,36 @@ async def test_other_services_overtake_and_abandoned_calls_never_start(engine, m
         assert await patient == b"patient"
         assert await expiring.code() is grpc.StatusCode.DEADLINE_EXCEEDED
     assert started == [b"free", b"patient"]
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+async def test_the_first_request_of_an_open_stream_waits(engine, monkeypatch):
+    async with serving(engine, len) as (pacer, limits, address), grpc.aio.insecure_channel(address) as channel:
+        call = channel.stream_unary("/Paced/Upload")()
+        await until(lambda: limits.streams.in_flight and pacer._slice_ends_at > 0)
+        with monkeypatch.context() as patch:
+            patch.setattr(pacer, "_start_slice", bool)
+            await until(pacer.must_wait)
+            await call.write(b"first")
+            await until(lambda: pacer._waiting)
+        assert await call == b"first"
+
+
+@pytest.mark.skipif(sys.version_info < (3, 12), reason="It needs eager tasks.")
+@pytest.mark.parametrize(("long_wait", "is_served"), [(WAIT_TIMEOUT, True), (0, False)])
+async def test_instant_calls_exceed_the_limit_only_in_an_overload(monkeypatch, long_wait, is_served):
+    monkeypatch.setattr(pacing, "LONG_WAIT", long_wait)
+    burst, streams = Burst(), range(1, 40, 2)
+    async with serving("asyncio", burst.compute) as (pacer, limits, address), raw_client(address) as client:
+        limits.calls.most = 2
+        calls = (
+            request(each, b"/Paced/Unary") + frame(DATA, END_STREAM, each, messages.frame(b"")) for each in streams
+        )
+        client.send(PREFACE, settings(), *calls)
+        await client.settle()
+        await until(lambda: not pacer._waiting)
+        assert limits.calls.in_flight == 0
+    assert (len(burst.started) == len(streams)) == is_served
 
 
 @pytest.mark.virtual_time
