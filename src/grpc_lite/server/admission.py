@@ -8,7 +8,7 @@ import asyncio
 from collections import deque
 from collections.abc import Mapping
 from sys import maxsize
-from typing import Any, Protocol, TypeAlias
+from typing import Any, TypeAlias
 
 import grpc
 
@@ -16,6 +16,7 @@ from grpc_lite.http2.headers import encode_literally
 from grpc_lite.http2.protocol import Http2Protocol
 from grpc_lite.http2.server_rules import ServerConnection
 from grpc_lite.metadata import RESPONSE_HEADERS, encode_metadata
+from grpc_lite.server.observing import CallObserver
 from grpc_lite.server.pacing import Pacer
 from grpc_lite.status import OVERLOADED, encode_status, reason_metadata
 
@@ -53,18 +54,6 @@ class CallLimit:
     def is_reached(self) -> bool:
         """Returns True if another call must be refused."""
         return self.in_flight >= self.most
-
-
-class CallObserver(Protocol):
-    """Learns of the admitted calls of a service, in their own tasks."""
-
-    observes_starts: bool
-
-    def call_started(self, path: str, context: Any, is_unary: bool) -> None:
-        """Called only with ``observes_starts``, to keep other calls cheap."""
-
-    def call_ended(self, path: str, context: Any, code: object, seconds: float, queued: float) -> None:
-        """Called after a unary call. ``code`` may be None for OK, and ``queued`` is the time at the pacer."""
 
 
 class ServiceLimits:

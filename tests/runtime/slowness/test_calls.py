@@ -77,13 +77,13 @@ def report(db, fetch):
 @pytest.mark.parametrize(("kind", "fetch"), [("read", list), ("transaction", lambda cursor: cursor.fetchall())])
 async def test_a_slow_statement_is_named_with_its_function_and_call(node, kind, fetch):
     async def method(store):
-        await store.query("SELECT 1")
+        await store.read(lambda db: time.sleep(SLOW / 8))
         await getattr(store, kind)(partial(report, fetch=fetch))
-        await store.query("SELECT 2")
+        await store.read(lambda db: time.sleep(SLOW / 8))
 
     await node.call(method)
     line = await node.logged(f"slow {kind}")
-    assert (line["method"], line["status"], line["database-calls"]) == (PATH, "OK", 3)
+    assert (line["method"], line["status"]) == (PATH, "OK")
     assert line["peer"].startswith("ipv4:127.0.0.1:")
     assert line["function"] == f"report at test_calls.py:{report.__code__.co_firstlineno}"
     assert line["sql"] == "SELECT ? UNION ALL SELECT ? UNION ALL SELECT nap(? || ?)"
@@ -176,15 +176,17 @@ async def test_an_interrupted_transaction_is_logged_with_its_frames(node, caplog
 
 async def test_many_paths_share_a_rate_limit_and_a_histogram(caplog):
     slow_calls = calls.SlowCalls(Stalls(), has_database=False)
-    slow_calls.timings, slow_calls._unexplained._interval = {}, 0.01
+    slow_calls.has_histograms, slow_calls._unexplained._interval = True, 0.01
     context = SimpleNamespace(peer=str, time_remaining=lambda: 0.001)
     for number in range(400):
-        slow_calls.call_ended(f"/any/{number}", context, grpc.StatusCode.CANCELLED, 9 if number == 99 else 2, 0)
+        call = SimpleNamespace(path=f"/any/{number}", context=context, queued=0, note=None)
+        slow_calls.durations_of(call.path).append(2)
+        slow_calls.report(call, grpc.StatusCode.CANCELLED, 9 if number == 99 else 2)
     assert len(lines(caplog, "slow call")) == calls.MAX_KINDS + 1
     await until(lambda: "repeated" in caplog.text)
     line = lines(caplog, "slow call")[-1]
     assert (line["method"], line["status"], line["repeated"]) == ("/any/99", "DEADLINE_EXCEEDED", 399 - calls.MAX_KINDS)
-    assert sum(slow_calls.timings["other"].counts) == 400 - calls.MAX_METHODS
+    assert sum(slow_calls.update_histograms()["other"].counts) == 400 - calls.MAX_METHODS
 
 
 def test_a_function_is_named_through_its_wrappers():

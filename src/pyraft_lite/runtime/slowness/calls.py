@@ -3,15 +3,17 @@
 import asyncio
 import logging
 from bisect import bisect_left
+from collections import Counter
 from contextvars import ContextVar
-from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from grpc_lite import system
+from grpc_lite.server.observing import ObservedCall
 from pyraft_lite.runtime.api import BUCKETS, Timing
 from pyraft_lite.runtime.node_log import NodeLog
 from pyraft_lite.runtime.slowness.stalls import Stalls
-from pyraft_lite.runtime.slowness.work import Work
+from pyraft_lite.runtime.slowness.work import RELEVANT_SHARE, Work
 
 SLOW_CALL_TIME = 1.0
 
@@ -31,96 +33,81 @@ MAX_KINDS = 12
 
 logger = logging.getLogger("node")
 
-
-@dataclass(slots=True)
-class CallTrace:
-    """What the database has done for a gRPC call. Its tasks may outlive it, and then find no method here.
-
-    Attributes:
-        is_unary: The call is running, and reports its work when it ends. A stream does not.
-        count, seconds, work: The number of its transactions and reads, their total time, and the one to report.
-    """
-
-    method: str
-    context: Any
-    is_unary: bool
-    count: int = 0
-    seconds: float = 0.0
-    work: Work | None = None
-
-
-_NO_CALL = CallTrace("", None, False)
-
-current_trace = ContextVar("current_trace", default=_NO_CALL)
 apply_seconds = ContextVar("apply_seconds", default=0.0)
 
 
 class SlowCalls:
-    """A :class:`~grpc_lite.server.admission.CallObserver`. Call its methods on the event loop.
+    """A :class:`~grpc_lite.server.observing.CallObserver`. Call its methods on the event loop.
 
     Attributes:
         threshold: The seconds from which a call is logged.
-        timings: The histograms, by the path of the method. None if nothing reads them.
+        has_histograms: Whether something calls :meth:`update_histograms` regularly.
     """
 
     def __init__(self, stalls: Stalls, *, has_database: bool) -> None:
         self.threshold = SLOW_CALL_TIME
-        self.timings: dict[str, Timing] | None = None
-        self.observes_starts = has_database
+        self.has_histograms = False
+        self.needs_current_call = has_database
         self._stalls = stalls
+        self._durations: dict[str, list[float]] = {}
+        self._histograms: dict[str, Timing] = {}
         # Separate, so that neither victims nor long polls crowd a culprit out.
         self._culprits = NodeLog(logger, 10, 60, MAX_KINDS)
         self._victims = NodeLog(logger, 10, 60, MAX_KINDS)
         self._unexplained = NodeLog(logger, 60, 3600, MAX_KINDS)
 
-    def call_started(self, path: str, context: Any, is_unary: bool) -> None:
-        current_trace.set(CallTrace(path, context, is_unary))
+    def durations_of(self, path: str) -> list[float] | None:
+        if not self.has_histograms:
+            return None
+        has_room = path in self._durations or len(self._durations) < MAX_METHODS
+        return self._durations.setdefault(path if has_room else "other", [])
 
-    def call_ended(self, path: str, context: Any, code: object, seconds: float, queued: float) -> None:
-        if self.timings is not None:
-            timing = self.timings.get(path) or _add_timing(self.timings, path)
-            timing.counts[bisect_left(CALL_BUCKETS, seconds)] += 1
-            timing.total += seconds
-        if seconds < self.threshold and not self.observes_starts:
+    def update_histograms(self) -> dict[str, Timing]:
+        """Adds the latest calls to the histograms, and returns those by the path of the method."""
+        for path, durations in self._durations.items():
+            if not durations:
+                continue
+            histogram = self._histograms.setdefault(path, Timing([0] * (len(CALL_BUCKETS) + 1)))
+            histogram.total += sum(durations)
+            for bucket, count in Counter(map(partial(bisect_left, CALL_BUCKETS), durations)).items():
+                histogram.counts[bucket] += count
+            durations.clear()
+        return self._histograms
+
+    def report(self, call: ObservedCall, code: object, seconds: float) -> None:
+        work, call.note = call.note, None
+        if seconds < self.threshold and not work.is_running:
             return
-        trace = current_trace.get()
-        work = trace.work
-        trace.method, trace.context, trace.is_unary, trace.work = "", None, False, None
-        if seconds < self.threshold and (work is None or work.ended < work.finished or not work.is_running):
-            return
-        status = getattr(code, "name", code or "OK")
-        remaining = context.time_remaining()
+        status, remaining = getattr(code, "name", code or "OK"), call.context.time_remaining()
         if status == "CANCELLED" and remaining is not None and remaining < DEADLINE_MARGIN:
             status = "DEADLINE_EXCEEDED"
-        fields = {"method": path[:200], "peer": context.peer(), "status": status, "seconds": seconds}
-        if queued:
-            fields["queued"] = queued
+        fields = _identify(call) | {"status": status, "seconds": seconds}
+        if call.queued:
+            fields["queued"] = call.queued
         if work is None and apply_seconds.get():
             fields["commit"] = apply_seconds.get()
-        if trace.count > 1:
-            fields |= {"database_calls": trace.count, "database_seconds": trace.seconds}
-        self._report(fields, work, max(trace.seconds, apply_seconds.get()))
+        self._log(fields, work, work.seconds if work else apply_seconds.get())
 
-    def work_finished(self, work: Work, trace: CallTrace) -> None:
+    def work_finished(self, work: Work) -> None:
         """Notes that the caller of a transaction, command or read has resumed."""
-        work.finished = system.monotonic()
-        if trace.is_unary:
-            trace.count += 1
-            trace.seconds += work.finished - work.created
-            if trace.work is None or self._rank(work) > self._rank(trace.work):
-                trace.work = work
-        elif work.seconds >= self.threshold or work.is_running:
-            fields: dict[str, Any] = {"method": work.method[:200]} if work.method else {}
-            if trace.context is not None:
-                fields["peer"] = trace.context.peer()
-            self._report(fields | {"seconds": work.seconds}, work, work.seconds)
+        work.finished = now = system.monotonic()
+        is_fast = now - work.created < RELEVANT_SHARE * self.threshold
+        if is_fast and (work.ended <= now or not work.is_running):
+            return
+        call = work.call
+        if call is None or call.has_ended:
+            self._log({"seconds": work.seconds}, work, work.seconds)
+        elif not call.is_unary:
+            self._log(_identify(call) | {"seconds": work.seconds}, work, work.seconds)
+        elif call.note is None or self._rank(work) > self._rank(call.note):
+            call.note = work
 
     def _rank(self, work: Work) -> tuple[bool, float]:
         return work.running >= self.threshold, work.seconds
 
-    def _report(self, fields: dict[str, Any], work: Work | None, in_library: float) -> None:
+    def _log(self, fields: dict[str, Any], work: Work | None, in_library: float) -> None:
         if work is not None and work.is_running:  # A culprit's client often gives up first.
-            asyncio.get_running_loop().call_later(0.1, self._report, fields, work, in_library)
+            asyncio.get_running_loop().call_later(0.1, self._log, fields, work, in_library)
             return
         seconds = max(fields["seconds"], work.running if work else 0)
         if seconds < self.threshold:
@@ -144,6 +131,5 @@ class SlowCalls:
         log.write_slowest(message, kind, seconds, describe)
 
 
-def _add_timing(timings: dict[str, Timing], path: str) -> Timing:
-    name = path if len(timings) < MAX_METHODS else "other"
-    return timings.setdefault(name, Timing([0] * (len(CALL_BUCKETS) + 1)))
+def _identify(call: ObservedCall) -> dict[str, Any]:
+    return {"method": call.path[:200], "peer": call.context.peer()}

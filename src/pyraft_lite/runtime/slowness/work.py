@@ -4,7 +4,10 @@ from collections import defaultdict, deque
 from collections.abc import Callable
 from math import inf
 
+import msgspec
+
 from grpc_lite import system
+from grpc_lite.server.observing import ObservedCall
 from pyraft_lite.program.logs import escape_control
 from pyraft_lite.runtime.slowness.frames import name_of
 
@@ -12,7 +15,7 @@ NOTABLE = 0.002
 """Seconds from which a function is remembered as a possible cause of waiting."""
 
 RELEVANT_SHARE = 0.1
-"""A statement or a function ahead in the queue is named only if it explains this share of the time."""
+"""A function or a statement is named only if it explains this share of the time."""
 
 
 class Lane:
@@ -45,36 +48,29 @@ class Lane:
         return seconds
 
 
-class Work:
+class Work(msgspec.Struct, eq=False):
     """One transaction, command or read. A moment that it has not reached is infinite.
 
     Attributes:
         function: The application's function, or a name.
-        method: The path of the gRPC method, or "".
+        call: The gRPC call, or the one that has started this task.
         queued, released: Between these moments, it runs or waits for others. Otherwise it waits for a quorum.
+            ``queued`` is 0 if it was queued at once.
         began, ended: When its function ran.
         finished: When its caller resumed. If that was cancelled, the function may still be running.
         statements: The seconds of the function's statements, by their SQL.
     """
 
-    __slots__ = (
-        "began",
-        "created",
-        "ended",
-        "finished",
-        "function",
-        "lane",
-        "method",
-        "queued",
-        "released",
-        "statements",
-    )
-
-    def __init__(self, lane: Lane, function: object, method: str = "") -> None:
-        self.lane, self.function, self.method = lane, function, method
-        self.created = self.queued = system.monotonic()
-        self.began = self.ended = self.released = self.finished = inf
-        self.statements: dict[str, float] = {}
+    lane: Lane
+    function: object
+    call: ObservedCall | None = None
+    created: float = 0.0
+    queued: float = 0.0
+    began: float = inf
+    ended: float = inf
+    released: float = inf
+    finished: float = inf
+    statements: dict[str, float] = msgspec.field(default_factory=dict)
 
     def __str__(self) -> str:
         return f"a {self.lane.kind} ({escape_control(self.name)})"
@@ -94,7 +90,7 @@ class Work:
     @property
     def name(self) -> str:
         function = name_of(self.function)
-        return f"{function} in {self.method.rpartition('/')[2]:.100}" if self.method else function
+        return f"{function} in {self.call.path.rpartition('/')[2]:.100}" if self.call else function
 
     @property
     def is_running(self) -> bool:
@@ -115,12 +111,12 @@ class Work:
 
     def explain(self) -> dict[str, object]:
         """Returns the fields for the log. Call it once the function has ended, or if it will never run."""
-        in_queue = min(self.released, self.finished) - min(self.queued, self.finished)
+        (start, _), (_, end) = self._waits()
         fields: dict[str, object] = {
             "function": name_of(self.function),
             "waiting": self.waiting,
             "running": self.running,
-            "confirm" if self.lane.kind == "read" else "commit": self.seconds - in_queue,
+            "confirm" if self.lane.kind == "read" else "commit": self.seconds - (end - start),
         }
         name, seconds = _longest(self.lane.seconds_by_name(*self._waits()))
         if min(seconds, self.waiting) > RELEVANT_SHARE * self.seconds:
@@ -133,7 +129,7 @@ class Work:
     def _waits(self) -> list[tuple[float, float]]:
         """Returns the period before its function, and the one in which it waited for the rest of its batch."""
         end = min(self.released, self.finished)
-        return [(min(self.queued, end), min(self.began, end)), (min(self.ended, end), end)]
+        return [(min(self.queued or self.created, end), min(self.began, end)), (min(self.ended, end), end)]
 
 
 def _longest(seconds: dict[str, float]) -> tuple[str, float]:

@@ -26,7 +26,7 @@ CACHED_STATEMENTS = 256
 STEPS_PER_POLL = 200_000
 """Instructions of SQLite between two checks whether a read should stop. Each check has to regain the GIL."""
 
-NOTABLE_STEP = 0.00005
+NOTABLE_STEP = 0.0002
 """Seconds from which a step of a statement counts toward its time. Counting all would slow fast reads down."""
 
 MAX_TIMED, SLOW_STEP = 1000, 0.01
