@@ -14,6 +14,7 @@ import grpc
 from google.protobuf.message import DecodeError
 
 from grpc_lite.messages import EOF
+from grpc_lite.server.context import SUCCESS
 from grpc_lite.server.context_view import ContextView
 from grpc_lite.server.handlers import Behaviour, behaviour_of, deserialize, serialize
 from grpc_lite.server.interface import MethodHandler
@@ -62,7 +63,7 @@ async def run_serialized(chosen: "MethodHandler | None", method: MethodHandler, 
 
 def single_response(chosen: MethodHandler, response: Any, context: Any) -> Any:
     """Returns the serialized response of a handler; None if there is none to send."""
-    if response is None or context.code() not in (None, grpc.StatusCode.OK):
+    if response is None or context.code() not in SUCCESS:
         return None
     return serialize(chosen, response)
 

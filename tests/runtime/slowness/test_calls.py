@@ -127,9 +127,10 @@ async def test_a_wait_for_the_start_is_reported(node, monkeypatch):
     assert (await node.logged("delayed call"))["queued"] >= SLOW
 
 
-async def test_a_slow_command_shows_as_commit_time(node):
-    await node.call(lambda _: node.raft.apply(script("SELECT nap(1)")))
-    assert (await node.logged("slow call"))["commit"] >= SLOW
+async def test_a_slow_command_is_not_taken_for_a_long_poll(node):
+    await node.call(lambda _: node.raft.apply(script("SELECT nap(1), nap(2), nap(3), nap(4)")))
+    assert (await node.logged("slow call"))["seconds"] >= SLOW
+    assert not node.raft.slow_calls._unexplained._held
 
 
 async def test_a_task_that_outlives_its_call_reports_by_itself(node):
@@ -175,7 +176,7 @@ async def test_an_interrupted_transaction_is_logged_with_its_frames(node, caplog
 
 
 async def test_many_paths_share_a_rate_limit_and_a_histogram(caplog):
-    slow_calls = calls.SlowCalls(Stalls(), has_database=False)
+    slow_calls = calls.SlowCalls(Stalls(), float, has_database=False)
     slow_calls.has_histograms, slow_calls._unexplained._interval = True, 0.01
     context = SimpleNamespace(peer=str, time_remaining=lambda: 0.001)
     for number in range(400):

@@ -46,7 +46,9 @@ def call_plain(function: Callable[..., T], *arguments: object) -> T:
 def enter_call(context: Any) -> Any:
     """Starts the scope of a call in the current task, and returns the context for its method."""
     used_request_ids.set({})
-    return _Context(context)
+    stand_in = _Context()
+    _set_original(stand_in, context)
+    return stand_in
 
 
 class _Context:
@@ -56,9 +58,6 @@ class _Context:
     """
 
     __slots__ = "__weakref__", "_pyraft_original"
-
-    def __init__(self, original: Any) -> None:
-        object.__setattr__(self, "_pyraft_original", original)
 
     def __getattribute__(self, name: str) -> Any:
         value = getattr(_original(self), name)
@@ -78,6 +77,7 @@ class _Context:
 
 
 _original = vars(_Context)["_pyraft_original"].__get__
+_set_original = vars(_Context)["_pyraft_original"].__set__
 
 
 def _abort(method: Callable[..., Any], /, *arguments: Any, **keywords: Any) -> Any:

@@ -4,7 +4,7 @@ import asyncio
 import logging
 from bisect import bisect_left
 from collections import Counter
-from contextvars import ContextVar
+from collections.abc import Callable
 from functools import partial
 from typing import Any
 
@@ -16,9 +16,6 @@ from pyraft_lite.runtime.slowness.stalls import Stalls
 from pyraft_lite.runtime.slowness.work import RELEVANT_SHARE, Work
 
 SLOW_CALL_TIME = 1.0
-
-SLOW_APPLY = 0.05
-"""Seconds from which ``Raft.apply`` adds its time to :data:`apply_seconds`."""
 
 DEADLINE_MARGIN = 0.05
 """A client cancels its call at the deadline, which the server sees up to so many seconds later."""
@@ -33,22 +30,24 @@ MAX_KINDS = 12
 
 logger = logging.getLogger("node")
 
-apply_seconds = ContextVar("apply_seconds", default=0.0)
-
 
 class SlowCalls:
     """A :class:`~grpc_lite.server.observing.CallObserver`. Call its methods on the event loop.
+
+    Args:
+        write_delay: Tells a slow ``Raft.apply`` from a long poll. Timing each one would cost too much.
 
     Attributes:
         threshold: The seconds from which a call is logged.
         has_histograms: Whether something calls :meth:`update_histograms` regularly.
     """
 
-    def __init__(self, stalls: Stalls, *, has_database: bool) -> None:
+    def __init__(self, stalls: Stalls, write_delay: Callable[[], float], *, has_database: bool) -> None:
         self.threshold = SLOW_CALL_TIME
         self.has_histograms = False
         self.needs_current_call = has_database
         self._stalls = stalls
+        self._write_delay = write_delay
         self._durations: dict[str, list[float]] = {}
         self._histograms: dict[str, Timing] = {}
         # Separate, so that neither victims nor long polls crowd a culprit out.
@@ -84,9 +83,7 @@ class SlowCalls:
         fields = _identify(call) | {"status": status, "seconds": seconds}
         if call.queued:
             fields["queued"] = call.queued
-        if work is None and apply_seconds.get():
-            fields["commit"] = apply_seconds.get()
-        self._log(fields, work, work.seconds if work else apply_seconds.get())
+        self._log(fields, work)
 
     def work_finished(self, work: Work) -> None:
         """Notes that the caller of a transaction, command or read has resumed."""
@@ -96,18 +93,18 @@ class SlowCalls:
             return
         call = work.call
         if call is None or call.has_ended:
-            self._log({"seconds": work.seconds}, work, work.seconds)
+            self._log({"seconds": work.seconds}, work)
         elif not call.is_unary:
-            self._log(_identify(call) | {"seconds": work.seconds}, work, work.seconds)
+            self._log(_identify(call) | {"seconds": work.seconds}, work)
         elif call.note is None or self._rank(work) > self._rank(call.note):
             call.note = work
 
     def _rank(self, work: Work) -> tuple[bool, float]:
         return work.running >= self.threshold, work.seconds
 
-    def _log(self, fields: dict[str, Any], work: Work | None, in_library: float) -> None:
+    def _log(self, fields: dict[str, Any], work: Work | None) -> None:
         if work is not None and work.is_running:  # A culprit's client often gives up first.
-            asyncio.get_running_loop().call_later(0.1, self._log, fields, work, in_library)
+            asyncio.get_running_loop().call_later(0.1, self._log, fields, work)
             return
         seconds = max(fields["seconds"], work.running if work else 0)
         if seconds < self.threshold:
@@ -120,6 +117,7 @@ class SlowCalls:
         elif fields.get("queued", 0) + (work.waiting if work else 0) >= seconds / 2:
             log, message, kind = self._victims, "delayed call", ""
         else:
+            in_library = max(work.seconds if work else 0, self._write_delay())
             may_be_long_poll = in_library + fields.get("stalled", 0) < seconds / 2
             log = self._unexplained if may_be_long_poll else self._victims
             message, kind = "slow call", fields.get("method", "")

@@ -27,9 +27,13 @@ class Admission:
         """Returns what a call must await before it starts, or None."""
         return self._admit_call() if self._holds_calls else None
 
+    @property
+    def delays_commands(self) -> bool:
+        return (self._holds_commands and self._raft.state is State.LEADER) or self._holds_calls
+
     async def admit_command(self) -> None:
         """Returns when a command may be proposed, which must follow without an ``await`` in between."""
-        while (self._holds_commands and self._raft.state is State.LEADER) or self._holds_calls:
+        while self.delays_commands:
             await self.changed()
 
     @asynccontextmanager

@@ -316,21 +316,20 @@ class Handle:
 def _running(method: Callable[..., Any]) -> Any:
     """Wraps a method of the cursor that starts a statement."""
 
-    def run(cursor: "Cursor", *arguments: Any) -> "Cursor":
+    def run(cursor: "Cursor", *arguments: Any) -> Any:
         handle = cursor.connection._handle
         handle.before_statement()
         handle.track(cursor)
         cursor._statement = arguments[0] if arguments else ""
         began = perf_counter()
         try:
-            method(cursor, *arguments)
+            return method(cursor, *arguments)
         except (sqlite3.Error, MemoryError) as error:
             vars(error)["_statement"] = cursor._statement
             handle.raise_for(error)
         finally:
             if (seconds := perf_counter() - began) > NOTABLE_STEP:
                 handle.note_time(cursor._statement, seconds)
-        return cursor
 
     return run
 
@@ -384,6 +383,15 @@ class Cursor(sqlite3.Cursor):
         for statement in split(script):
             self.execute(statement).fetchall()
         return self
+
+
+_execute_and_fetch = _running(lambda *arguments: sqlite3.Cursor.fetchall(sqlite3.Cursor.execute(*arguments)))
+
+
+def fetch_all(db: "Connection", sql: str, parameters: Any) -> list[Any]:
+    """Returns the rows of a reader's statement, with half the bookkeeping of ``execute`` and ``fetchall``."""
+    rows: list[Any] = _execute_and_fetch(db._handle.new_cursor(), sql, parameters)
+    return rows
 
 
 def _only_in_configure(name: str) -> Any:
