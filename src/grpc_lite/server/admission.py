@@ -47,6 +47,7 @@ class CallLimit:
         self.kind = kind
         self.most = most
         self.in_flight = 0
+        self.queued = 0  # Those in flight that wait at the pacer.
         self.reason = f"overloaded: the limit of {most} {kind} in flight is reached"
         self.refusal = refuse(grpc.StatusCode.RESOURCE_EXHAUSTED, self.reason, OVERLOADED)
 

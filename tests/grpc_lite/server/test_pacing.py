@@ -107,13 +107,15 @@ async def test_instant_calls_exceed_the_limit_only_in_an_overload(monkeypatch, l
     async with serving("asyncio", burst.compute) as (pacer, limits, address), raw_client(address) as client:
         limits.calls.most = 2
         calls = (
-            request(each, b"/Paced/Unary") + frame(DATA, END_STREAM, each, messages.frame(b"")) for each in streams
+            request(each, b"/Paced/Unary") + frame(DATA, END_STREAM, each, messages.frame(b"%d" % each))
+            for each in streams
         )
         client.send(PREFACE, settings(), *calls)
         await client.settle()
         await until(lambda: not pacer._waiting)
         assert limits.calls.in_flight == 0
     assert (len(burst.started) == len(streams)) == is_served
+    assert [int(each) for each in burst.started] == [*streams][: len(burst.started)]
 
 
 @pytest.mark.virtual_time

@@ -85,7 +85,7 @@ async def test_a_slow_statement_is_named_with_its_function_and_call(node, kind, 
     line = await node.logged(f"slow {kind}")
     assert (line["method"], line["status"]) == (PATH, "OK")
     assert line["peer"].startswith("ipv4:127.0.0.1:")
-    assert line["function"] == f"report at test_calls.py:{report.__code__.co_firstlineno}"
+    assert line["function"].startswith(f"report at test_calls.py:{report.__code__.co_firstlineno}")
     assert line["sql"] == "SELECT ? UNION ALL SELECT ? UNION ALL SELECT nap(? || ?)"
     assert SLOW <= line["sql-seconds"] <= line["running"] <= line["seconds"]
     metrics = (await asyncio.to_thread(get, node.http, "/metrics"))[1]
@@ -118,6 +118,24 @@ async def test_a_culprit_whose_client_has_gone_is_told_from_its_victims(node, mo
     assert "sql" not in line
 
 
+async def test_a_transaction_is_named_through_a_helper_and_before_a_slower_read(node):
+    def in_session(db, function):
+        function(db)
+
+    def reprice(db):
+        for number in range(2):
+            db.execute(f"SELECT nap({number})")
+
+    async def method(store):
+        await store.transaction(in_session, reprice)
+        await store.query("SELECT nap(1), nap(2), nap(3)")
+
+    await node.call(method)
+    line = await node.logged("slow transaction")
+    assert line["function"] == f"{name_of(in_session)} > {name_of(reprice)}"
+    assert line["sql-seconds"] >= 2 * SLOW
+
+
 async def test_a_wait_for_the_start_is_reported(node, monkeypatch):
     monkeypatch.setattr(node.pacer, "_start_slice", bool)  # As if other calls used up each slice.
     call = node.call(None)
@@ -148,6 +166,7 @@ async def test_a_task_that_outlives_its_call_reports_by_itself(node):
     await tasks[0]
     line = await node.logged("slow read")
     assert (line.get("method"), line["function"], line["sql"]) == (None, "query", "SELECT nap(?)")
+    assert node.store._SqliteFSM__service._reads.lane.recent[-1][2] == "query"
 
 
 async def test_a_statement_that_may_be_malformed_is_not_shown(node):

@@ -17,7 +17,7 @@ from pyraft_lite.runtime.slowness import stalls
 from pyraft_lite.runtime.slowness.stalls import BLOCKED, COLLECTION, GIL, NO_CPU, CpuTimes, likely_cause
 from tests.e2e import harness
 from tests.sqlite.nodes import Cluster
-from tests.support.timing import WAIT_TIMEOUT
+from tests.support.timing import WAIT_TIMEOUT, until
 
 PROGRAM = """
 import asyncio, ctypes, gc, os, signal, sys, time
@@ -124,3 +124,14 @@ async def test_a_transfer_after_a_stall_is_not_blamed_on_it(tmp_path, caplog):
     for name in "ba":
         await cluster.stop(name)
     assert "this node stalled" not in caplog.text
+
+
+async def test_a_stall_that_the_leader_has_survived_does_not_hide_a_lost_quorum(tmp_path, caplog, monkeypatch):
+    monkeypatch.setattr(stalls, "STALL", WAIT_TIMEOUT)
+    cluster = Cluster(tmp_path)
+    await cluster.form("ab")
+    await cluster.stop("b")
+    cluster.nodes["a"].raft.loop_stalls._last = stalls.Stall(system.boot_time(), cluster.timeout, NO_CPU)
+    await until(lambda: "stepping down" in caplog.text)
+    await cluster.stop("a")
+    assert "failed to contact quorum" in caplog.text

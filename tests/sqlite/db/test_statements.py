@@ -17,6 +17,7 @@ from tests.support.sizes import size
         ("SELECT a1\n FROM t /* x */ WHERE b = 'it''s' AND c < 12 -- y", "SELECT a1 FROM t WHERE b = ? AND c < ?"),
         ('SELECT "user"."id", "x" FROM "user" WHERE a = :a', 'SELECT "user"."id", ? FROM "user" WHERE a = :a'),
         ("SELECT [o'k], `o'k`, x'ff', TRUE", "SELECT [o'k], `o'k`, x?, ?"),
+        ("ALTER TABLE t ADD a DEFAULT [x]", "ALTER TABLE t ADD a DEFAULT ?"),
         ("SELECT a, 'unclosed", "SELECT a, ..."),
         ("SELECT $a(it's), 'x'", "SELECT ..."),
     ],

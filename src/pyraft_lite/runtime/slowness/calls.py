@@ -99,8 +99,10 @@ class SlowCalls:
         elif call.note is None or self._rank(work) > self._rank(call.note):
             call.note = work
 
-    def _rank(self, work: Work) -> tuple[bool, float]:
-        return work.running >= self.threshold, work.seconds
+    def _rank(self, work: Work) -> tuple[bool, bool, float]:
+        """A slow transaction comes first, since it has delayed others."""
+        is_slow = work.running >= self.threshold
+        return is_slow and work.lane.kind == "transaction", is_slow, work.seconds
 
     def _log(self, fields: dict[str, Any], work: Work | None) -> None:
         if work is not None and work.is_running:  # A culprit's client often gives up first.

@@ -6,7 +6,7 @@ from contextlib import suppress
 from functools import partial
 from inspect import unwrap
 from traceback import walk_stack
-from types import CodeType
+from types import CodeType, FunctionType, MethodType
 from typing import Any
 
 _LIBRARIES = {*sys.stdlib_module_names, "click", "grpc", "grpc_lite", "pyraft_lite", "sqlalchemy"}
@@ -16,14 +16,21 @@ MAX_FRAMES = 16
 
 
 def name_of(function: Any) -> str:
-    """Returns a text such as ``reprice at server.py:12``. It never uses ``repr``, which shows a partial's arguments."""
+    """Returns a text such as ``reprice at server.py:12``. It never uses ``repr``, which shows a partial's arguments.
+
+    It also takes a name, or a pair of a function and its arguments. A function among those is named too, since many
+    applications pass each of theirs through one helper.
+    """
     if isinstance(function, str):
         return function
+    function, arguments = function if type(function) is tuple else (function, ())
     with suppress(Exception):  # It is written in C, or an object with its own ``__getattr__``.
         while isinstance(function := unwrap(function), partial):
-            function = function.func
+            function, arguments = function.func, (*function.args, *arguments, *function.keywords.values())
         code = function.__code__ if hasattr(function, "__code__") else function.__call__.__code__
-        return _place(code, code.co_firstlineno)
+        name = _place(code, code.co_firstlineno)
+        passed = [each for each in arguments if type(each) in (FunctionType, MethodType, partial)]
+        return f"{name} > {name_of(passed[0])}" if passed else name
     return type(function).__name__
 
 

@@ -17,6 +17,9 @@ NOTABLE = 0.002
 RELEVANT_SHARE = 0.1
 """A function or a statement is named only if it explains this share of the time."""
 
+REDACTION_BUDGET = 20_000
+"""The characters of SQL that one line may redact, since that happens on the event loop."""
+
 
 class Lane:
     """The transactions, or the reads, of a database.
@@ -52,13 +55,13 @@ class Work(msgspec.Struct, eq=False):
     """One transaction, command or read. A moment that it has not reached is infinite.
 
     Attributes:
-        function: The application's function, or a name.
+        function: The argument for :func:`name_of`.
         call: The gRPC call, or the one that has started this task.
         queued, released: Between these moments, it runs or waits for others. Otherwise it waits for a quorum.
             ``queued`` is 0 if it was queued at once.
         began, ended: When its function ran.
         finished: When its caller resumed. If that was cancelled, the function may still be running.
-        statements: The seconds of the function's statements, by their SQL.
+        statements: The seconds of the function's statements, by their SQL. Negative for one that is invalid.
     """
 
     lane: Lane
@@ -90,7 +93,9 @@ class Work(msgspec.Struct, eq=False):
     @property
     def name(self) -> str:
         function = name_of(self.function)
-        return f"{function} in {self.call.path.rpartition('/')[2]:.100}" if self.call else function
+        if self.call is None or (self.call.has_ended and self.finished == inf):  # Its task has outlived the call.
+            return function
+        return f"{function} in {self.call.path.rpartition('/')[2]:.100}"
 
     @property
     def is_running(self) -> bool:
@@ -121,10 +126,20 @@ class Work(msgspec.Struct, eq=False):
         name, seconds = _longest(self.lane.seconds_by_name(*self._waits()))
         if min(seconds, self.waiting) > RELEVANT_SHARE * self.seconds:
             fields["behind"] = name
-        sql, seconds = _longest(self.statements.copy())
+        sql, seconds = _longest(self._redacted_statements())
         if seconds > max(RELEVANT_SHARE * self.running, NOTABLE):
-            fields |= {"sql_seconds": seconds, "sql": self.lane.redact(sql)}
+            fields |= {"sql_seconds": seconds, "sql": sql}
         return fields
+
+    def _redacted_statements(self) -> dict[str, float]:
+        """Returns the seconds of the slowest statements. Those that differ only in their literals count as one."""
+        totals, budget = defaultdict[str, float](float), REDACTION_BUDGET
+        for sql, seconds in sorted(self.statements.items(), key=lambda item: -item[1]):
+            if seconds < 0 or budget < 0:
+                break
+            totals[self.lane.redact(sql)] += seconds
+            budget -= len(sql)
+        return totals
 
     def _waits(self) -> list[tuple[float, float]]:
         """Returns the period before its function, and the one in which it waited for the rest of its batch."""

@@ -59,7 +59,9 @@ def without_values(sql: str) -> str:
         if match.lastgroup is None and _DOUBTFUL.match(read, match.start()):
             is_complete = False
             break
-        if token[0] == '"':  # SQLite takes it for a string if no column has this name.
+        if previous[1] == "default":  # Here, even a name is a string.
+            is_value = token.lower() not in ("(", "null", "values")
+        elif token[0] == '"':  # SQLite takes it for a string if no column has this name.
             is_qualified = previous[1] == "." or read.startswith(".", match.end())
             is_table = previous[1] in ("from", "join", "into", "update") and previous[0] != "distinct"
             is_value = not (is_qualified or is_table)
