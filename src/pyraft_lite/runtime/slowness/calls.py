@@ -78,7 +78,7 @@ class SlowCalls:
         if seconds < self.threshold and not work.is_running:
             return
         status, remaining = getattr(code, "name", code or "OK"), call.context.time_remaining()
-        if status == "CANCELLED" and remaining is not None and remaining < DEADLINE_MARGIN:
+        if remaining == 0 or (status == "CANCELLED" and remaining is not None and remaining < DEADLINE_MARGIN):
             status = "DEADLINE_EXCEEDED"
         fields = _identify(call) | {"status": status, "seconds": seconds}
         if call.queued:
