@@ -17,7 +17,7 @@ import pytest
 from grpc_lite.server.engines import ENGINES
 from pyraft_lite import NodeOptions
 from pyraft_lite.node.options import slow_call_threshold
-from pyraft_lite.runtime import stuck
+from pyraft_lite.runtime.machine import stuck
 from pyraft_lite.runtime.slowness import calls
 from pyraft_lite.runtime.slowness.frames import name_of
 from pyraft_lite.runtime.slowness.stalls import Stalls

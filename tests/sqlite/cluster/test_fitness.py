@@ -85,7 +85,7 @@ async def test_each_defect_makes_a_voter_unfit(cluster, monkeypatch):
 
 
 async def test_transfers_avoid_a_stuck_voter(cluster, monkeypatch):
-    monkeypatch.setattr("pyraft_lite.runtime.stuck.STUCK", 1)
+    monkeypatch.setattr("pyraft_lite.runtime.machine.stuck.STUCK", 1)
     store = await cluster.form("abc")
     with closing(sqlite3.connect(cluster.directory / "b/disk-fsm/state.db", timeout=WAIT_TIMEOUT)) as viewer:
         viewer.execute("BEGIN IMMEDIATE")
@@ -114,7 +114,7 @@ async def test_a_corrupt_leader_gives_way(cluster):
 
 
 async def test_without_execute_an_outvoted_leader_gives_way_even_to_a_restarted_voter(cluster, monkeypatch):
-    monkeypatch.setattr("pyraft_lite.runtime.gate.LINGER", 2 * handover.POLL_INTERVAL)  # b sees a while it stops.
+    monkeypatch.setattr("pyraft_lite.runtime.calls.gate.LINGER", 2 * handover.POLL_INTERVAL)  # b sees a while it stops.
     monkeypatch.setattr(Scripts, "execute", SqliteFSM.execute)
     await cluster.form("abc")
     cluster.edit("b", INSERT)

@@ -10,8 +10,8 @@ import pytest
 
 from pyraft_lite import NotLeaderError, RaftError
 from pyraft_lite.core.errors import OverloadedError
-from pyraft_lite.runtime.gate import Run, current_run
-from pyraft_lite.runtime.proposal_count import ProposalCount, current_count
+from pyraft_lite.runtime.calls.gate import Run, current_run
+from pyraft_lite.runtime.calls.proposal_count import ProposalCount, current_count
 from pyraft_lite.sqlite.cluster import fence, transactions
 from tests.node import scripted_raft
 from tests.parity.servers import call
@@ -95,7 +95,7 @@ async def test_a_bare_command_during_a_trial_fails_its_batch(cluster):
 
 
 async def test_a_transfer_frees_the_callers_of_a_blocked_leader(cluster, monkeypatch):
-    monkeypatch.setattr("pyraft_lite.runtime.stuck.STUCK", 1)
+    monkeypatch.setattr("pyraft_lite.runtime.machine.stuck.STUCK", 1)
     monkeypatch.setattr(Scripts, "max_transaction_time", 0.5)
     store = await cluster.form("ab")
     async with blocked(store) as first:

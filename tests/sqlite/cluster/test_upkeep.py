@@ -11,8 +11,8 @@ from contextlib import closing
 import pytest
 
 from pyraft_lite.core.events import SnapshotTaken
-from pyraft_lite.runtime import gil_share
 from pyraft_lite.runtime.space import Space
+from pyraft_lite.runtime.threads import gil_share
 from pyraft_lite.sqlite.cluster import suspicions, upkeep
 from pyraft_lite.sqlite.db import checkpoints
 from pyraft_lite.sqlite.machine import snapshots

@@ -18,7 +18,7 @@ from pyraft_lite.program.logs import Line
 from pyraft_lite.program.portable import thread_cpu_time
 from pyraft_lite.runtime.node_log import NodeLog
 from pyraft_lite.runtime.slowness.frames import stack_of
-from pyraft_lite.runtime.state_thread import STUCK
+from pyraft_lite.runtime.threads.state_thread import STUCK
 
 TICK = 0.1
 

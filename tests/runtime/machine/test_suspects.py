@@ -6,8 +6,8 @@ import pytest
 
 from pyraft_lite import RaftError
 from pyraft_lite.core.entry import Entry, EntryType
-from pyraft_lite.runtime import stuck
-from pyraft_lite.runtime.suspects import describe_entries
+from pyraft_lite.runtime.machine import stuck
+from pyraft_lite.runtime.machine.suspects import describe_entries
 from pyraft_lite.sqlite import SqliteFSM
 from pyraft_lite.sqlite.machine import migrations, writer
 from pyraft_lite.sqlite.machine.recording.entry import Batch, Record

@@ -12,8 +12,8 @@ from pyraft_lite.core.effects import StoreWrite
 from pyraft_lite.core.entry import Entry, EntryType
 from pyraft_lite.core.errors import NoRoomError
 from pyraft_lite.core.events import DiskSpace, Event, Stop, Written
-from pyraft_lite.runtime import writer as module
-from pyraft_lite.runtime.writer import COMPACTION_STEP, Writer
+from pyraft_lite.runtime.effects import writer as module
+from pyraft_lite.runtime.effects.writer import COMPACTION_STEP, Writer
 from tests.runtime.raft_cluster import WatchedStore
 
 

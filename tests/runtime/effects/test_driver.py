@@ -11,7 +11,7 @@ from grpc_lite import system
 from pyraft_lite.core import RawNode, Settings, State
 from pyraft_lite.core.effects import CompactLog, Effect, Stopped
 from pyraft_lite.core.events import DiskSpace, Event, Stop, Tick
-from pyraft_lite.runtime.driver import Driver
+from pyraft_lite.runtime.effects.driver import Driver
 
 REASON = "unexpected error: KeyError('defect')"
 

@@ -19,9 +19,9 @@ from pyraft_lite.core.entry import Entry, EntryType
 from pyraft_lite.core.errors import LeadershipLostError, RaftError, StorageError
 from pyraft_lite.core.events import Event, Stop
 from pyraft_lite.core.messages import SnapshotMeta
-from pyraft_lite.runtime import fsm_runner as module
-from pyraft_lite.runtime.fsm_runner import BATCH_ENTRIES, BATCH_TIME, TURN_TIME, FsmRunner
-from pyraft_lite.runtime.operations import OperationLimit, OperationToken, resolve_future
+from pyraft_lite.runtime.calls.operations import OperationLimit, OperationToken, resolve_future
+from pyraft_lite.runtime.machine import fsm_runner as module
+from pyraft_lite.runtime.machine.fsm_runner import BATCH_ENTRIES, BATCH_TIME, TURN_TIME, FsmRunner
 from tests.runtime.raft_cluster import Journal
 
 

@@ -53,7 +53,7 @@ async def test_an_address_where_another_server_answers_is_refused(tmp_path: Path
 async def test_a_voter_does_not_move_to_an_address_where_nobody_answers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("pyraft_lite.runtime.identity.START_TIME", 0)
+    monkeypatch.setattr("pyraft_lite.runtime.effects.identity.START_TIME", 0)
     async with cluster(tmp_path, 2) as members:
         leader, other = await members.leader(), members.followers()[0]
         before = leader.raft.configuration

@@ -10,7 +10,7 @@ from random import Random
 import pytest
 
 from pyraft_lite.program.threads import start_daemon
-from pyraft_lite.runtime.state_loop import StateLoop
+from pyraft_lite.runtime.threads.state_loop import StateLoop
 from pyraft_lite.testing.processes import WAIT_TIMEOUT
 
 

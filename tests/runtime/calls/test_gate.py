@@ -9,7 +9,7 @@ import pytest
 from pyraft_lite import State
 from pyraft_lite.core.effects import RoleChanged
 from pyraft_lite.core.messages import Peer
-from pyraft_lite.runtime import gate as gates
+from pyraft_lite.runtime.calls import gate as gates
 
 DRAIN, TIMEOUT = 100, 1000
 

@@ -17,7 +17,7 @@ from pyraft_lite.core.errors import (
 )
 from pyraft_lite.core.settings import MAX_MESSAGE_BYTES
 from pyraft_lite.runtime import Applied, Config, State
-from pyraft_lite.runtime.operations import OperationLimit
+from pyraft_lite.runtime.calls.operations import OperationLimit
 from pyraft_lite.runtime.raft import MAX_QUEUED
 from tests.runtime.raft_cluster import QUICK, Member, WatchedStore, cluster
 
@@ -198,7 +198,7 @@ async def test_reads_are_limited_on_their_own(tmp_path: Path) -> None:
 
 
 async def test_membership_changes_and_snapshots_are_limited(tmp_path, monkeypatch):
-    monkeypatch.setattr("pyraft_lite.runtime.identity.START_TIME", 0)
+    monkeypatch.setattr("pyraft_lite.runtime.effects.identity.START_TIME", 0)
     async with cluster(tmp_path, 1, PATIENT, WatchedStore) as members:
         node = members["node1"]
         await node.raft.apply(b"x")
