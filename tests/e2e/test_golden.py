@@ -220,7 +220,9 @@ class ImpatientCluster(Cluster):
     """Its leader does not wait long for an added node that is down."""
 
     def command(self, node: LocalNode) -> list[str]:
-        return after("from pyraft_lite.runtime import identity; identity.START_TIME = 0.3", super().command(node))
+        return after(
+            "from pyraft_lite.runtime.effects import identity; identity.START_TIME = 0.3", super().command(node)
+        )
 
 
 def translate(cluster: ExampleCluster, text: str) -> str:
