@@ -1,7 +1,7 @@
 """Makes a run the reference: ``python -m bench.report.reference [DIRECTORY]`` copies its results and rewrites the docs.
 
 A table in the docs follows a line ``<!-- bench: NAME -->``, which names its workload, or one of ``SUMMARIES``.
-``FULL_TABLES`` is the page with the table of each workload.
+The line that names its machine is generated with it. Each workload has its full table on one of ``PAGES``.
 """
 
 import json
@@ -9,6 +9,7 @@ import re
 import shutil
 from collections.abc import Callable, Sequence
 from pathlib import Path
+from typing import Any, NamedTuple
 
 import click
 
@@ -16,10 +17,27 @@ from bench.report.results import Cases, is_tie, markdown, shown, table
 from bench.systems.clusters import ROOT
 
 REFERENCE = Path("bench/results/reference")
-FULL_TABLES = "docs/reference/performance.md"
-PAGES = ("README.md", FULL_TABLES)
+MAIN_PAGE = "docs/reference/performance.md"
+CLASSES_PAGE = "docs/classes/performance.md"
+RESULTS_PAGE = f"{REFERENCE}/README.md"
+PAGES = ("README.md", MAIN_PAGE, CLASSES_PAGE, RESULTS_PAGE)
 
-TABLE = re.compile(r"^(<!-- bench: (.+) -->\n)(?:\n(?:\|.*\n)+)?", re.MULTILINE)
+TABLE = re.compile(r"^(<!-- bench: (.+) -->\n)(?:\n\*Machine: .*\n)?(?:\n(?:\|.*\n)+)?", re.MULTILINE)
+
+README_FIGURES = {
+    "writes/s, 1 caller": ("unary", "1 caller", "ops/s"),
+    "writes/s, 64 callers": ("unary", "64 callers", "ops/s"),
+    "local reads/s, 10 callers": ("reads", "10 callers", "ops/s"),
+    "local reads/s, 64 callers": ("reads", "64 callers", "ops/s"),
+    "ms without a write after `kill -9` of the leader": ("failover", "kill -9", "ms without a write"),
+}
+
+
+class Summary(NamedTuple):
+    """A table that is derived from the results of some workloads."""
+
+    workloads: Sequence[str]
+    render: Callable[[dict[str, Cases]], str]
 
 
 def rewritten(page: str, results: dict[str, Cases]) -> str:
@@ -29,9 +47,28 @@ def rewritten(page: str, results: dict[str, Cases]) -> str:
         marker, name = match.groups()
         if match[0] == marker and name not in results and name not in SUMMARIES:
             return marker  # A new workload has no table until its first run.
-        return f"{marker}\n{SUMMARIES[name](results) if name in SUMMARIES else table(results[name])}\n"
+        if summary := SUMMARIES.get(name):
+            workloads, figures = summary.workloads, summary.render(results)
+        else:
+            workloads, figures = [name], table(results[name])
+        return f"{marker}\n*Machine: {_machines(results['run'], workloads)}.*\n\n{figures}\n"
 
     return TABLE.sub(replace, page)
+
+
+def _machines(run: dict[str, Any], workloads: Sequence[str]) -> str:
+    """Names the machine that ran the workloads, or that of each workload if they differ."""
+    machines = {name: _machine(run.get("measured separately", {}).get(name, run)) for name in workloads}
+    if len(set(machines.values())) == 1:
+        return machines[workloads[0]]
+    return "; ".join(f"{machine} for `{name}`" for name, machine in machines.items())
+
+
+def _machine(run: dict[str, Any]) -> str:
+    processor = re.sub(r"\((R|TM)\)| Processor| @ [\d.]+GHz", "", run["processor"])
+    processor = re.sub(r", cpu (family \d+, model \d+)", r" (\1)", processor)
+    processor = re.sub(r", cpu MHz ([\d.]+)", lambda clock: f" at {float(clock[1]) / 1000:.1f} GHz", processor)
+    return f"{run['cores']}-core {processor}"
 
 
 def _rewritten_pages(root: Path, results: dict[str, Cases]) -> dict[str, str]:
@@ -44,16 +81,9 @@ def _rewritten_pages(root: Path, results: dict[str, Cases]) -> dict[str, str]:
 
 def _beside_hashicorp(results: dict[str, Cases]) -> str:
     systems = ("raft-example", "hashicorp/raft")
-    figures = {
-        "writes/s, 1 caller": ("unary", "1 caller", "ops/s"),
-        "writes/s, 64 callers": ("unary", "64 callers", "ops/s"),
-        "local reads/s, 10 callers": ("reads", "10 callers", "ops/s"),
-        "local reads/s, 64 callers": ("reads", "64 callers", "ops/s"),
-        "ms without a write after `kill -9` of the leader": ("failover", "kill -9", "ms without a write"),
-    }
     rows = [
         [title, *_compared([results[workload][case][system][metric] for system in systems])]
-        for title, (workload, case, metric) in figures.items()
+        for title, (workload, case, metric) in README_FIGURES.items()
     ]
     return markdown(["", *systems], rows)
 
@@ -72,8 +102,31 @@ def _rounded(value: float) -> str:
     return shown(float(f"{value:.2g}"))
 
 
-SUMMARIES: dict[str, Callable[[dict[str, Cases]], str]] = {
-    "beside hashicorp/raft": _beside_hashicorp,
+def _ratios(workload: str, base: str) -> Summary:
+    """Returns a summary that divides the medians of the other systems by those of ``base``."""
+    titles = {
+        "ops/s": "throughput",
+        "p50 ms": "p50 latency",
+        "p99 ms": "p99 latency",
+        "leader CPU µs/op": "leader CPU per call",
+    }
+
+    def render(results: dict[str, Cases]) -> str:
+        rows = [
+            [case, system, *(f"{metrics[name][0] / systems[base][name][0]:.2f} ×" for name in titles)]
+            for case, systems in results[workload].items()
+            for system, metrics in systems.items()
+            if system != base
+        ]
+        return markdown(["", "", *titles.values()], rows)
+
+    return Summary([workload], render)
+
+
+SUMMARIES = {
+    "beside hashicorp/raft": Summary([workload for workload, _, _ in README_FIGURES.values()], _beside_hashicorp),
+    "engines ratios": _ratios("engines", base="raft-example"),
+    "forwarding ratios": _ratios("forwarding", base="to the leader"),
 }
 
 

@@ -7,7 +7,18 @@ import shutil
 import click
 import pytest
 
-from bench.report.reference import FULL_TABLES, PAGES, REFERENCE, TABLE, adopt, adopt_workloads, rewritten
+from bench.report.reference import (
+    CLASSES_PAGE,
+    MAIN_PAGE,
+    PAGES,
+    REFERENCE,
+    RESULTS_PAGE,
+    SUMMARIES,
+    TABLE,
+    adopt,
+    adopt_workloads,
+    rewritten,
+)
 from bench.report.results import Samples, table
 from tests.docs.walk_through import ROOT
 
@@ -29,12 +40,33 @@ def test_each_table_names_its_client(name):
 
 
 def test_every_workload_of_the_reference_run_has_one_table():
-    page = (ROOT / FULL_TABLES).read_text()
-    assert sorted(each[2] for each in TABLE.finditer(page) if each[0] != each[1]) == sorted(KEPT.keys() - {"run"})
+    tables = [each for name in PAGES for each in TABLE.finditer((ROOT / name).read_text())]
+    assert sorted(each[2] for each in tables if each[0] != each[1]) == sorted([*KEPT.keys() - {"run"}, *SUMMARIES])
+
+
+def test_a_table_names_the_machine_of_each_of_its_workloads():
+    xeon = {"cores": 2, "processor": "Intel(R) Xeon(R) Processor @ 2.00GHz, cpu family 6, model 85, cpu MHz 1995.311"}
+    results = KEPT | {"run": {"cores": 8, "processor": "aarch64", "measured separately": {"reads": xeon}}}
+    named = "2-core Intel Xeon (family 6, model 85) at 2.0 GHz"
+    expected = {
+        "unary": "8-core aarch64",
+        "reads": named,
+        "beside hashicorp/raft": f"8-core aarch64 for `unary`; {named} for `reads`; 8-core aarch64 for `failover`",
+    }
+    for name, machine in expected.items():
+        assert f"\n*Machine: {machine}.*\n" in rewritten(f"<!-- bench: {name} -->\n", results)
+
+
+def test_ratios_divide_by_the_base_system():
+    leader = {"ops/s": [400], "p50 ms": [2], "p99 ms": [4], "leader CPU µs/op": [100]}
+    follower = {"ops/s": [100], "p50 ms": [6], "p99 ms": [8], "leader CPU µs/op": [110]}
+    results = KEPT | {"forwarding": {"1 caller": {"to the leader": leader, "through a follower": follower}}}
+    page = rewritten("<!-- bench: forwarding ratios -->\n", results)
+    assert page.endswith("--- |\n| 1 caller | through a follower | 0.25 × | 3.00 × | 2.00 × | 1.10 × |\n")
 
 
 def test_the_method_gives_the_rounds_of_each_workload():
-    rows = re.findall(r"(?m)^\| (`[^|]+`|all others) \| (\d+) \|$", (ROOT / FULL_TABLES).read_text())
+    rows = re.findall(r"(?m)^\| (`[^|]+`|all others) \| (\d+) \|$", (ROOT / MAIN_PAGE).read_text())
     stated = {name.strip("`"): int(rounds) for names, rounds in rows for name in names.split(", ")}
     for name in KEPT.keys() - {"run"}:
         figures = [each for case in KEPT[name].values() for system in case.values() for each in system.values()]
@@ -62,9 +94,9 @@ def test_the_chart_names_the_versions_and_the_shared_cores(tmp_path):
 @pytest.fixture
 def repository(tmp_path):
     root = tmp_path / "repository"
-    (root / "docs/reference").mkdir(parents=True)
     shutil.copytree(ROOT / REFERENCE, root / REFERENCE)
     for name in PAGES:
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copyfile(ROOT / name, root / name)
     return root
 
@@ -96,9 +128,9 @@ def test_adopting_a_run_replaces_the_figures_and_keeps_the_text(tmp_path, reposi
 
     pages = {name: (repository / name).read_text() for name in PAGES}
     assert "| writes/s, 1 caller | 120 | 46,000 |" in pages["README.md"]
-    assert "| get, 1 worker | Redis | 45,678 |" in pages[FULL_TABLES]
-    assert "| kill -9 | Replicated | -1,234 |\n\n" in pages[FULL_TABLES]
-    assert f"-->\n\n{table(classes)}\n\n" in pages[FULL_TABLES]
+    assert "| get, 1 worker | Redis | 45,678 |" in pages[CLASSES_PAGE]
+    assert "| kill -9 | Replicated | -1,234 |\n\n" in pages[CLASSES_PAGE]
+    assert f".*\n\n{table(classes)}\n\n" in pages[CLASSES_PAGE]
     assert json.loads((repository / REFERENCE / "results.json").read_text()) == results
     for name, page in pages.items():
         assert rewritten(page, results) == page
@@ -107,7 +139,8 @@ def test_adopting_a_run_replaces_the_figures_and_keeps_the_text(tmp_path, reposi
 
 def test_adopting_one_workload_keeps_the_others(tmp_path, repository):
     network = {"30 ms": {"raft-example": {"round trips": [1.034, 1, 2]}}}
-    save_run(tmp_path, {"run": {"commit": "abc"}, "network": network, "reads": {}})
+    run = {"commit": "abc", "cores": 8, "processor": "aarch64"}
+    save_run(tmp_path, {"run": run, "network": network, "reads": {}})
     for workload, missing in ("overload", "overload"), ("reads", "10 callers"):
         with pytest.raises(click.ClickException, match=f"no results for '{missing}'"):
             adopt_workloads(tmp_path, repository, [workload])
@@ -115,9 +148,9 @@ def test_adopting_one_workload_keeps_the_others(tmp_path, repository):
 
     saved = json.loads((repository / REFERENCE / "results.json").read_text())
     assert saved["run"]["commit"] == KEPT["run"]["commit"]
-    assert saved["run"]["measured separately"]["network"] == {"commit": "abc"}
+    assert saved["run"]["measured separately"]["network"] == run
     assert saved == KEPT | {"run": saved["run"], "network": network}
-    assert "| 30 ms | raft-example | 1.03 |\n\n" in (repository / FULL_TABLES).read_text()
+    assert "| 30 ms | raft-example | 1.03 |\n\n" in (repository / RESULTS_PAGE).read_text()
 
 
 def test_adopting_unary_replaces_the_chart(tmp_path, repository):
@@ -150,7 +183,7 @@ def test_the_readme_shows_a_tie_as_a_tie(rounds, cell):
 def test_a_new_workload_gets_its_table_from_its_first_run():
     page = "<!-- bench: new -->\n\nText\n"
     assert rewritten(page, KEPT) == page
-    assert table(KEPT["unary"]) in rewritten(page, {"new": KEPT["unary"]})
+    assert table(KEPT["unary"]) in rewritten(page, KEPT | {"new": KEPT["unary"]})
 
 
 def test_a_partial_run_is_rejected_and_changes_nothing(tmp_path, repository):

@@ -1,6 +1,7 @@
 """The commands in the README run as a reader would type them."""
 
 import re
+import shutil
 from pathlib import Path
 
 import pytest
@@ -8,7 +9,7 @@ import pytest
 from tests.docs.walk_through import ROOT, blocks, commands, kept_ports, run, save_files
 from tests.support.platforms import in_each_shell, needs_zsh
 
-INSTALL = 'pip install "pyraft-lite @ git+REPOSITORY_URL"'
+NOT_CLONED = shutil.ignore_patterns(".*", "__pycache__", "*.egg-info", "build", "data", "dist", "node_modules")
 
 RUN_ELSEWHERE = ["scripts/demo", "scripts/test"]
 """``tests/e2e/test_demo.py`` runs the first; the second runs the tests."""
@@ -47,14 +48,19 @@ def test_the_failover_of_the_readme_works_as_one_block(tmp_path, monkeypatch, sh
 
 @in_each_shell
 @pytest.mark.xdist_group("documented ports")
+@pytest.mark.timeout(400)
 def test_the_service_of_the_readme_works(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, shell: str) -> None:
-    demo, tests, install, tools, *shown = commands("README.md")
-    assert [install, tools, demo, tests] == [INSTALL, "pip install grpcio-tools", *RUN_ELSEWHERE]
-    save_files("README.md", tmp_path)
-    monkeypatch.setenv("PATH", f"{ROOT}/.venv/bin", prepend=":")
+    demo, tests, *shown = commands("README.md")
+    assert [demo, tests] == RUN_ELSEWHERE
+    clone = shutil.copytree(ROOT, tmp_path / "clone", ignore=NOT_CLONED)
+    (tmp_path / "shop").mkdir()
+    save_files("README.md", tmp_path / "shop")
+    monkeypatch.setenv("PIP_QUIET", "1")
     with kept_ports((50051,)):
-        output, _ = run([*shown, "wait"], tmp_path, timeout=60, shell=shell)
+        # The README's previous block leaves the clone's own environment active.
+        output, _ = run([ACTIVATE.format(root=ROOT), *shown, "wait"], clone, timeout=240, shell=shell)
     assert output == "id: 1\n"
+    assert (tmp_path / "shop/.venv/bin/raftadmin").exists()
 
 
 def test_the_script_that_runs_the_tests_is_there() -> None:
