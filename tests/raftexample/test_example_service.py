@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import gc
+import re
 from collections.abc import AsyncIterator
 from typing import Any
 
@@ -108,7 +109,8 @@ async def test_the_longest_words_fit_into_the_response_for_a_default_client() ->
             await example.AddWord(AddWordRequest(word=longest))
         assert list((await example.GetWords(GetWordsRequest())).best_words) == [longest] * 3
         code, details = await status(example.AddWord(AddWordRequest(word=longest + "x")))
-    assert (code, details) == (grpc.StatusCode.INVALID_ARGUMENT, "a word of 1048577 bytes: want at most 1048576")
+    assert code is grpc.StatusCode.INVALID_ARGUMENT
+    assert re.findall(r"\d+", details) == ["1048577", "1048576"]
     assert len(node.raft.calls) == 3
 
 

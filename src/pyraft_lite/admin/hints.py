@@ -28,7 +28,9 @@ def check_status(target: Target) -> str:
 
 def after_status(status: ClusterResponse) -> str:
     """Returns the hint for a node without data that waits for an operator, or an empty string."""
-    return BOOTSTRAP_HINT if not status.members and ADD_IT in status.verdict else ""
+    if status.members or ADD_IT not in status.verdict:
+        return ""
+    return BOOTSTRAP_HINT.format(flag="--raft_bootstrap (--bootstrap for a replicated class)")
 
 
 async def after_failure(error: str, command: str, connection: GrpcConnection, target: Target) -> str:

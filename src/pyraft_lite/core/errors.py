@@ -4,10 +4,7 @@ import copyreg
 from copy import copy
 from typing import Any
 
-BOOTSTRAP_HINT = (
-    "if no node has formed a cluster yet, restart only the first node with --raft_bootstrap "
-    "(--bootstrap for a replicated class)"
-)
+BOOTSTRAP_HINT = "if no node has formed a cluster yet, restart only the first node with {flag}"
 """Advice for a node without data. It is conditional, since such a node cannot know whether a cluster exists."""
 
 

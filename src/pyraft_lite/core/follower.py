@@ -105,9 +105,8 @@ class Follower(Role):
                 node.log_message(Level.WARNING, "not a voter in the latest configuration, aborting election")
             else:
                 command = f"raftadmin --leader TARGET add_voter {shlex.join([node.me.id, node.me.address])} 0"
-                node.log_message(
-                    Level.INFO, "waiting until a leader adds this node", command=command, hint=BOOTSTRAP_HINT
-                )
+                hint = BOOTSTRAP_HINT.format(flag=node.bootstrap_flag)
+                node.log_message(Level.INFO, "waiting until a leader adds this node", command=command, hint=hint)
         # We do not stand, but the answers tell whether we were removed while we were down (R12).
         node.ask_voters(RequestPreVoteRequest(node.term + 1, node.me, node.log.last_index, node.log.last_term))
         if node.configurations.latest:

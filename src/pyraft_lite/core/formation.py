@@ -94,7 +94,7 @@ class Formation:
             cluster = f" of cluster {member.cluster_id}" if member.cluster_id else ""
             self._node.stop(
                 f"did not bootstrap a cluster: {member.address}{cluster} calls this node as a member; "
-                f"use --join {member.address} instead of {'--restore' if self.backup else '--bootstrap'}"
+                f"use --join {member.address} instead of {'--restore' if self.backup else self._node.bootstrap_flag}"
             )
         elif not self._may_join(member):
             self._reject_cluster(member.address)
@@ -133,7 +133,7 @@ class Formation:
         elif not self._may_begin:
             found = {address: answer.sender.address for address, answer in self._answers.items()}
             aliases = ", ".join(f"{address} leads to {own}" for address, own in found.items() if address != own)
-            text = "all listed nodes are empty: bootstrap a cluster with --peers or --bootstrap"
+            text = f"all listed nodes are empty: bootstrap a cluster with --peers or {self._node.bootstrap_flag}"
             self._report(Level.INFO, text, aliases and f"{aliases}: list each node")
         else:
             self._decide_among_empty_nodes()
