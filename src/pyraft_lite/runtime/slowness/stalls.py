@@ -18,12 +18,14 @@ from pyraft_lite.program.logs import Line
 from pyraft_lite.program.portable import thread_cpu_time
 from pyraft_lite.runtime.node_log import NodeLog
 from pyraft_lite.runtime.slowness.frames import stack_of
-from pyraft_lite.runtime.threads.state_thread import STUCK
 
 TICK = 0.1
 
 STALL = 0.5
 """Seconds of delay that count as a stall: half of the default heartbeat timeout."""
+
+STUCK = 10.0
+"""Seconds after which a stall is logged although it has not ended."""
 
 WAKEUP_COST = 2e-6
 """A thread that waits for the GIL wakes after each switch interval, and uses at least so many CPU seconds for that."""
