@@ -15,7 +15,15 @@ release = tomllib.loads((DOCS.parent / "pyproject.toml").read_text())["project"]
 
 extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx.ext.napoleon", "api_list", "contents", "source_pages"]
 root_doc = "docs/index"
-include_patterns = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "docs/*.md", "docs/*/*.md"]
+include_patterns = [
+    "README.md",
+    "CHANGELOG.md",
+    "CONTRIBUTING.md",
+    "SECURITY.md",
+    "docs/*.md",
+    "docs/*/*.md",
+    "bench/results/reference/README.md",
+]
 exclude_patterns = [".*", "build", "data"]  # Sphinx would otherwise walk through the virtual environments.
 
 myst_heading_anchors = 6

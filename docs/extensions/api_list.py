@@ -1,4 +1,4 @@
-"""Expands the names that ``docs/reference/api.md`` lists into their signatures and docstrings.
+"""Expands the names that each ``api.md`` lists into their signatures and docstrings.
 
 The entries are in the comments that open the page's generated sections. The site omits the signatures that
 ``scripts/generate`` writes into those sections.
@@ -52,7 +52,7 @@ def expand(entry: re.Match[str]) -> str:
 
 def expand_entries(_app: Sphinx, docname: str, source: list[str]) -> None:
     """Replaces the entries of the API reference."""
-    if docname == "docs/reference/api":
+    if docname in ("docs/reference/api", "docs/classes/api"):
         source[0] = ENTRY.sub(expand, SECTION.sub(r"\1", source[0]))
 
 

@@ -1,4 +1,4 @@
-"""Builds the navigation from the lists in ``docs/index.md`` and ``CONTRIBUTING.md``, which stay plain Markdown."""
+"""Builds the navigation from the lists in each ``index.md`` and ``CONTRIBUTING.md``, which stay plain Markdown."""
 
 import re
 
@@ -16,10 +16,10 @@ def toctree(text: str, caption: str = "") -> str:
 
 
 def add_toctrees(app: Sphinx, docname: str, source: list[str]) -> None:
-    """Adds each section of the manual's index to the navigation, and the contributors' pages below their guide."""
+    """Adds each section of the manual's index to the navigation, and the other parts' pages below their own index."""
     if docname == app.config.root_doc:
         source[0] += "".join(toctree(text, caption) for caption, text in SECTION.findall(source[0]))
-    elif docname == "CONTRIBUTING":
+    elif docname in ("CONTRIBUTING", "docs/classes/index"):
         source[0] += toctree(source[0])
 
 

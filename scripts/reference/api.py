@@ -1,4 +1,4 @@
-"""The signatures in docs/reference/api.md.
+"""The signatures in docs/reference/api.md and docs/classes/api.md.
 
 They come from the source text, since ``inspect.signature`` prints annotations differently in each Python version.
 """
@@ -15,8 +15,8 @@ from typing import Any
 from docs.extensions.api_entries import ENTRY, LIBRARIES, internal_members
 from pyraft_lite.core.settings import Default
 
-PAGE = Path(__file__).parents[2] / "docs/reference/api.md"
-PUBLIC = {resolve_name(entry["name"]) for entry in ENTRY.finditer(PAGE.read_text("utf-8"))}
+PAGES = [Path(__file__).parents[2] / "docs" / part / "api.md" for part in ("reference", "classes")]
+PUBLIC = {resolve_name(entry["name"]) for page in PAGES for entry in ENTRY.finditer(page.read_text("utf-8"))}
 DECORATORS = ("classmethod", "command", "contextmanager", "asynccontextmanager", "dataclass", "query")
 """The decorators that matter to a caller."""
 SPECIAL_METHODS = ("__init__", "__call__", "__enter__", "__aenter__", "__next__", "__iter__", "__aiter__")

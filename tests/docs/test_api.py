@@ -9,7 +9,7 @@ from pkgutil import resolve_name
 import pytest
 
 from docs.extensions.api_entries import ENTRY, internal_members
-from tests.docs.walk_through import ROOT
+from tests.docs.walk_through import ROOT, read_with_classes
 
 MODULES = [
     "pyraft_lite",
@@ -20,7 +20,7 @@ MODULES = [
     "pyraft_lite.sqlite.testing",
     "pyraft_lite.testing",
 ]
-REFERENCE = (ROOT / "docs/reference/api.md").read_text()
+REFERENCE = read_with_classes("docs/reference/api.md")
 ENTRIES = {entry["name"]: internal_members(entry) for entry in ENTRY.finditer(REFERENCE)}
 """Each documented name, and its members that are not public."""
 DEPRECATIONS = (ROOT / "docs/reference/compatibility.md").read_text().partition("## Deprecated names")[2]

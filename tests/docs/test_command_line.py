@@ -7,9 +7,9 @@ import click
 import pytest
 
 from pyraft_lite.admin.raftadmin import MODULES, SERVICE, command_name
-from tests.docs.walk_through import ROOT
+from tests.docs.walk_through import read_with_classes
 
-SECTIONS = (ROOT / "docs/reference/command-line.md").read_text().partition("### Commands\n")[2]
+SECTIONS = read_with_classes("docs/reference/command-line.md").partition("### Commands\n")[2]
 ROWS = re.findall(r"(?m)^\| (`\w[^|]*) \|([^|]*)\|", SECTIONS)
 ARGUMENTS = {name: arguments for names, arguments in ROWS for name in re.findall(r"`(\w+)`", names)}
 

@@ -9,7 +9,7 @@ import pytest
 from tests.compat.golden import RELEASES
 from tests.docs.walk_through import ROOT
 
-DOCUMENTS = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")]
+DOCUMENTS = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), ROOT / "bench/results/reference/README.md"]
 EXAMPLES = sorted(ROOT.glob("examples/*.md")) + sorted(ROOT.glob("examples/*/*.md"))
 GUIDE = sorted(ROOT.glob("docs/contributing/*.md"))
 CODE = re.compile(r"^```.*?^```$", re.MULTILINE | re.DOTALL)
@@ -64,7 +64,9 @@ def listed_pages(index: Path) -> list[Path]:
 
 def test_the_index_lists_each_page_of_the_manual_once() -> None:
     index = ROOT / "docs/index.md"
-    assert listed_pages(index) == sorted({*DOCUMENTS} - {index, *GUIDE})
+    redirect = ROOT / "docs/operations/history.md"  # Released code names this page.
+    listed = listed_pages(index) + listed_pages(ROOT / "docs/classes/index.md")
+    assert sorted(listed) == sorted({*DOCUMENTS} - {index, redirect, *GUIDE})
 
 
 def test_contributing_lists_each_page_of_the_guide_once() -> None:

@@ -1,8 +1,8 @@
-"""docs/operations/monitoring.md names every logger, since operators configure and filter by these names."""
+"""The pages on monitoring name every logger, since operators configure and filter by these names."""
 
 import re
 
-from tests.docs.walk_through import ROOT
+from tests.docs.walk_through import ROOT, read_with_classes
 
 
 def logger_names() -> set[str]:
@@ -15,6 +15,6 @@ def logger_names() -> set[str]:
 
 
 def test_every_logger_is_documented() -> None:
-    names, page = logger_names(), (ROOT / "docs/operations/monitoring.md").read_text()
+    names, page = logger_names(), read_with_classes("docs/operations/monitoring.md")
     assert {"raft", "node", "pyraft_lite.locks"} <= names
     assert {name for name in names if f"`{name}`" not in page} == set()

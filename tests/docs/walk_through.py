@@ -26,6 +26,12 @@ TIME_WAIT = 60
 """Seconds for which Linux keeps the port of a connection that has ended."""
 
 
+def read_with_classes(document: str) -> str:
+    """Returns the text of a page, followed by that of its counterpart for replicated classes."""
+    page = ROOT / document
+    return page.read_text() + (ROOT / "docs/classes" / page.name).read_text()
+
+
 def blocks(document: str, kind: str) -> list[str]:
     """Returns the document's code blocks of one kind, ``bash``, ``console`` or ``python``."""
     return [block for found, block in BLOCK.findall((ROOT / document).read_text()) if found == kind]

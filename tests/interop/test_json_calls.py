@@ -40,7 +40,7 @@ def test_node_js_runs_each_command_once_through_a_failover(tmp_path: Path) -> No
 
 
 def test_the_documented_commands_print_what_the_page_shows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    save_files("docs/tutorial.md", tmp_path)
+    save_files("docs/classes/tutorial.md", tmp_path)
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setenv("PATH", f"{BUILD / 'bin'}:{Path(sys.executable).parent}:{os.environ['PATH']}")
     _, *sessions = re.split(r"^\$ ", "".join(blocks("docs/classes/json.md", "console")), flags=re.MULTILINE)

@@ -5,7 +5,6 @@ import re
 import threading
 import time
 from functools import partial
-from pathlib import Path
 
 import pytest
 
@@ -14,6 +13,7 @@ from pyraft_lite.objects.hosting import serving
 from pyraft_lite.sqlite.cluster.reads import run_read
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
+from tests.docs.walk_through import read_with_classes
 from tests.sim.mutants import MUTANTS
 from tests.support.sim.database import run_database
 from tests.support.sim.divergence import MISTAKES, run_depot
@@ -139,8 +139,6 @@ def test_transactions_are_linearizable_and_the_seed_repeats(monkeypatch):
 
 
 def test_each_guarantee_has_a_known_bug() -> None:
-    guarantees = re.findall(
-        r"^## (G\d+):", (Path(__file__).parents[2] / "docs/reference/guarantees.md").read_text(), re.MULTILINE
-    )
+    guarantees = re.findall(r"^## (G\d+):", read_with_classes("docs/reference/guarantees.md"), re.MULTILINE)
     assert guarantees
     assert {rule for mutant in MUTANTS.values() for rule in mutant.rules} >= {*guarantees}

@@ -134,7 +134,7 @@ raftadmin $NODES verify
 """
 
 
-def runbook_blocks(page: str = "docs/runbooks.md", heading: str = "### Bad deploy") -> list[str]:
+def runbook_blocks(page: str = "docs/classes/runbooks.md", heading: str = "## Bad deploy") -> list[str]:
     """Returns the code blocks of the runbook in order, without the shell's prompts."""
     (section,) = re.findall(rf"^{heading}\n(.*?)^##", (ROOT / page).read_text(), re.M | re.S)
     return [COMMAND.sub(r"\1", block) for _, block in BLOCK.findall(section)]

@@ -139,11 +139,11 @@ def is_alert(line: str) -> bool:
     return summary is not None and bool(re.fullmatch(re.sub(r"\\{\\{.+?\\}\\}", ".+", re.escape(summary[1])), text))
 
 
-def refusal() -> str:
-    """Returns the error of a client that is newer than the leader."""
+def test_the_runbook_shows_the_error_of_a_client_that_is_newer_than_the_leader() -> None:
     with pytest.raises(UpgradeNeededError) as caught:
         ObjectMachine(Counter).check("subtract", Raw(), is_command=True)
-    return f"{caught.type.__name__}: {caught.value}"
+    (shown,) = re.findall(r"(?m)^UpgradeNeededError: (.+)", (ROOT / "docs/classes/runbooks.md").read_text())
+    assert shown in str(caught.value)
 
 
 @pytest.fixture(scope="session", autouse=True)
@@ -170,7 +170,7 @@ def test_a_runbook_repairs_a_cluster(
     cluster = clusters.pop()
     cluster.authority.issue("node2", file="short", not_after=datetime.now(UTC) + timedelta(seconds=4))
     cluster.operate(FAULTS[heading])
-    logs = refusal() + "".join(file.read_text() for file in cluster.directory.glob("node?/log"))
+    logs = "".join(file.read_text() for file in cluster.directory.glob("node?/log"))
     symptoms = [part for line in blocks(heading, "text") if not is_alert(line) for part in line.split("…")]
     assert [part for part in symptoms if part not in logs] == []
     _, status = commands("Runbooks")

@@ -14,7 +14,7 @@ simulation.PROFILE = replace(simulation.PROFILE, duration=5.0)
 
 
 def test_the_tests_of_the_guide_pass(tmp_path: Path) -> None:
-    (theatre, *_) = blocks("docs/tutorial.md", "python")
+    (theatre, *_) = blocks("docs/classes/tutorial.md", "python")
     (tmp_path / "theatre.py").write_text(theatre)
     (tmp_path / "conftest.py").write_text(SHORT)
     # test_tutorial.py runs the test of the web application, since it installs packages.

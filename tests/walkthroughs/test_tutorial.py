@@ -13,7 +13,7 @@ from tests.support.platforms import needs_zsh
 from tests.support.sizes import size
 from tests.walkthroughs.distributions import Distributions
 
-TUTORIAL = "docs/tutorial.md"
+TUTORIAL = "docs/classes/tutorial.md"
 
 # These shell functions replace pip, which not every Python can put into a new environment.
 QUICK_PIP = f'pip() {{ {ROOT}/.venv/bin/uv pip "$@"; }}'

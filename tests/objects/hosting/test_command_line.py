@@ -51,7 +51,7 @@ def test_a_node_has_the_flags_of_raft_example():
     assert code == 0, text
     known = set(re.findall(r"--\w+", text))
     assert {flag for each in raft_example.main.params for flag in each.opts} - known == OWN_FLAGS
-    manifest = re.findall(r"^ +- (--\w+)=", (ROOT / "docs/operations/kubernetes.md").read_text(), re.MULTILINE)
+    manifest = re.findall(r"^ +- (--\w+)=", (ROOT / "docs/classes/operations.md").read_text(), re.MULTILINE)
     assert manifest
     assert set(manifest) <= known
 

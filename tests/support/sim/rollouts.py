@@ -109,7 +109,7 @@ class Record:
         acknowledged: The facts that clients were told.
         surviving, served: Those that some node has in the end, and those that the leader has.
         exposed: Those that only nodes with an interrupted command had after a migration. G19 does not cover them:
-            see the limits in docs/operations/divergence.md.
+            see the limits in docs/classes/divergence.md.
         unchecked: Those of the last ROUND before a leader crashed.
         pause: The longest call, in seconds.
         hold: The longest time for which leaders without a backlog admitted no command.
