@@ -32,7 +32,15 @@ from tests.node.scripted_raft import ScriptedRaft
 from tests.objects.harness import run_forked
 from tests.support.sim.harness import changed, operate
 
-OWN_FLAGS = {"--raft_id", "--address", "--raft_data_dir", "--raft_bootstrap", "--forward_to_leader", "--max_calls"}
+OWN_FLAGS = {
+    "--raft_id",
+    "--address",
+    "--raft_data_dir",
+    "--raft_bootstrap",
+    "--forward_to_leader",
+    "--max_calls",
+    "--slow_call_time",
+}
 """The flags that only raft-example has."""
 
 
