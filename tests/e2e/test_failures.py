@@ -30,6 +30,11 @@ def test_hammer_loses_no_word_and_reports_the_changes_of_the_leader(tmp_path: Pa
         assert cluster.stop(stopped) == 0
         progress(cluster, 500)
         cluster.launch(stopped)
+        # A transfer needs a quorum, and a successor that has started.
+        index = cluster.wait_for(lambda: cluster.applied_index(cluster.leader()), "the leader answers")
+        cluster.wait_for(
+            lambda: all((cluster.applied_index(x) or 0) > index for x in cluster.nodes), "all nodes follow"
+        )
         cluster.check_raftadmin("--leader", cluster.target, "leadership_transfer")
         last = cluster.leader()
         progress(cluster, 700)

@@ -1,12 +1,14 @@
 """Metrics and probes over HTTP."""
 
 import socket
+import time
 import urllib.error
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from pathlib import Path
 
+from pyraft_lite.runtime.slowness.stalls import STALL
 from pyraft_lite.testing.processes import free_ports
 from tests.e2e.harness import STEADY, Cluster, add_word, get_words
 from tests.support.certificates import Authority
@@ -93,6 +95,13 @@ def test_metrics_change_and_probes_follow_the_node(tmp_path: Path) -> None:
             cluster.operate(name, "LeadershipTransfer")
             cluster.leader()
             later.append(get_metrics(address))
+        cluster.pause("a")
+        time.sleep(2 * STALL)
+        cluster.resume("a")
+        cluster.wait_for(
+            lambda: get_metrics(address)["event_loop_stalls_total"] != idle["event_loop_stalls_total"], "a stall counts"
+        )
+        later.append(get_metrics(address))
         assert {name for name in idle if all(metrics[name] == idle[name] for metrics in later)} == CONSTANT
         cluster.operate("a", "Shutdown")
         assert get(address, "/healthz") == (503, "raft is shut down")
