@@ -15,7 +15,7 @@ REPOSITORY_URL = re.compile(r"https://[\w.-]+(:\d+)?(/[\w.-]+){2,}(?<!\.git)")
 CODE_OR_LINK = re.compile(
     r"(?P<fence>`+).+?(?P=fence)|(?P<label>!?\[[^\[\]]*\])\((?!\w+:)(?P<target>[^)]+)\)", re.DOTALL
 )
-PLACEHOLDER_HINT = re.compile(r"\.\s+Replace\s+`REPOSITORY_URL`.+?(?=:\n)", re.DOTALL)
+CLONE_HINT = re.compile(r"\.\s+Start in the clone(?=:\n)")
 
 
 def make_absolute(readme: str, repository: str, tag: str) -> str:
@@ -29,7 +29,7 @@ def make_absolute(readme: str, repository: str, tag: str) -> str:
         path = f"README.md{target}" if target.startswith("#") else target
         return f"{label}({repository}/{view}/{tag}/{path})"
 
-    readme = PLACEHOLDER_HINT.sub("", readme).replace('"pyraft-lite @ git+REPOSITORY_URL"', "pyraft-lite")
+    readme = CLONE_HINT.sub("", readme).replace("pip install . ", "pip install pyraft-lite ")
     return CODE_OR_LINK.sub(replace, readme)
 
 

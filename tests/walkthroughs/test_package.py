@@ -123,7 +123,7 @@ def test_repository_url_changes_no_code_but_the_install_command(with_url: Distri
     info = read_info(with_url.wheel)
     metadata = info.read_text("METADATA")
     assert CODE in metadata
-    assert "$ pip install pyraft-lite\n" in metadata
+    assert "$ pip install pyraft-lite grpcio-tools\n" in metadata
     assert "#dependencies):\n" in metadata
     assert "REPOSITORY_URL" not in metadata
 
