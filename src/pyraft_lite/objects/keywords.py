@@ -56,7 +56,7 @@ def check_keywords(on_leader: Work[Any] | None, version: str | None) -> None:
 class NodeKeywords(TypedDict, total=False):
     """The command-line flags of a node, as keyword arguments of :meth:`.Replicated.node`.
 
-    ``docs/reference/command-line.md`` describes each flag. None selects the default.
+    ``docs/classes/command-line.md`` describes each flag. None selects the default.
     """
 
     id: str | None

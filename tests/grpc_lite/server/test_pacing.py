@@ -14,7 +14,9 @@ from grpc_lite.http2.frames import PREFACE
 from grpc_lite.server import pacing
 from grpc_lite.server.admission import ServiceLimits
 from grpc_lite.server.engines import ENGINES, new_server
+from grpc_lite.server.methods import ServerMethod
 from tests.grpc_lite.http2.peers import DATA, END_STREAM, frame, settings
+from tests.grpc_lite.server import held_calls
 from tests.grpc_lite.server.held_calls import raw_client, request
 from tests.support.bursts import Burst
 from tests.support.timing import WAIT_TIMEOUT, until
@@ -116,6 +118,24 @@ async def test_instant_calls_exceed_the_limit_only_in_an_overload(monkeypatch, l
         assert limits.calls.in_flight == 0
     assert (len(burst.started) == len(streams)) == is_served
     assert [int(each) for each in burst.started] == [*streams][: len(burst.started)]
+
+
+async def test_the_limit_holds_if_an_instant_method_starts_to_wait(monkeypatch):
+    server = new_server()
+    server.limit_service("test.Held", ServiceLimits(2, 0, pacer=server.pacer))
+    async with held_calls.serving(server) as (service, address), grpc.aio.insecure_channel(address) as channel:
+        with monkeypatch.context() as patch:
+            patch.setattr(server.pacer, "_start_slice", bool)
+            patch.setattr(ServerMethod, "is_instant", property(bool, lambda *_: None), raising=False)
+            patch.setattr(pacing, "LONG_QUEUE", 3)
+            patch.setattr(pacing, "LONG_WAIT", WAIT_TIMEOUT)
+            calls = []
+            for _ in range(5):
+                calls.append(channel.unary_unary("/test.Held/Hold")(b"", timeout=WAIT_TIMEOUT))
+                await until(lambda: len(server.pacer._waiting) == len(calls))
+        assert {await call.code() for call in calls[2:]} == {grpc.StatusCode.RESOURCE_EXHAUSTED}
+        service.release.set()
+        assert await asyncio.gather(*calls[:2]) == [b"", b""]
 
 
 @pytest.mark.virtual_time
