@@ -7,6 +7,7 @@ from pathlib import Path
 import yaml
 
 from pyraft_lite.testing.processes import WAIT_TIMEOUT
+from raftexample import raft_example
 from tests.docs.walk_through import ROOT, blocks, run
 
 PAGE = "docs/operations/kubernetes.md"
@@ -43,6 +44,12 @@ def test_the_manifest_spreads_the_nodes_and_leaves_restarts_to_evictions():
     assert specs["PodDisruptionBudget"] == {"maxUnavailable": 1, "selector": pods}
     rules = template["spec"]["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
     assert rules == [{"topologyKey": "kubernetes.io/hostname", "labelSelector": pods}]
+
+
+def test_a_service_has_the_flags_of_the_manifest():
+    manifest = (ROOT / PAGE).read_text().partition("```yaml")[2].partition("```")[0]
+    flags = set(re.findall(r"(--\w+)=", manifest))
+    assert {"--raft_id"} < flags <= {flag for each in raft_example.main.params for flag in each.opts}
 
 
 def test_the_pods_read_the_secret_that_the_page_creates():
