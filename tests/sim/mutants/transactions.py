@@ -79,8 +79,8 @@ def a_leader_reads_without_a_quorum(patch):
     """A deposed leader answers ``read`` and ``query`` from its stale database."""
     start = ReadPool.start
 
-    def trust_own_state(pool, job, *, local):
-        return start(pool, job, local=local or pool._raft.state is State.LEADER)
+    def trust_own_state(pool, job, work, *, local):
+        return start(pool, job, work, local=local or pool._raft.state is State.LEADER)
 
     patch.setattr(ReadPool, "start", trust_own_state)
 

@@ -78,6 +78,7 @@ def test_a_slow_function_is_undone_without_its_savepoint_and_keeps_its_batch(tmp
 
     statements, clock = [], SimpleNamespace(monotonic=lambda: 0)
     monkeypatch.setattr(trial, "system", clock)
+    monkeypatch.setattr("pyraft_lite.runtime.slowness.work.system", clock)
     store = Scripts(MAILS)
     store.configure = lambda db: db.set_trace_callback(statements.append)
     calls = [trial.Call(each, b"", is_schema=False) for each in (update, slow)]
