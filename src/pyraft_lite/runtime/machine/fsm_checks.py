@@ -6,7 +6,7 @@ A decorator can hide an ``async def``, or run it properly. So the results of the
 import inspect
 import logging
 from collections.abc import Callable
-from types import AsyncGeneratorType, CoroutineType, FunctionType, GeneratorType
+from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any, BinaryIO
 
 from pyraft_lite.runtime.disk_fsm import DiskFSM
@@ -16,8 +16,6 @@ logger = logging.getLogger("raft")
 
 LAZY_TYPES = frozenset({CoroutineType, GeneratorType, AsyncGeneratorType})
 """The results of calls that have not run their function's body."""
-
-_LAZY_FLAGS = inspect.CO_COROUTINE | inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
 
 PLAIN_DEF = "must be a plain def, without async or yield"
 
@@ -96,8 +94,6 @@ def restore_snapshot(fsm: FSM, source: BinaryIO) -> None:
 
 def is_lazy(method: object) -> bool:
     """Returns whether a call of the method does not run its body."""
-    if type(method) is FunctionType and not vars(method):  # Each read asks, and ``inspect`` takes ten times as long.
-        return bool(method.__code__.co_flags & _LAZY_FLAGS)
     tests = inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction
     return any(test(method) for test in tests)
 
