@@ -120,6 +120,21 @@ async def test_instant_calls_exceed_the_limit_only_in_an_overload(monkeypatch, l
     assert [int(each) for each in burst.started] == [*streams][: len(burst.started)]
 
 
+async def test_an_expired_call_does_not_start_even_if_nothing_has_cancelled_it(monkeypatch):
+    monkeypatch.setattr("grpc_lite.server.server._CHECK_INTERVAL", WAIT_TIMEOUT)
+    monkeypatch.setitem(held_calls.GRPC, b"grpc-timeout", b"1n")
+    started = []
+    async with serving("asyncio", started.append) as (pacer, _, address), raw_client(address) as client:
+        with monkeypatch.context() as patch:
+            patch.setattr(pacer, "_start_slice", bool)
+            client.send(
+                PREFACE, settings(), request(1, b"/Paced/Unary"), frame(DATA, END_STREAM, 1, messages.frame(b""))
+            )
+            await until(lambda: pacer.has_backlog)
+        await until(lambda: not pacer.has_backlog)
+    assert started == []
+
+
 async def test_the_limit_holds_if_an_instant_method_starts_to_wait(monkeypatch):
     server = new_server()
     server.limit_service("test.Held", ServiceLimits(2, 0, pacer=server.pacer))

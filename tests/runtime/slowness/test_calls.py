@@ -114,7 +114,7 @@ async def test_a_culprit_whose_client_has_gone_is_told_from_its_victims(node, mo
     release.set()
     line = await node.logged("slow transaction")
     assert (line["function"], line["status"]) == (name_of(reprice), "CANCELLED")
-    assert line["running"] > 2 * SLOW
+    assert 2 * SLOW < line["running"] < inf
     assert "sql" not in line
 
 
