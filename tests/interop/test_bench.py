@@ -12,7 +12,7 @@ from bench.systems.base import on_sources
 from bench.systems.clusters import BenchCluster, EchoServer, FollowerCluster, GoCluster
 from bench.systems.processes import tree_cpu_seconds
 from bench.workloads import sqlite_size
-from bench.workloads.calls import unary
+from bench.workloads.calls import engines, unary
 from bench.workloads.classes import CounterCluster, SyncObjCluster, classes
 from bench.workloads.sqlite_kv import CASES, SqliteCluster, sqlite_writes
 from bench.workloads.values import MSGSPEC, PICKLE, ValueCluster, values
@@ -32,9 +32,11 @@ def test_a_run_saves_its_results(tmp_path: Path) -> None:
     assert "| 4 streams | raft-example |" in result.stdout
 
 
-@pytest.mark.parametrize("system", [GoCluster, EchoServer, FollowerCluster])
-def test_other_systems_are_measured(system, tmp_path):
-    for _, (case, metrics) in unary([system], tmp_path, seconds=0.5):
+@pytest.mark.parametrize(
+    ("workload", "system"), [(unary, GoCluster), (engines, EchoServer), (engines, FollowerCluster)]
+)
+def test_other_systems_are_measured(workload, system, tmp_path):
+    for _, (case, metrics) in workload([system], tmp_path, seconds=1):
         assert metrics.pop("failed calls/s") == 0
         assert all(value > 0 for value in metrics.values()), case
 
