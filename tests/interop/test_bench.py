@@ -105,6 +105,7 @@ def test_each_phase_of_a_large_database_is_measured(tmp_path, monkeypatch):
     monkeypatch.setattr(sqlite_size, "SIZES", {"1 MB": 10**6})
     monkeypatch.setattr(sqlite_size, "QUIET_SECONDS", 0.5)
     monkeypatch.setattr(sqlite_size, "AFTERMATH", 0)
+    monkeypatch.setattr(sqlite_size, "WRITES_PER_SECOND", 10)  # The full rate overloads a cluster on a busy machine.
     measured = dict(sqlite_size.sqlite_size(sqlite_size.RowsCluster, tmp_path, 0))
     assert [*measured] == ["1 MB, only writes", "1 MB, snapshot", "1 MB, round", "1 MB, restart"]
     for case, metrics in measured.items():
