@@ -70,7 +70,9 @@ def test_three_nodes_stop_at_the_floor_and_an_operator_deletes_rows(volumes, met
 
         write = cluster.addresses, "sql", "--write", "--first_transaction"
         assert "full" in admin(*write, f"DELETE FROM postings WHERE rowid < {rows // 2}").stderr
-        for limit in (5, 15, 30, 50, rows - 110):
+        # Small steps, as in the runbook: each node starts a snapshot once it fits, which leaves little room.
+        for surplus in range(rows - 10, 0, -10):
+            limit = min(surplus, 10)
             result = admin(*write, f"DELETE FROM postings WHERE rowid IN (SELECT rowid FROM postings LIMIT {limit})")
             assert result.returncode == 0, result.stderr
         call_blocking(cluster, method, INSERT)
