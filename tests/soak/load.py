@@ -31,8 +31,7 @@ class Load(ExitStack):
         self._lock = threading.Lock()
         self._done = threading.Event()
         self._stubs = {name: stub(self.enter_context(cluster.channel(name))) for name in cluster.nodes}
-        self._leader = cluster.leader()
-        self._successor, self._follower = sorted(cluster.nodes.keys() - {self._leader})
+        self._follower = max(cluster.nodes.keys() - {cluster.leader()})
         intervals = [
             *[(self.write, 0.03)] * 3,
             (self.write_and_retry, 0.1),
@@ -107,9 +106,11 @@ class Load(ExitStack):
 
     def transfer(self):
         """Rotates the roles, so that each node spends as much time in each."""
-        address = self._cluster.nodes[self._successor].address
-        self._cluster.operate(self._leader, "LeadershipTransferToServer", id=self._successor, address=address)
-        self._leader, self._successor, self._follower = self._successor, self._follower, self._leader
+        leader = self._cluster.leader()
+        successor = min(self._cluster.nodes.keys() - {leader, self._follower})
+        address = self._cluster.nodes[successor].address
+        self._cluster.operate(leader, "LeadershipTransferToServer", id=successor, address=address)
+        self._follower = leader
 
     def _increment(self, counters, metadata=(), attempts=1):
         method = random.choice([counters.Transact, counters.Submit])

@@ -28,6 +28,7 @@ def measure(cluster, name):
 
 def count_live_blocks(cluster, name):
     """Returns the node's memory blocks for Python objects, after a full collection."""
+    cluster.operate(name, "Snapshot")  # Otherwise, the log's entries in memory add a varying number.
     with cluster.channel(name) as channel:
         return int(channel.unary_unary("/soak.Probe/Blocks")(b"", timeout=WAIT_TIMEOUT))
 
