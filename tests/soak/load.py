@@ -13,7 +13,7 @@ from http.client import HTTPConnection
 import grpc
 import pytest
 
-from pyraft_lite.testing.processes import WAIT_TIMEOUT
+from pyraft_lite.testing.processes import WAIT_TIMEOUT, LocalClusterError
 from tests.soak.service import ROWS, stub
 
 
@@ -109,7 +109,12 @@ class Load(ExitStack):
         leader = self._cluster.leader()
         successor = min(self._cluster.nodes.keys() - {leader, self._follower})
         address = self._cluster.nodes[successor].address
-        self._cluster.operate(leader, "LeadershipTransferToServer", id=successor, address=address)
+        try:
+            self._cluster.operate(leader, "LeadershipTransferToServer", id=successor, address=address)
+        except LocalClusterError as error:  # On a busy machine, a leader starts its own transfer before a snapshot.
+            print(error)
+            self._count("failed transfers")
+            return
         self._follower = leader
 
     def _increment(self, counters, metadata=(), attempts=1):

@@ -100,6 +100,7 @@ def test_resources_level_off(tmp_path, monkeypatch):
         if growth > allowed[resource]:
             grown.append(f"{resource} of {name}")
     assert not grown, f"the samples and logs are in {tmp_path}"
+    assert load.counts["failed transfers"] < load.counts["transfer"] / 10
     for node in cluster.nodes.values():
         log = node.log.read_text()
         assert log.count("compacting logs") >= SECONDS / 60
