@@ -101,6 +101,7 @@ def test_resources_level_off(tmp_path, monkeypatch):
             grown.append(f"{resource} of {name}")
     assert not grown, f"the samples and logs are in {tmp_path}"
     assert load.counts["failed transfers"] < load.counts["transfer"] / 10
+    assert load.counts["streams ended by a transfer"] <= load.counts["transfer"]
     for node in cluster.nodes.values():
         log = node.log.read_text()
         assert log.count("compacting logs") >= SECONDS / 60
