@@ -127,7 +127,7 @@ def test_a_copy_passes_its_own_tests(tmp_path, monkeypatch):
     assert result.returncode == 0, result.stdout + result.stderr
 
 
-@pytest.mark.timeout(size(300, 1800))
+@pytest.mark.timeout(300)
 @pytest.mark.essential
 async def test_kills_neither_lose_nor_double_an_increment(tmp_path):
     # Larger than SQLite's cache, so that an interrupted migration leaves pages in the WAL.

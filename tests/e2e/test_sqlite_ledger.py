@@ -29,7 +29,7 @@ REBUILD = (
     "ALTER TABLE new RENAME TO transfers",
 )
 
-pytestmark = pytest.mark.timeout(size(300, 1800))
+pytestmark = pytest.mark.timeout(300)
 
 
 def stored_rows(cluster, name, sql):

@@ -135,7 +135,7 @@ class Service:
 
     def shell(self, *lines: str) -> str:
         exports = f'export PATH="{Path(sys.executable).parent}:$PATH" NODES={self.nodes} NONVOTER={self.nonvoter}'
-        return run([exports, *lines], self.directory, timeout=size(60, 600))[0]
+        return run([exports, *lines], self.directory, timeout=size(60, 1500))[0]
 
     def write(self, sql: str) -> None:
         self.shell(f'raftadmin --timeout 60 $NODES sql --write "{sql}"')
