@@ -1,4 +1,4 @@
-"""The thorough sizes get a longer timeout, which the marker of a test never shortens."""
+"""The thorough sizes get a longer timeout, unless a test asks for less than the usual one."""
 
 import os
 import re
@@ -20,6 +20,9 @@ def test_marked(): pass
 
 @pytest.mark.timeout(3600)
 def test_very_long(): pass
+
+@pytest.mark.timeout(10)
+def test_of_a_deadlock(): pass
 """
 CONFTEST = """
 from tests.conftest import pytest_itemcollected
@@ -29,8 +32,10 @@ def pytest_timeout_set_timer(settings):
 """
 
 
-@pytest.mark.parametrize(("thorough", "expected"), [("", [300, 600, 3600, 120]), ("1", [1800, 1800, 3600, 1800])])
-def test_each_test_gets_the_longer_timeout(tmp_path, thorough, expected):
+@pytest.mark.parametrize(
+    ("thorough", "expected"), [("", [300, 600, 3600, 10, 120]), ("1", [1800, 1800, 3600, 10, 1800])]
+)
+def test_a_request_for_more_time_never_shortens_the_timeout(tmp_path, thorough, expected):
     (tmp_path / "pytest.ini").write_text("[pytest]\ntimeout = 120\n")
     (tmp_path / "conftest.py").write_text(CONFTEST)
     (tmp_path / "test_marked.py").write_text(TESTS)

@@ -85,7 +85,7 @@ class Load(ExitStack):
             try:
                 assert next(stream) == b"0"
             except grpc.RpcError as error:
-                if error.code() is not grpc.StatusCode.UNAVAILABLE:
+                if error.code() is not grpc.StatusCode.UNAVAILABLE or "leader" not in error.details():
                     raise
                 self._count("streams ended by a transfer")
 
