@@ -4,8 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from pyraft_lite.core import RawNode, Settings
-from pyraft_lite.core.events import Written
+from pyraft_lite.core import RawNode, Settings, State
+from pyraft_lite.core.configuration import Change, ChangeCommand
+from pyraft_lite.core.events import ChangeMembership, Written
 from pyraft_lite.sim import Profile, Simulation, Violation
 from pyraft_lite.sim.faults import Fault, Kind
 from pyraft_lite.sim.injector import UNMOUNTED
@@ -70,3 +71,24 @@ def test_disks_stay_while_the_only_one_that_knows_the_cluster_is_away() -> None:
         Fault(2, began[0] + UNMOUNTED - 0.1, Kind.LOST_DISK, 0, (2,), refuses=True),
     ]
     simulation.run()
+
+
+@pytest.mark.parametrize(("removals", "is_lost"), [(1, True), (2, False)])
+def test_a_disk_stays_if_a_queued_removal_will_need_it(removals: int, is_lost: bool) -> None:
+    """The leader still counts the lost disk as alive, and would leave it as one of two voters."""
+    simulation = Simulation(1, replace(QUIET, voters=4, changes=0, transfers=0))
+    victim = simulation.nodes[3]
+    disk_id = victim.disk.disk_id
+
+    def remove_followers() -> None:
+        (leader,) = (node for node in simulation.nodes if node.core.state is State.LEADER)
+        assert leader is not victim
+        followers = [node for node in simulation.nodes if node not in (leader, victim)]
+        for node in followers[:removals]:
+            change = Change(ChangeCommand.REMOVE_SERVER, node.name)
+            leader.step(ChangeMembership(simulation.oracle.begin(leader), change))
+
+    simulation.clock.call_later(4, remove_followers)
+    simulation.plan = [Fault(0, 4 + 1e-6, Kind.LOST_DISK, 0, (3,), refuses=False)]
+    simulation.run()
+    assert (victim.disk.disk_id != disk_id) == is_lost

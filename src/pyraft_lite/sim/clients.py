@@ -103,7 +103,8 @@ class Clients:
         """Returns whether too few of the other voters have kept their disks. The leader notices that a moment later."""
         others = [voter for voter in leader.core.configurations.latest.voters if voter.id != removed.name]
         kept = [x for x in others if x.disk_id in ("", self._simulation.node_of(x).disk.disk_id)]
-        return 2 * len(kept) <= len(others)
+        staying = [voter for voter in kept if voter.id not in leader.leaving]
+        return len(staying) <= len(others) - len(kept)
 
     def _take_snapshot(self, node: SimulatedNode) -> None:
         self._random.choice([node, self._random.choice(self._simulation.nodes)]).take_snapshot()

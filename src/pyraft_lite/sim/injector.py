@@ -141,17 +141,20 @@ class Injector:
 
     def _tolerates_loss(self, lost: SimulatedNode) -> bool:
         """Returns whether a majority of the voters keeps its disks, in each configuration that may be in force, even if
-        a leader is about to make the lost disk a voter. Without it, only an operator can recover the cluster."""
+        a leader is about to make the lost disk a voter, or to remove others. Otherwise, recovery needs an operator."""
         cores = [node.core for node in self._simulation.nodes]
         committed = max(core.commit_index for core in cores)
         in_force = [core.configurations.latest for core in cores if core.configurations.latest_index > committed]
         in_force += [core.configurations.at(committed)[1] for core in cores if core.commit_index == committed]
         if not any(in_force):  # The only node that knows the new cluster may be without its disk.
             return not any(node.disk.unmounted for node in self._simulation.nodes if node is not lost)
+        leaving = {name for node in self._simulation.nodes for name in node.leaving}
         for configuration in filter(None, in_force):
             holders = {voter.disk_id: self._simulation.node_of(voter) for voter in configuration.voters}
             kept = [node for disk_id, node in holders.items() if node is not lost and node.disk.disk_id == disk_id]
-            if 2 * len(kept) <= len({lost.name, *(voter.id for voter in configuration.voters)}):
+            staying = [node for node in kept if node.name not in leaving]
+            voters = {lost.name, *(voter.id for voter in configuration.voters)}
+            if len(staying) <= len(voters) - len(kept):
                 return False
         return True
 

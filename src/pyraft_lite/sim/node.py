@@ -85,6 +85,15 @@ class SimulatedNode:
     def is_running(self) -> bool:
         return not self.lifetime.is_over
 
+    @property
+    def leaving(self) -> set[str]:
+        """The ids of the servers whose removal or demotion waits in this leader's queue."""
+        role = self.core.role
+        if not self.is_running or not isinstance(role, Leader):
+            return set()
+        removals = (ChangeCommand.DEMOTE_VOTER, ChangeCommand.REMOVE_SERVER)
+        return {each.change.server_id for each in role.membership.queue if each.change.command in removals}
+
     def local_time(self) -> float:
         """Returns the time of the node's own clock, which is too fast or too slow."""
         self._local_time = max(self._local_time, self.simulation.clock.now * self._clock_rate)
