@@ -91,6 +91,24 @@ def test_a_changed_result_is_degraded_or_needs_an_exemption(monkeypatch):
         compare_modes(plan)
 
 
+class HastyTransfer(Rollout):
+    async def sell_and_lag(self, node, successor):
+        await asyncio.sleep(5)  # Until the repairs and rounds have finished.
+        await self._sell()
+        await self.lag(node, successor)
+
+
+@pytest.mark.parametrize(("lagging", "outcome"), [(0, "silent"), (2, "kept")])
+def test_only_a_stuck_leader_may_leave_its_last_results_unchecked(lagging, outcome):
+    steps = [Step("lead", 0), Step("stop", 1, "new"), Step("sell_and_lag", lagging, 1)]
+    plan = Plan("change a command", True, 3, False, steps, "large records")
+    with releases(**sources_of(CHANGES[plan.change], changes_command=True, prices=plan.prices)) as modules:
+        record = HastyTransfer(plan, modules, "repair").play(0)
+    assert record.outcome == outcome
+    assert record.changed_prices == [fact for fact in record.stuck if fact[0] == "price"]
+    assert rollouts.find_exemption(plan, record).startswith("a stuck leader") == (outcome == "silent")
+
+
 @pytest.mark.parametrize("seed", range(size(1, 10)))
 def test_a_gate_keeps_every_result(seed):
     record = run_rollout(seed, "gated")

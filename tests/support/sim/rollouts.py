@@ -111,6 +111,7 @@ class Record:
         exposed: Those that only nodes with an interrupted command had after a migration. G19 does not cover them:
             see the limits in docs/classes/divergence.md.
         unchecked: Those of the last ROUND before a leader crashed.
+        stuck: Those of the last ROUND before a leader stopped applying entries, and had to step down.
         pause: The longest call, in seconds.
         hold: The longest time for which leaders without a backlog admitted no command.
         planned, elections: The changes of leader that the steps have asked for, and all of them.
@@ -128,6 +129,7 @@ class Record:
     served: set[Fact] = field(default_factory=set)
     exposed: set[Fact] = field(default_factory=set)
     unchecked: set[Fact] = field(default_factory=set)
+    stuck: set[Fact] = field(default_factory=set)
     pause: float = 0.0
     hold: float = 0.0
     planned: int = 0
@@ -233,6 +235,8 @@ def find_exemption(plan: Plan, record: Record) -> str:
         return "the operator chose a copy"
     if record.unchecked.issuperset(record.changed_prices):
         return "a leader crashed before its next round"
+    if (record.stuck | record.unchecked).issuperset(record.changed_prices):
+        return "a stuck leader stepped down before its next round"
     change = CHANGES[plan.change]
     has_other_records = change.has_default or plan.change == "rename a class and a member"
     if record.unchecked and plan.prices != "field" and has_other_records:
@@ -379,7 +383,10 @@ class Rollout:
             record.pause = max(record.pause, self._world.loop.now - began)
 
     def _note_crash(self) -> None:
-        self._record.unchecked |= {fact for fact, time in self._times.items() if time > self._world.loop.now - ROUND}
+        self._record.unchecked |= self._recent_facts()
+
+    def _recent_facts(self) -> set[Fact]:
+        return {fact for fact, time in self._times.items() if time > self._world.loop.now - ROUND}
 
     def _note_rejection(self, reason: str) -> None:
         self._record.rejections.append(reason)
@@ -500,6 +507,8 @@ class Rollout:
         if not configuration.is_voter(successor.id):  # A lagging node would stay the leader, maybe in only one mode.
             others = [each for each in self._world.machines if each is not node]
             successor = next(each for each in others if configuration.is_voter(each.id))
+        if node is self._world.leader:
+            self._record.stuck |= self._recent_facts()
         self._pause_applying(node)
         await asyncio.gather(self.lead(successor), self._sell(), asyncio.sleep(LAG))
 
