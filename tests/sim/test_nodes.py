@@ -10,6 +10,7 @@ import pytest
 
 from pyraft_lite.clients.leader_channel import LeaderChannel
 from pyraft_lite.objects.hosting import serving
+from pyraft_lite.sim.faults import Fault, Kind
 from pyraft_lite.sqlite.cluster.reads import run_read
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
@@ -18,6 +19,7 @@ from tests.sim.mutants import MUTANTS
 from tests.support.sim.database import run_database
 from tests.support.sim.divergence import MISTAKES, run_depot
 from tests.support.sim.guarantees import run_shop
+from tests.support.sim.harness import play_tracker
 from tests.support.sim.ledger import Ledger, run_ledger
 from tests.support.sim.lottery import run_lottery
 from tests.support.sim.replicas import run_replicas
@@ -142,3 +144,24 @@ def test_each_guarantee_has_a_known_bug() -> None:
     guarantees = re.findall(r"^## (G\d+):", read_with_classes("docs/reference/guarantees.md"), re.MULTILINE)
     assert guarantees
     assert {rule for mutant in MUTANTS.values() for rule in mutant.rules} >= {*guarantees}
+
+
+def test_no_disk_is_lost_during_a_removal() -> None:
+    """It would be one of two voters, and the simulation would blame the application for the lost quorum."""
+
+    async def story(world: World) -> None:
+        await world.form()
+        await asyncio.sleep(5)
+        leader, removed, other = map(world.machines.index, [world.leader, *world.followers])
+        plan = [
+            Fault(0, 0, Kind.PAUSE, 0.3, (leader,), refuses=False),
+            Fault(1, 0.01, Kind.REMOVAL, 0.1, (removed,), refuses=True),
+            Fault(2, 0.25, Kind.LOST_DISK, 1, (other,), refuses=False),
+        ]
+        world.start(plan, world.loop.now)
+        await asyncio.sleep(5)
+        world.repair()
+        await world.wait_for(lambda: world.is_settled)
+        assert len(world.leader.raft.configuration.voters) == 3
+
+    play_tracker(story, 3)

@@ -158,7 +158,7 @@ class World:
             case Kind.CRASH | Kind.RESTART | Kind.BLACKOUT:
                 for machine in machines:
                     self._crash(machine, fault)
-            case Kind.LOST_DISK if self._can_spare_node():
+            case Kind.LOST_DISK if self._can_spare_node() and not self.operator.pending_removals:
                 self._crash(machines[0], fault)
                 shutil.rmtree(machines[0].directory)
             case Kind.PARTITION | Kind.PARTIAL_PARTITION | Kind.ONE_WAY_PARTITION:

@@ -34,10 +34,12 @@ class Operator:
 
     Attributes:
         removed: The machines that were removed, and whether the cluster has confirmed it.
+        pending_removals: The number of removals that are still in progress.
     """
 
     def __init__(self, loop: NetworkedLoop, target: str) -> None:
         self.removed: dict[Machine, bool] = {}
+        self.pending_removals = 0
         self._loop = loop
         self._target = target
         self._process = Process("10.0.2.1")
@@ -55,6 +57,7 @@ class Operator:
     def remove(self, machine: Machine) -> None:
         """Removes a node. Its process ends when it notices that."""
         self.removed[machine] = False
+        self.pending_removals += 1
         self._start(self._remove(machine))
 
     def admit(self, machine: Machine, *, has_to_notice: bool) -> None:
@@ -68,6 +71,7 @@ class Operator:
 
     async def _remove(self, machine: Machine) -> None:
         error = await self._call(lambda admin: admin.RemoveServer(RemoveServerRequest(id=machine.id)))
+        self.pending_removals -= 1
         if machine in self.removed:
             self.removed[machine] = not error
 
