@@ -98,15 +98,16 @@ class HastyTransfer(Rollout):
         await self.lag(node, successor)
 
 
-@pytest.mark.parametrize(("lagging", "outcome"), [(0, "silent"), (2, "kept")])
-def test_only_a_stuck_leader_may_leave_its_last_results_unchecked(lagging, outcome):
+@pytest.mark.parametrize(("lagging", "outcome"), [(0, "silent"), (1, "silent"), (2, "kept")])
+def test_only_a_check_that_times_out_leaves_results_unchecked(lagging, outcome, caplog):
     steps = [Step("lead", 0), Step("stop", 1, "new"), Step("sell_and_lag", lagging, 1)]
     plan = Plan("change a command", True, 3, False, steps, "large records")
     with releases(**sources_of(CHANGES[plan.change], changes_command=True, prices=plan.prices)) as modules:
         record = HastyTransfer(plan, modules, "repair").play(0)
     assert record.outcome == outcome
-    assert record.changed_prices == [fact for fact in record.stuck if fact[0] == "price"]
-    assert rollouts.find_exemption(plan, record).startswith("a stuck leader") == (outcome == "silent")
+    assert record.changed_prices == [fact for fact in record.timed_out if fact[0] == "price"]
+    has_timed_out = "no voter has compared its state" in caplog.text
+    assert rollouts.find_exemption(plan, record).endswith("timed out") == has_timed_out == (outcome == "silent")
 
 
 @pytest.mark.parametrize("seed", range(size(1, 10)))

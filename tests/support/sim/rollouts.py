@@ -111,7 +111,7 @@ class Record:
         exposed: Those that only nodes with an interrupted command had after a migration. G19 does not cover them:
             see the limits in docs/classes/divergence.md.
         unchecked: Those of the last ROUND before a leader crashed.
-        stuck: Those of the last ROUND before a leader stopped applying entries, and had to step down.
+        timed_out: Those of the last ROUND before a transfer in which a lagging node outlasted the check.
         pause: The longest call, in seconds.
         hold: The longest time for which leaders without a backlog admitted no command.
         planned, elections: The changes of leader that the steps have asked for, and all of them.
@@ -129,7 +129,7 @@ class Record:
     served: set[Fact] = field(default_factory=set)
     exposed: set[Fact] = field(default_factory=set)
     unchecked: set[Fact] = field(default_factory=set)
-    stuck: set[Fact] = field(default_factory=set)
+    timed_out: set[Fact] = field(default_factory=set)
     pause: float = 0.0
     hold: float = 0.0
     planned: int = 0
@@ -235,8 +235,8 @@ def find_exemption(plan: Plan, record: Record) -> str:
         return "the operator chose a copy"
     if record.unchecked.issuperset(record.changed_prices):
         return "a leader crashed before its next round"
-    if (record.stuck | record.unchecked).issuperset(record.changed_prices):
-        return "a stuck leader stepped down before its next round"
+    if (record.timed_out | record.unchecked).issuperset(record.changed_prices):
+        return "the check of a successor timed out"
     change = CHANGES[plan.change]
     has_other_records = change.has_default or plan.change == "rename a class and a member"
     if record.unchecked and plan.prices != "field" and has_other_records:
@@ -507,10 +507,11 @@ class Rollout:
         if not configuration.is_voter(successor.id):  # A lagging node would stay the leader, maybe in only one mode.
             others = [each for each in self._world.machines if each is not node]
             successor = next(each for each in others if configuration.is_voter(each.id))
-        if node is self._world.leader:
-            self._record.stuck |= self._recent_facts()
+        leader, recent = self._world.leader, self._recent_facts()
         self._pause_applying(node)
         await asyncio.gather(self.lead(successor), self._sell(), asyncio.sleep(LAG))
+        if node in (leader, successor) and await self._leader() is not leader:
+            self._record.timed_out |= recent
 
     async def backlog(self, successor: Machine, _: Machine) -> None:
         """Leadership moves while all nodes are behind with their commands."""
