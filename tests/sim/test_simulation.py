@@ -92,3 +92,18 @@ def test_a_disk_stays_if_a_queued_removal_will_need_it(removals: int, is_lost: b
     simulation.plan = [Fault(0, 4 + 1e-6, Kind.LOST_DISK, 0, (3,), refuses=False)]
     simulation.run()
     assert (victim.disk.disk_id != disk_id) == is_lost
+
+
+def test_a_cluster_gets_time_to_give_up_each_queued_voter() -> None:
+    simulation = Simulation(1, replace(QUIET, spares=1, changes=0, transfers=0))
+
+    def add_at_a_wrong_address() -> None:
+        (leader,) = (node for node in simulation.nodes if node.core.state is State.LEADER)
+        for _ in range(8):
+            change = Change(ChangeCommand.ADD_VOTER, simulation.nodes[3].name, "nowhere")
+            leader.step(ChangeMembership(simulation.oracle.begin(leader), change))
+
+    simulation.clock.call_later(4, add_at_a_wrong_address)
+    simulation.plan = []
+    simulation.run()
+    assert simulation.clock.now > 80

@@ -86,13 +86,18 @@ class SimulatedNode:
         return not self.lifetime.is_over
 
     @property
-    def leaving(self) -> set[str]:
-        """The ids of the servers whose removal or demotion waits in this leader's queue."""
+    def queued_changes(self) -> list[Change]:
+        """The membership changes that this node has yet to begin, if it leads."""
         role = self.core.role
         if not self.is_running or not isinstance(role, Leader):
-            return set()
+            return []
+        return [event.change for event in role.membership.queue]
+
+    @property
+    def leaving(self) -> set[str]:
+        """The ids of the servers whose removal or demotion is queued."""
         removals = (ChangeCommand.DEMOTE_VOTER, ChangeCommand.REMOVE_SERVER)
-        return {each.change.server_id for each in role.membership.queue if each.change.command in removals}
+        return {change.server_id for change in self.queued_changes if change.command in removals}
 
     def local_time(self) -> float:
         """Returns the time of the node's own clock, which is too fast or too slow."""
@@ -335,5 +340,4 @@ class SimulatedNode:
 
 def _is_queued(leader: SimulatedNode, name: str) -> bool:
     """Returns whether a request to add a server still waits. A real node awaits its outcome before it asks again."""
-    role = leader.core.role
-    return isinstance(role, Leader) and any(event.change.server_id == name for event in role.membership.queue)
+    return any(change.server_id == name for change in leader.queued_changes)
