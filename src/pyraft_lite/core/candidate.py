@@ -72,6 +72,7 @@ class Candidate(Role):
             return
         level = Level.ERROR if node.now >= self._since + OUTAGE else Level.WARNING
         missing = self._unreachable | {server.id for server in self._asked.values()}
+        missing |= {voter.id for voter in voters if node.locator.is_displaced(voter)} - {node.me.id}
         if not majority_reached(voter.id not in self._lost_disks for voter in voters):
             text = f"{', '.join(sorted(self._lost_disks))} lost their disks: recover with peers.json on the others"
             node.log_state(Level.ERROR, "too few voters kept their disks", error=text)

@@ -76,6 +76,14 @@ class Locator:
         address = self._found.get((server.address, server.disk_id))
         return replace(server, address=address) if address else server
 
+    def is_displaced(self, server: Server) -> bool:
+        """Returns whether another member runs at the address of one with an unknown disk, and would answer for it."""
+        if server.disk_id:
+            return False
+        node = self._node
+        others = [self.locate(each).address for each in node.configurations.latest if each.id != server.id]
+        return server.address in (node.me.address, *others)
+
     def admits(self, request: Request) -> bool:
         """Returns whether the node may answer during its check. A leader that calls the recorded address ends it."""
         is_from_leader = isinstance(request, AppendEntriesRequest) and request.term >= self._node.term
