@@ -1,13 +1,14 @@
 """The simulator finds no violation in the core, and reports what happened."""
 
 from dataclasses import replace
+from random import Random
 
 import pytest
 
 from pyraft_lite.core import RawNode, Settings, State
 from pyraft_lite.core.configuration import Change, ChangeCommand
 from pyraft_lite.core.events import ChangeMembership, Written
-from pyraft_lite.sim import Profile, Simulation, Violation
+from pyraft_lite.sim import PROFILES, Profile, Simulation, Violation
 from pyraft_lite.sim.faults import Fault, Kind
 from pyraft_lite.sim.injector import UNMOUNTED
 from pyraft_lite.sim.invariants import Step
@@ -107,3 +108,9 @@ def test_a_cluster_gets_time_to_give_up_each_queued_voter() -> None:
     simulation.plan = []
     simulation.run()
     assert simulation.clock.now > 80
+
+
+def test_the_operator_moves_no_voter_that_is_down() -> None:
+    """The runtime rejects that. Its disk would be forgotten, so nobody could follow its next move."""
+    seed = 1699381133
+    assert Simulation(seed, PROFILES["moves"](Random(seed)), only=[2, 3]).run().acknowledged

@@ -97,7 +97,13 @@ class Clients:
         change = Change(command, server.name, server.address if is_added else "")
         if is_added and server.is_running:  # The runtime asks who answers at the address (R21).
             change = replace(change, has_data=server.disk.last_index() > 0, disk_id=server.core.me.disk_id)
+        elif is_added and self._is_moved_voter(node, server):
+            return  # The runtime does not move a voter that is down.
         node.step(events.ChangeMembership(self._simulation.oracle.begin(node), change))
+
+    def _is_moved_voter(self, leader: SimulatedNode, server: SimulatedNode) -> bool:
+        known = leader.core.configurations.latest.get(server.name)
+        return known is not None and known.is_voter and known.address != server.address
 
     def _loses_quorum(self, leader: SimulatedNode, removed: SimulatedNode) -> bool:
         """Returns whether too few of the other voters have kept their disks. The leader notices that a moment later."""
