@@ -80,9 +80,8 @@ class Locator:
         """Returns whether another member runs at the address of one with an unknown disk, and would answer for it."""
         if server.disk_id:
             return False
-        node = self._node
-        others = [self.locate(each).address for each in node.configurations.latest if each.id != server.id]
-        return server.address in (node.me.address, *others)
+        others = [each for each in self._node.configurations.latest if each.id != server.id]
+        return any(self.locate(each).address == server.address for each in others)
 
     def admits(self, request: Request) -> bool:
         """Returns whether the node may answer during its check. A leader that calls the recorded address ends it."""
