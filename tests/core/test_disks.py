@@ -60,14 +60,16 @@ def test_a_candidate_learns_whether_a_disk_is_lost_or_its_server_runs_elsewhere(
 
 @pytest.mark.parametrize("disk_id", ["new", ""])
 def test_an_empty_node_votes_only_if_its_disk_is_named(disk_id: str) -> None:
-    response = answer(node_with("new"), RequestVoteRequest(9, peer("B"), 9, 9), disk_id)
-    assert response == RequestVoteResponse(9 if disk_id else 1, bool(disk_id))
+    node = node_with("new")
+    response = answer(node, RequestVoteRequest(9, peer("B"), 9, 9), disk_id)
+    assert response == RequestVoteResponse(9 if disk_id else 1, bool(disk_id), node.core.me)
 
 
 def test_a_member_with_another_disk_gives_no_vote_to_a_candidate_that_names_none() -> None:
     request = RequestVoteRequest(9, peer("B"), 9, 9)
-    assert answer(node_with("new", 1), request, "") == RequestVoteResponse(1, False)
-    assert answer(node_with("disk A", 1), request, "") == RequestVoteResponse(9, True)
+    replaced, original = node_with("new", 1), node_with("disk A", 1)
+    assert answer(replaced, request, "") == RequestVoteResponse(1, False, replaced.core.me)
+    assert answer(original, request, "") == RequestVoteResponse(9, True, original.core.me)
 
 
 # -- lost disks (R23) --------------------------------------------------------------------------------------------------
@@ -220,4 +222,4 @@ def test_a_vote_counts_for_the_disk_of_the_candidate() -> None:
     candidate = peer("B")._replace(disk_id="disk B")
     for disk_id, granted in (("disk B", True), ("new", False), ("disk B", True)):
         request = RequestVoteRequest(9, candidate._replace(disk_id=disk_id), 9, 9, leadership_transfer=True)
-        assert answer(node, request, "disk A") == RequestVoteResponse(9, granted)
+        assert answer(node, request, "disk A") == RequestVoteResponse(9, granted, node.core.me)

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from pyraft_lite.core.configuration import Configuration, Suffrage
+from pyraft_lite.core.effects import LogMessage
 from pyraft_lite.core.messages import (
     AppendEntriesRequest,
     AppendEntriesResponse,
@@ -12,7 +13,9 @@ from pyraft_lite.core.messages import (
     IntroduceResponse,
     Peer,
     RequestPreVoteRequest,
+    RequestPreVoteResponse,
     RequestVoteRequest,
+    RequestVoteResponse,
 )
 from tests.core.driver import Node, elect, log_of, peer, server
 
@@ -33,27 +36,53 @@ def after_move():
     return node
 
 
-def campaign(node, addresses):
-    """Starts an election in which only the nodes at these addresses vote."""
+def campaign(node, senders):
+    """Starts an election in which only these nodes vote, by address."""
     node.tick_at_deadline()
-    for kind in (RequestPreVoteRequest, RequestVoteRequest):
-        for send, _ in node.sent(kind):
-            if send.to.address in addresses:
-                node.answer(send)
-        node.durable()
+    for send, request in node.sent(RequestPreVoteRequest):
+        if send.to.address in senders:
+            node.answer(send, RequestPreVoteResponse(request.term, True, sender=senders[send.to.address]))
+    for send, request in node.sent(RequestVoteRequest):
+        if send.to.address in senders:
+            node.answer(send, RequestVoteResponse(request.term, True, senders[send.to.address]))
+    node.durable()
 
 
-@pytest.mark.parametrize(("addresses", "wins"), [(["b:1"], False), (["b:1", "d:1"], True)])
-def test_a_moved_voter_has_one_vote(addresses, wins):
+@pytest.mark.parametrize(
+    ("senders", "wins"),
+    [
+        ({"b:1": MOVED}, False),
+        ({"b:1": MOVED, "d:1": peer("D")}, True),
+        ({"b:1": peer("B")}, False),
+        ({"b:1": MOVED, "d:1": peer("N")}, False),
+        ({"b:1": peer("D"), "d:1": peer("B")}, True),
+        ({"b:1": peer("B"), "d:1": MOVED._replace(disk_id="new")}, False),
+        ({"b:1": MOVED, "d:1": Peer()}, True),
+        ({"b:1": MOVED, "d:1": peer("X")}, True),
+    ],
+    ids=["moved", "quorum", "returned", "nonvoter", "swapped", "lost disk", "no id", "unrecorded id"],
+)
+def test_a_vote_counts_for_the_member_that_gave_it(senders, wins):
     node = after_move()
-    campaign(node, addresses)
+    campaign(node, senders)
     assert node.leads() == wins
+
+
+def test_a_candidate_names_the_voters_that_are_really_missing():
+    node = Node(log=log_of(Configuration(tuple(map(server, "ABCD")))))
+    logged = []
+    for _ in range(10):
+        node.tick_at_deadline()
+        logged += map(str, node.of(LogMessage))
+        for send, request in node.sent(RequestPreVoteRequest, "B"):
+            node.answer(send, RequestPreVoteResponse(request.term, True, sender=peer("C")))
+    assert any("start B, D;" in line for line in logged)
 
 
 def test_a_candidate_asks_a_voter_whose_address_equals_its_own_default():
     servers = (replace(server("A"), address="proxy:1"), replace(server("B"), address="a:1"))
     node = Node(log=log_of(Configuration(servers)))
-    campaign(node, ["a:1"])
+    campaign(node, {"a:1": peer("B")})
     assert node.leads()
 
 
@@ -69,3 +98,19 @@ def test_the_node_at_a_shared_address_counts_at_most_once(sender, counts):
     assert node.core.commit_index < noop
     node.answer_all("D")
     assert (node.core.commit_index == noop) == counts
+
+
+@pytest.mark.parametrize("disk_id", ["", "disk of C"])
+@pytest.mark.parametrize("order", ["BC", "CB", "BCB", "BD"])
+def test_a_voter_with_an_unknown_disk_acknowledges_only_once(order, disk_id):
+    node = Node(log=log_of(Configuration(tuple(map(server, "ABCDE")))))
+    elect(node)
+    node.durable()
+    noop = node.core.log.last_index
+    for asked in order:
+        node.tick(after=0)
+        for send, request in node.sent(AppendEntriesRequest, asked):
+            node.answer(send, AppendEntriesResponse(request.term, noop, True, sender=Peer("C", disk_id=disk_id)))
+    assert node.core.commit_index < noop
+    node.answer_all("E")
+    assert node.core.commit_index == noop

@@ -142,18 +142,18 @@ def test_a_candidate_votes_for_another_in_a_newer_term() -> None:
 
 def test_a_nonvoters_newer_term_is_adopted_and_its_request_refused() -> None:
     node = voter()
-    assert node.ask(vote(7, "D")) == RequestVoteResponse(7, False)
+    assert node.ask(vote(7, "D")) == RequestVoteResponse(7, False, sender=peer("A"))
     assert (node.core.term, node.core.voted_for) == (7, "")
 
 
 def test_a_newer_term_is_adopted_from_a_candidate_with_an_older_log() -> None:
     node = voter()
-    assert node.ask(vote(7, last_index=2)) == RequestVoteResponse(7, False)
+    assert node.ask(vote(7, last_index=2)) == RequestVoteResponse(7, False, sender=peer("A"))
     assert node.core.term == 7
 
 
 def test_an_unknown_candidates_term_is_not_adopted() -> None:
-    assert voter().ask(vote(7, "X")) == RequestVoteResponse(3, False)
+    assert voter().ask(vote(7, "X")) == RequestVoteResponse(3, False, sender=peer("A"))
 
 
 @pytest.mark.parametrize("kind", VOTES)
@@ -201,7 +201,7 @@ def test_the_response_waits_for_one_durable_write_of_term_and_vote() -> None:
     assert [write.hard_state for write in node.unwritten] == [HardState(4, "b:1")]
     assert rpc not in node.answers
     node.durable()
-    assert node.response(rpc) == RequestVoteResponse(4, True)
+    assert node.response(rpc) == RequestVoteResponse(4, True, sender=peer("A"))
 
 
 def test_a_refusal_with_a_new_term_waits_for_the_term_to_be_durable() -> None:
@@ -209,7 +209,7 @@ def test_a_refusal_with_a_new_term_waits_for_the_term_to_be_durable() -> None:
     rpc = node.receive(vote(7, "D"))
     assert rpc not in node.answers
     node.durable()
-    assert node.response(rpc) == RequestVoteResponse(7, False)
+    assert node.response(rpc) == RequestVoteResponse(7, False, sender=peer("A"))
 
 
 def test_a_refusal_in_a_durable_term_does_not_wait() -> None:
@@ -239,7 +239,7 @@ def test_answering_a_pre_vote_changes_nothing(who: str) -> None:
     node.tick(after=1)
     before = node.deadline
     response = node.ask(RequestPreVoteRequest(9, peer(who), 3, 3))
-    assert response == RequestPreVoteResponse(3, who == "B")
+    assert response == RequestPreVoteResponse(3, who == "B", sender=peer("A"))
     assert (node.core.term, node.core.voted_for, node.deadline) == (3, "", before)
     assert node.store.last_index() == 3
     assert node.unwritten == []

@@ -52,3 +52,19 @@ def test_a_paused_leader_is_replaced_and_follows_when_it_resumes(tmp_path: Path,
         words = cluster.wait_for_words()
         writer.check(words)
         second.check(words)
+
+
+def test_a_nonvoter_at_the_address_of_a_go_voter_gives_no_vote(tmp_path):
+    with MixedCluster(tmp_path, ("py1", "go1", "go2", "py2")) as cluster:
+        cluster.form()
+        cluster.operate("py1", "DemoteVoter", id="py2")
+        cluster.wait_until_at("py2", cluster.add_word("py1", "before"))
+        term = cluster.stats("py1")["term"]
+        for name in cluster.nodes:
+            cluster.kill(name)
+        cluster.nodes["py2"].address = cluster.nodes["go1"].address
+        cluster.start("py2")
+        cluster.wait_until_up("py2")
+        cluster.start("py1")
+        cluster.wait_for(lambda: "start go1, go2;" in cluster.nodes["py1"].log.read_text(), "py1 names the voters")
+        assert cluster.stats("py1")["term"] == term

@@ -44,9 +44,9 @@ def yes(request: Request) -> Response:
         case AppendEntriesRequest():
             return AppendEntriesResponse(request.term, last_log=request.prev_index, success=True, sender=BOB)
         case RequestVoteRequest():
-            return RequestVoteResponse(request.term, granted=True)
+            return RequestVoteResponse(request.term, granted=True, sender=BOB)
         case RequestPreVoteRequest():
-            return RequestPreVoteResponse(request.term, granted=True)
+            return RequestPreVoteResponse(request.term, granted=True, sender=BOB)
         case _:
             return TimeoutNowResponse()
 

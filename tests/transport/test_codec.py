@@ -85,11 +85,11 @@ responses = [
         pb.AppendEntriesResponse,
     ),
     (
-        st.builds(core.RequestVoteResponse, numbers, st.booleans()),
+        st.builds(core.RequestVoteResponse, numbers, st.booleans(), st.just(BOB)),
         pb.RequestVoteResponse,
     ),
     (
-        st.builds(core.RequestPreVoteResponse, numbers, st.booleans(), st.booleans(), numbers),
+        st.builds(core.RequestPreVoteResponse, numbers, st.booleans(), st.booleans(), numbers, st.just(BOB)),
         pb.RequestPreVoteResponse,
     ),
     (

@@ -8,6 +8,7 @@ from pyraft_lite.core.configuration import Server, majority_reached
 from pyraft_lite.core.effects import OUTAGE, Level, State
 from pyraft_lite.core.events import RpcFailed, RpcResponse
 from pyraft_lite.core.messages import (
+    Peer,
     RequestPreVoteRequest,
     RequestPreVoteResponse,
     RequestVoteRequest,
@@ -72,7 +73,7 @@ class Candidate(Role):
             return
         level = Level.ERROR if node.now >= self._since + OUTAGE else Level.WARNING
         missing = self._unreachable | {server.id for server in self._asked.values()}
-        missing |= {voter.id for voter in voters if node.locator.is_displaced(voter)} - {node.me.id}
+        missing -= self._granted
         if not majority_reached(voter.id not in self._lost_disks for voter in voters):
             text = f"{', '.join(sorted(self._lost_disks))} lost their disks: recover with peers.json on the others"
             node.log_state(Level.ERROR, "too few voters kept their disks", error=text)
@@ -90,7 +91,7 @@ class Candidate(Role):
         if server is None or not isinstance(response, RequestVoteResponse | RequestPreVoteResponse):
             return
         if response.granted:
-            self._count_vote(server.id)
+            self._credit_sender(server, response.sender)
             return
         self._count_refusal(server.id)
         if isinstance(response, RequestPreVoteResponse):
@@ -122,6 +123,16 @@ class Candidate(Role):
         node.set_hard_state(node.term + 1, node.me.vote)
         request = RequestVoteRequest(node.term, node.me, node.log.last_index, node.log.last_term, self._transfer)
         self._asked = node.ask_voters(request)
+
+    def _credit_sender(self, asked: Server, sender: Peer) -> None:
+        """Counts a vote for the member that gave it, which may run at the address of another (R27)."""
+        latest = self.node.configurations.latest
+        if sender.id == asked.id or latest.get(sender.id) is None:
+            self._count_vote(asked.id)  # hashicorp/raft may send no id, or run under one that is not recorded.
+            return
+        self._unreachable.add(asked.id)
+        if latest.names(sender.id, sender.disk_id):
+            self._count_vote(sender.id)
 
     def _count_vote(self, server_id: str) -> None:
         """Counts a vote or pre-vote. With a majority, moves on to the election or becomes leader."""

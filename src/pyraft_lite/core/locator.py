@@ -76,13 +76,6 @@ class Locator:
         address = self._found.get((server.address, server.disk_id))
         return replace(server, address=address) if address else server
 
-    def is_displaced(self, server: Server) -> bool:
-        """Returns whether another member runs at the address of one with an unknown disk, and would answer for it."""
-        if server.disk_id:
-            return False
-        others = [each for each in self._node.configurations.latest if each.id != server.id]
-        return any(self.locate(each).address == server.address for each in others)
-
     def admits(self, request: Request) -> bool:
         """Returns whether the node may answer during its check. A leader that calls the recorded address ends it."""
         is_from_leader = isinstance(request, AppendEntriesRequest) and request.term >= self._node.term

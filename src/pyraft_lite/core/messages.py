@@ -110,8 +110,15 @@ class RequestVoteRequest(Message):
 
 
 class RequestVoteResponse(Message):
+    """The answer to RequestVoteRequest.
+
+    Attributes:
+        sender: Who votes. It may be a different node than the one that was asked (R27).
+    """
+
     term: int
     granted: bool
+    sender: Peer = Peer()
 
 
 class RequestPreVoteRequest(Message):
@@ -129,12 +136,14 @@ class RequestPreVoteResponse(Message):
     Attributes:
         lost_disk: The request names a disk that the voter no longer has (R22).
         removed_at: The index of a committed configuration that lacks the candidate, or 0 (R12).
+        sender: Who would vote.
     """
 
     term: int
     granted: bool
     lost_disk: bool = False
     removed_at: int = 0
+    sender: Peer = Peer()
 
 
 class TimeoutNowRequest(Message):

@@ -58,6 +58,7 @@ class Progress:
             other, while heartbeats did arrive; otherwise ``inf``.
         is_stalled: These failures have lasted, so the follower cannot help to commit (R28).
         unreachable: The follower's report of its probes; None if it makes none (R29).
+        senders: The ids of the nodes whose responses have counted here (R27).
     """
 
     server: Server
@@ -87,6 +88,7 @@ class Progress:
     is_silent: bool = False
     is_down: bool = False
     added_at: float = -inf
+    senders: set[str] = field(default_factory=set)
 
     def forget_failures(self) -> None:
         self.failing_since, self.is_stalled = inf, False

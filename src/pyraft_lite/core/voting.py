@@ -40,7 +40,7 @@ def handle_vote(node: RawNode, rpc: Token, request: RequestVoteRequest, *, names
         )
         if isinstance(node.role, Follower):
             node.role.reset_election_timeout()
-    node.respond(rpc, RequestVoteResponse(node.term, not refusal), after_log=False)
+    node.respond(rpc, RequestVoteResponse(node.term, not refusal, node.me), after_log=False)
 
 
 def handle_pre_vote(node: RawNode, rpc: Token, request: RequestPreVoteRequest, *, names_disk: bool) -> None:
@@ -48,7 +48,8 @@ def handle_pre_vote(node: RawNode, rpc: Token, request: RequestPreVoteRequest, *
     refusal = _refusal_of_election(node, request, names_disk) or _refusal_of_candidate(node, request)
     if refusal:
         _log_refusal(node, "pre-vote", request.sender, refusal)
-    response = RequestPreVoteResponse(node.term, not refusal, removed_at=_removal_of(node, request.sender))
+    removed_at = _removal_of(node, request.sender)
+    response = RequestPreVoteResponse(node.term, not refusal, removed_at=removed_at, sender=node.me)
     node.respond(rpc, response, after_log=False)
 
 

@@ -15,6 +15,7 @@ from pyraft_lite.core.messages import (
     IntroduceRequest,
     Peer,
     RequestPreVoteResponse,
+    RequestVoteResponse,
     Response,
     SnapshotMeta,
 )
@@ -41,6 +42,8 @@ class EarlierVersion(RawNode):
                 event = events.RpcResponse(event.rpc_id, structs.replace(response, sender=Peer(), unreachable=None))
             case events.RpcResponse(response=RequestPreVoteResponse() as answer):
                 event = events.RpcResponse(event.rpc_id, RequestPreVoteResponse(answer.term, answer.granted))
+            case events.RpcResponse(response=RequestVoteResponse() as vote):
+                event = events.RpcResponse(event.rpc_id, RequestVoteResponse(vote.term, vote.granted))
             case events.ChangeMembership():
                 event = events.ChangeMembership(event.token, replace(event.change, disk_id=""))
         return super().step(event, now, epoch)
