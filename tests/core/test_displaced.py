@@ -53,7 +53,7 @@ def campaign(node, senders):
     [
         ({"b:1": MOVED}, False),
         ({"b:1": MOVED, "d:1": peer("D")}, True),
-        ({"b:1": peer("B")}, False),
+        ({"b:1": Peer()}, False),
         ({"b:1": MOVED, "d:1": peer("N")}, False),
         ({"b:1": peer("D"), "d:1": peer("B")}, True),
         ({"b:1": peer("B"), "d:1": MOVED._replace(disk_id="new")}, False),
@@ -76,6 +76,8 @@ def test_a_candidate_names_the_voters_that_are_really_missing():
         logged += map(str, node.of(LogMessage))
         for send, request in node.sent(RequestPreVoteRequest, "B"):
             node.answer(send, RequestPreVoteResponse(request.term, True, sender=peer("C")))
+            logged += map(str, node.of(LogMessage))
+    assert any("C answers at this address" in line for line in logged)
     assert any("start B, D;" in line for line in logged)
 
 
@@ -86,10 +88,10 @@ def test_a_candidate_asks_a_voter_whose_address_equals_its_own_default():
     assert node.leads()
 
 
-@pytest.mark.parametrize(("sender", "counts"), [(MOVED, True), (peer("B"), True), (peer("N"), False)])
+@pytest.mark.parametrize(("sender", "counts"), [(MOVED, True), (peer("B"), True), (Peer(), True), (peer("N"), False)])
 def test_the_node_at_a_shared_address_counts_at_most_once(sender, counts):
     node = after_move()
-    elect(node)
+    campaign(node, {"b:1": MOVED, "d:1": peer("D")})
     node.durable()
     noop = node.core.log.last_index
     for send, request in node.sent(AppendEntriesRequest):
@@ -114,3 +116,13 @@ def test_a_voter_with_an_unknown_disk_acknowledges_only_once(order, disk_id):
     assert node.core.commit_index < noop
     node.answer_all("E")
     assert node.core.commit_index == noop
+
+
+def test_a_voter_that_has_lost_its_disk_acknowledges_for_nobody():
+    node = Node(log=log_of(Configuration((server("A"), server("B"), replace(server("C"), disk_id="lost")))))
+    elect(node)
+    node.durable()
+    noop = node.core.log.last_index
+    [(send, request)] = node.appends("B")
+    node.answer(send, AppendEntriesResponse(request.term, noop, True, sender=MOVED))
+    assert node.core.commit_index < noop

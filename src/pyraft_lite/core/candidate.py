@@ -126,10 +126,13 @@ class Candidate(Role):
 
     def _credit_sender(self, asked: Server, sender: Peer) -> None:
         """Counts a vote for the member that gave it, which may run at the address of another (R27)."""
-        latest = self.node.configurations.latest
-        if sender.id == asked.id or latest.get(sender.id) is None:
-            self._count_vote(asked.id)  # hashicorp/raft may send no id, or run under one that is not recorded.
+        node, latest = self.node, self.node.configurations.latest
+        is_unknown = latest.get(sender.id) is None  # hashicorp/raft may send no id, or one that is not recorded.
+        if sender.id == asked.id or (is_unknown and not node.locator.is_followed(asked.id)):
+            self._count_vote(asked.id)
             return
+        error = f"{sender.id or 'a different node'} answers at this address"
+        node.log_state(Level.WARNING, "vote request failed", peer=str(asked), error=error)
         self._unreachable.add(asked.id)
         if latest.names(sender.id, sender.disk_id):
             self._count_vote(sender.id)

@@ -76,6 +76,11 @@ class Locator:
         address = self._found.get((server.address, server.disk_id))
         return replace(server, address=address) if address else server
 
+    def is_followed(self, server_id: str) -> bool:
+        """Returns whether the requests to a member go to an address that is not recorded for it."""
+        member = self._node.configurations.latest.get(server_id)
+        return member is not None and (member.address, member.disk_id) in self._found
+
     def admits(self, request: Request) -> bool:
         """Returns whether the node may answer during its check. A leader that calls the recorded address ends it."""
         is_from_leader = isinstance(request, AppendEntriesRequest) and request.term >= self._node.term
