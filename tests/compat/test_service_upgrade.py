@@ -30,7 +30,13 @@ from tests.support.sizes import oldest_and_last_two, size
 CALLERS = 4
 WRITES_PER_STEP = size(40, 500)
 
-SERVICES = {"d908cee": "v0_15_0", "a4e02b4": "v0_16_0", "262f608": "v0_17_0", "3f58b43": "v0_18_0"}
+SERVICES = {
+    "d908cee": "v0_15_0",
+    "a4e02b4": "v0_16_0",
+    "262f608": "v0_17_0",
+    "3f58b43": "v0_18_0",
+    "db52c3f": "v0_19_0",
+}
 """The folder with each release's copy of the SQLite example. That of 0.15.0 has its own ``database.py``."""
 
 pytestmark = pytest.mark.timeout(600)
