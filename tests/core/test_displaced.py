@@ -68,6 +68,35 @@ def test_a_vote_counts_for_the_member_that_gave_it(senders, wins):
     assert node.leads() == wins
 
 
+def test_a_vote_in_flight_counts_once_if_the_moved_member_returns():
+    node = after_move()
+    node.tick_at_deadline()
+    for send, request in node.sent(RequestPreVoteRequest):
+        node.answer(send, RequestPreVoteResponse(request.term, True))
+    node.durable()
+    for send, _ in node.sent(IntroduceRequest):
+        if send.to.address == "c:1":
+            node.answer(send, IntroduceResponse(MOVED._replace(address="c:1")))
+        else:
+            node.fail(send)
+    assert not node.core.locator.is_followed("C")
+    for voter in "BC":
+        [(send, request)] = node.sent(RequestVoteRequest, voter)
+        assert send.to.address == "b:1"
+        node.answer(send, RequestVoteResponse(request.term, True))
+    assert not node.leads()
+
+
+@pytest.mark.parametrize(("addresses", "elections"), [({"b:1"}, 0), ({"b:1", "d:1"}, 1)])
+def test_a_node_without_pre_votes_counts_once(addresses, elections):
+    node = after_move()
+    term = node.core.term
+    node.tick_at_deadline()
+    for send, _ in node.sent(RequestPreVoteRequest):
+        node.fail(send, unsupported=send.to.address in addresses)
+    assert node.core.term == term + elections
+
+
 def test_a_candidate_names_the_voters_that_are_really_missing():
     node = Node(log=log_of(Configuration(tuple(map(server, "ABCD")))))
     logged = []

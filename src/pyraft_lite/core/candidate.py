@@ -103,7 +103,7 @@ class Candidate(Role):
         server = self._asked.pop(event.rpc_id, None)
         if server is None:
             return
-        if event.unsupported and self._is_pre_vote:
+        if event.unsupported and self._is_pre_vote and self._is_at_recorded_address(server):
             # A peer that is too old for pre-votes cannot refuse one. hashicorp/raft counts it, too.
             self._count_vote(server.id)
             return
@@ -128,7 +128,7 @@ class Candidate(Role):
         """Counts a vote for the member that gave it, which may run at the address of another (R27)."""
         node, latest = self.node, self.node.configurations.latest
         is_unknown = latest.get(sender.id) is None  # hashicorp/raft may send no id, or one that is not recorded.
-        if sender.id == asked.id or (is_unknown and not node.locator.is_followed(asked.id)):
+        if sender.id == asked.id or (is_unknown and self._is_at_recorded_address(asked)):
             self._count_vote(asked.id)
             return
         error = f"{sender.id or 'a different node'} answers at this address"
@@ -136,6 +136,10 @@ class Candidate(Role):
         self._unreachable.add(asked.id)
         if latest.names(sender.id, sender.disk_id):
             self._count_vote(sender.id)
+
+    def _is_at_recorded_address(self, asked: Server) -> bool:
+        """Returns whether a request went to the member's recorded address. Any other may be that of a Go node (R27)."""
+        return self.node.configurations.latest.get(asked.id) == asked
 
     def _count_vote(self, server_id: str) -> None:
         """Counts a vote or pre-vote. With a majority, moves on to the election or becomes leader."""
