@@ -211,3 +211,21 @@ def test_a_node_joins_without_a_vote_and_says_when_it_has_one(caplog):
         assert not members(await elected(world, replica))[replica.address]
 
     play_tracker(story, 2)
+
+
+def test_the_operator_adds_a_node_at_the_address_to_which_it_has_moved_meanwhile():
+    async def story(world):
+        await world.form()
+        removed, other = world.followers
+        world.operator.remove(removed)
+        await world.wait_for(lambda: not world.operator.is_busy)
+        for machine in world.machines:
+            machine.kill()
+        world.operator.admit(removed, has_to_notice=False)
+        await asyncio.sleep(1)
+        world.move([removed, other], [other.host, removed.host])
+        start(world)
+        await world.wait_for(lambda: world.is_settled and not world.operator.is_busy)
+        assert world.leader.raft.configuration.get(removed.id).address == removed.address
+
+    play(story, [partial(serving.run, Counter)], 3, 1)

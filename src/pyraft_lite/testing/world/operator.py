@@ -83,10 +83,13 @@ class Operator:
                         await asyncio.sleep(PAUSE)
             except TimeoutError:
                 self._loop.call_exception_handler({"message": f"{machine.address} has not noticed its removal"})
-        request = AddVoterRequest(id=machine.id, address=machine.address)
         while True:
             machine.start()
-            if not await self._call(lambda admin: admin.AddVoter(request)):
+            # The machine may move between two attempts, so each one reads its address.
+            error = await self._call(
+                lambda admin: admin.AddVoter(AddVoterRequest(id=machine.id, address=machine.address))
+            )
+            if not error:
                 break
             await asyncio.sleep(PAUSE)
 
