@@ -1,10 +1,8 @@
 """Logs slow calls of the application, and interrupts those that use too much CPU time."""
 
 import logging
-import sys
 import threading
 import time
-import traceback
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from importlib.util import find_spec
@@ -12,6 +10,7 @@ from typing import Any
 
 from grpc_lite import system
 from pyraft_lite.program.portable import thread_cpu_time
+from pyraft_lite.runtime.slowness.frames import traceback_of
 
 SLOW_CALL = 1.0
 """Seconds after which a call is logged with its stack."""
@@ -26,10 +25,6 @@ class CallInterrupted(BaseException):
 
     Do not catch it: the call fails even if you do. The caller gets a :class:`~pyraft_lite.CommandError`.
     """
-
-
-def _traceback_of(thread: int) -> str:
-    return "".join(traceback.format_stack(sys._current_frames().get(thread), 10)).rstrip()
 
 
 class Watchdog:
@@ -48,7 +43,7 @@ class Watchdog:
         self,
         may_interrupt: Callable[[], bool] = lambda: True,
         option: str = "--max_command_time",
-        stack_of: Callable[[int], str] = _traceback_of,
+        stack_of: Callable[[int], str] = traceback_of,
     ) -> None:
         self.interrupted_stack = ""
         self._stack_of = stack_of

@@ -1,18 +1,26 @@
-"""Names the application's code for the log, without its source or its values."""
+"""Names the application's code for the log, without its values. Only this module reads the stacks of other threads."""
 
 import os
 import sys
 from contextlib import suppress
 from functools import partial
 from inspect import unwrap
-from traceback import walk_stack
+from traceback import FrameSummary, format_list, walk_stack
 from types import CodeType, FunctionType, MethodType
-from typing import Any
+from typing import Any, NamedTuple
+
+from pyraft_lite.program.collector_pause import with_collector_paused
 
 _LIBRARIES = {*sys.stdlib_module_names, "click", "grpc", "grpc_lite", "pyraft_lite", "sqlalchemy"}
 """By name, not by path: the application may be installed in ``site-packages`` too."""
 
 MAX_FRAMES = 16
+
+
+class _Frame(NamedTuple):
+    code: CodeType
+    line: int
+    module: object
 
 
 def name_of(function: Any) -> str:
@@ -36,17 +44,36 @@ def name_of(function: Any) -> str:
 
 def stack_of(thread: int) -> str:
     """Returns the application's frames on a thread, the outermost first. Of too many, it omits the middle ones."""
-    innermost = sys._current_frames().get(thread)
-    if innermost is None:
-        return ""
     places = []
-    for frame, line in walk_stack(innermost):
-        package = str(frame.f_globals.get("__name__")).partition(".")[0]
-        if frame is innermost or package not in _LIBRARIES:  # Even a library's innermost frame shows what blocks.
-            places.append(_place(frame.f_code, line))
+    for depth, frame in enumerate(_sample(thread)):
+        package = str(frame.module).partition(".")[0]
+        if depth == 0 or package not in _LIBRARIES:  # Even a library's innermost frame shows what blocks.
+            places.append(_place(frame.code, frame.line))
     if len(places) > MAX_FRAMES:
         places[MAX_FRAMES // 2 : -MAX_FRAMES // 2] = ["..."]
     return " > ".join(reversed(places))
+
+
+def traceback_of(thread: int, limit: int = 10) -> str:
+    """Returns the innermost frames on a thread with their source, in the format of a traceback."""
+    frames = [FrameSummary(code.co_filename, line, code.co_name) for code, line, _ in _sample(thread)[:limit]]
+    return "".join(format_list(frames[::-1])).rstrip()
+
+
+def _sample(thread: int) -> list[_Frame]:
+    """Copies a thread's stack, the innermost frame first. It is empty if the thread has exited.
+
+    On Python 3.11, reading a frame allocates an object, which can start a collection. If a finalizer then releases the
+    GIL, the thread leaves the frame that is being read, and the process crashes.
+    """
+
+    def walk() -> list[_Frame]:
+        innermost = sys._current_frames().get(thread)
+        if innermost is None:
+            return []
+        return [_Frame(frame.f_code, line, frame.f_globals.get("__name__")) for frame, line in walk_stack(innermost)]
+
+    return with_collector_paused(walk)
 
 
 def _place(code: CodeType, line: int) -> str:

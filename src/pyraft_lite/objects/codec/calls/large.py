@@ -6,10 +6,9 @@ decoder's single C call up to six times longer.
 
 import gc
 from collections.abc import Callable, Sized
-from threading import get_ident
 from typing import Any, TypeVar
 
-from grpc_lite.portable import register_at_fork
+from pyraft_lite.program.collector_pause import with_collector_paused
 
 D = TypeVar("D", bound=Sized)
 T = TypeVar("T")
@@ -20,8 +19,6 @@ LARGE = 256 * 1024
 MANY = 5000
 """Items of a container."""
 
-_pausing: set[int] = set()  # The threads that have paused the collector, which a forked child lacks.
-
 
 def decode_briefly(decode: Callable[[D], T], data: D) -> T:
     """Calls a decoder, without collections if its data is large."""
@@ -29,22 +26,7 @@ def decode_briefly(decode: Callable[[D], T], data: D) -> T:
 
 
 def without_collections(function: Callable[..., T], *arguments: Any) -> T:
-    """Calls a function while the garbage collector is paused. Only the thread that has paused it resumes it."""
+    """Pauses the collector for a call. It does not extend a pause, which busy threads could otherwise do forever."""
     if not gc.isenabled():
         return function(*arguments)
-    try:
-        _pausing.add(get_ident())
-        gc.disable()
-        return function(*arguments)
-    finally:
-        gc.enable()
-        _pausing.discard(get_ident())
-
-
-def _resume_in_child() -> None:
-    if _pausing:
-        _pausing.clear()
-        gc.enable()
-
-
-register_at_fork(after_in_child=_resume_in_child)
+    return with_collector_paused(function, *arguments)

@@ -1,0 +1,45 @@
+"""Pauses the garbage collector, for any number of threads at once.
+
+It takes no lock, which a signal handler or a watchdog's interruption could leak. Instead, each pause ends without a
+call before ``gc.enable``: only at a call or in a loop does CPython switch threads, or raise such an exception.
+"""
+
+import gc
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+from grpc_lite.portable import register_at_fork
+
+T = TypeVar("T")
+
+_pauses: set[object] = set()
+_must_enable = False
+
+
+def with_collector_paused(function: Callable[..., T], *arguments: Any) -> T:
+    """Calls a function without automatic collections. The last pause to end restores the application's setting."""
+    global _pauses, _must_enable
+    own = {object()}
+    try:
+        _pauses |= own
+        if gc.isenabled():
+            _must_enable = True
+            gc.disable()
+        return function(*arguments)
+    finally:
+        _pauses -= own
+        if _must_enable and not _pauses:
+            _must_enable = False
+            gc.enable()
+
+
+def _resume_in_child() -> None:
+    """A forked child lacks the threads that would end their pauses."""
+    global _must_enable
+    _pauses.clear()
+    if _must_enable:
+        _must_enable = False
+        gc.enable()
+
+
+register_at_fork(after_in_child=_resume_in_child)
