@@ -41,14 +41,19 @@ CACHE = "cache = [object() for _ in range(2_500_000)]"
     [
         ("WordTracker", "", [""], [50_000]),
         ("SqliteFSM", "", ["", CACHE, "del cache"], [20_000, 50_000, 20_000]),
-        ("SqliteFSM", CACHE, [""], [20_000]),
+        ("SqliteFSM", CACHE, [CACHE, "del cache", CACHE], [50_000, 20_000, 50_000]),
         ("SqliteFSM", "gc.set_threshold(50_000, 10, 100)", [""], [50_000]),
         ("SqliteFSM", "", ["gc.set_threshold(700, 10, 10)", CACHE], [700, 700]),
         ("WordTracker", "gc.set_threshold(1234)", [""], [1234]),
     ],
-    ids=["memory", "growing cache", "frozen cache", "own at import", "own later", "own in memory"],
+    ids=["memory", "growing cache", "reloaded cache", "own at import", "own later", "own in memory"],
 )
 def test_thresholds(tmp_path, kind, at_import, steps, expected):
     command = [sys.executable, "-c", PROGRAM, kind, f"127.0.0.1:{free_ports(1)[0]}", tmp_path, at_import, *steps]
     output = subprocess.check_output(command, text=True, timeout=WAIT_TIMEOUT)
     assert [int(each) for each in output.split()] == expected
+
+
+def test_a_heap_of_unknown_size_counts_as_large(tmp_path, monkeypatch):
+    monkeypatch.setenv("PYTHONMALLOC", "malloc")
+    test_thresholds(tmp_path, "SqliteFSM", "", [""], [50_000])
