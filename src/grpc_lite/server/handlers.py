@@ -1,6 +1,6 @@
 """Takes the method handlers of generated code apart, and builds new ones."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple, TypeAlias
 
 import grpc
@@ -17,6 +17,26 @@ class CallDetails(NamedTuple):
 
     method: str
     invocation_metadata: Metadata
+
+
+_MethodTable = type(grpc.method_handlers_generic_handler("", {}))
+
+
+class HandlerGroup:
+    """Holds generic handlers, each of which may be a group itself."""
+
+    def __init__(self) -> None:
+        self._handlers: list[GenericHandler] = []
+
+    def add_generic_rpc_handlers(self, generic_rpc_handlers: Sequence[GenericHandler]) -> None:
+        self._handlers.extend(generic_rpc_handlers)
+
+    def is_registered(self, path: str) -> bool:
+        """Returns whether a table of methods lists a path. Any other handler may accept endlessly many."""
+        tables = [each for each in self._handlers if type(each) is _MethodTable]
+        if find_handler(tables, CallDetails(path, ())):
+            return True
+        return any(each.is_registered(path) for each in self._handlers if isinstance(each, HandlerGroup))
 
 
 def find_handler(handlers: Iterable[GenericHandler], details: Any) -> "MethodHandler | None":

@@ -3,6 +3,26 @@
 from contextvars import ContextVar
 from typing import Any, Protocol
 
+DEADLINE_MARGIN = 0.05
+"""A client cancels its call at the deadline, which the server sees up to so many seconds later."""
+
+TIMEOUT_ROUNDING = 0.01
+"""grpcio also rounds the timeout that it sends up, by at most this fraction."""
+
+
+def reported_status(status: str, remaining: float, seconds: float) -> str:
+    """Returns the status that the client has probably seen, for logs and metrics.
+
+    Args:
+        status: The name of the status with which the server has finished the call.
+        remaining: The time that was left until its deadline.
+        seconds: Its duration.
+    """
+    margin = 0.0
+    if status == "CANCELLED":
+        margin = min(DEADLINE_MARGIN + TIMEOUT_ROUNDING * seconds, seconds)
+    return "DEADLINE_EXCEEDED" if remaining <= margin else status
+
 
 class ObservedCall(Protocol):
     """An admitted call.

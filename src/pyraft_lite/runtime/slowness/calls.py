@@ -9,16 +9,13 @@ from functools import partial
 from typing import Any
 
 from grpc_lite import system
-from grpc_lite.server.observing import ObservedCall
+from grpc_lite.server.observing import ObservedCall, reported_status
 from pyraft_lite.runtime.api import BUCKETS, Timing
 from pyraft_lite.runtime.node_log import NodeLog
 from pyraft_lite.runtime.slowness.stalls import Stalls
 from pyraft_lite.runtime.slowness.work import RELEVANT_SHARE, Work
 
 SLOW_CALL_TIME = 1.0
-
-DEADLINE_MARGIN = 0.05
-"""A client cancels its call at the deadline, which the server sees up to so many seconds later."""
 
 CALL_BUCKETS = (*BUCKETS, 5.0, 10.0, 30.0)
 
@@ -78,8 +75,8 @@ class SlowCalls:
         if seconds < self.threshold and not work.is_running:
             return
         status, remaining = getattr(code, "name", code or "OK"), call.context.time_remaining()
-        if remaining == 0 or (status == "CANCELLED" and remaining is not None and remaining < DEADLINE_MARGIN):
-            status = "DEADLINE_EXCEEDED"
+        if remaining is not None:
+            status = reported_status(str(status), remaining, seconds)
         fields = _identify(call) | {"status": status, "seconds": seconds}
         if call.queued:
             fields["queued"] = call.queued
