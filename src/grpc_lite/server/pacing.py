@@ -16,6 +16,10 @@ from grpc_lite import system
 SLICE = 0.02
 """Seconds of a turn after which further calls wait."""
 
+LONGEST_SLICE = 0.2
+"""In a backlog, a slice lasts as long as the gap before it, up to so many seconds. The calls thus get half of the event
+loop beside other work, which takes its share in every turn."""
+
 BREAK = 0.001
 """Seconds between two full slices. A heartbeat takes several turns, and would otherwise meet a slice in each."""
 
@@ -29,11 +33,17 @@ class _Context(Protocol):
 
 
 class Pacer:
-    """Starts calls in slices of time, first in, first out. A call asks :meth:`must_wait` before it starts."""
+    """Starts calls in slices of time, first in, first out. A call asks :meth:`must_wait` before it starts.
+
+    Attributes:
+        longest_slice: A node with short timeouts lowers it.
+    """
 
     def __init__(self) -> None:
+        self.longest_slice = LONGEST_SLICE
         self._waiting = OrderedDict[tuple[float, object], asyncio.Future[None]]()  # Each key starts with its arrival.
         self._slice_ends_at = -inf
+        self._gap_started_at = inf
         self._is_same_turn = False  # As at the start of the slice.
         self._is_wakeup_due = False
         self._wake_count: int | None = None  # None: all.
@@ -66,6 +76,7 @@ class Pacer:
         loop, ticket = asyncio.get_running_loop(), (system.monotonic(), object())
         if not self._is_wakeup_due:
             self._is_wakeup_due = True
+            self._gap_started_at = system.monotonic()
             loop.call_soon(self._wake)
         try:
             while True:
@@ -84,7 +95,9 @@ class Pacer:
         if self._is_same_turn:
             return False
         self._is_same_turn = True
-        self._slice_ends_at = system.monotonic() + SLICE
+        now = system.monotonic()
+        gap = now - self._gap_started_at if self._waiting else 0
+        self._slice_ends_at = now + max(SLICE, min(gap, self.longest_slice))
         asyncio.get_running_loop().call_soon(self._note_new_turn)
         return True
 
@@ -101,6 +114,8 @@ class Pacer:
 
     def _after_starts(self) -> None:
         self._starting = self._wake_count = None
+        if self._released:
+            self._gap_started_at = system.monotonic()
         loop = asyncio.get_running_loop()
         if not self._waiting:
             self._is_wakeup_due = False
