@@ -63,6 +63,35 @@ groups:
           next_step: Look for an overloaded machine, a slow disk or an unreliable network. On slow networks, raise --heartbeat_timeout and --election_timeout.
           runbook: runbooks.md#frequent-elections
 
+      - alert: RaftNodeStallsOften
+        expr: sum by (job, instance) (increase(event_loop_stalls_total{job=~"raft.*"}[15m])) > 5
+        labels: {severity: warning}
+        annotations:
+          summary: "The event loop of {{ $labels.instance }} has stalled {{ $value | printf \"%.0f\" }} times in 15 minutes"
+          next_step: Search the node's log for "the event loop stalled", which names the likely cause.
+          runbook: runbooks.md#stalls
+
+      - alert: RaftClockWrong
+        # The node reads its clock at some moment of the scrape, so a slow scrape does not count.
+        expr: |
+          abs(raft_clock_timestamp_seconds - timestamp(raft_clock_timestamp_seconds))
+          - on (job, instance) group_left scrape_duration_seconds > 3
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clocks of {{ $labels.instance }} and Prometheus differ by {{ $value | humanizeDuration }}"
+          next_step: Check NTP on both machines. If the node's clock is fast, stop the node until it is corrected.
+          runbook: runbooks.md#wrong-clock
+
+      - alert: RaftLogTimeAhead
+        expr: max by (job) (raft_log_time_ahead_seconds) > 3
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The log's time in {{ $labels.job }} is {{ $value | humanizeDuration }} ahead of the leader's clock"
+          next_step: Check the clocks of all nodes. Then wait for twice that time, or restore the cluster from a new backup.
+          runbook: runbooks.md#wrong-clock
+
       - alert: RaftNodeStuck
         expr: raft_busy_seconds >= 10
         labels: {severity: critical}

@@ -5,6 +5,7 @@ from typing import Any
 
 from pyraft_lite.node.metrics import (
     APPLICATION_METRICS,
+    CLOCK_METRICS,
     DATABASE_METRICS,
     NODE_METRICS,
     SLOWNESS_METRICS,
@@ -16,6 +17,7 @@ from reference import code_list, table
 TABLES: dict[str, Sequence[Definition[Any]]] = {
     "node": NODE_METRICS,
     "slowness": SLOWNESS_METRICS,
+    "clocks": CLOCK_METRICS,
     "database": DATABASE_METRICS,
     "application": APPLICATION_METRICS,
     "state checks": STATE_CHECK_METRICS,

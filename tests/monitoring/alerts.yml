@@ -115,3 +115,24 @@ tests:
         eval_time: 12m
         exp_samples:
           - {labels: '{severity="critical"}', value: 1}
+
+  # The clock of "a" is fast, and that of "b" is slow. "c" only answers late, and stalls often.
+  - interval: 1m
+    input_series:
+      - {series: 'raft_clock_timestamp_seconds{job="raft", instance="a"}', values: 10+60x20}
+      - {series: 'raft_clock_timestamp_seconds{job="raft", instance="b"}', values: -10+60x20}
+      - {series: 'raft_clock_timestamp_seconds{job="raft", instance="c"}', values: 8+60x20}
+      - {series: 'scrape_duration_seconds{job="raft", instance="a"}', values: 0x20}
+      - {series: 'scrape_duration_seconds{job="raft", instance="b"}', values: 0x20}
+      - {series: 'scrape_duration_seconds{job="raft", instance="c"}', values: 8x20}
+      - {series: 'raft_log_time_ahead_seconds{job="raft", instance="b"}', values: 20x20}
+      - {series: 'event_loop_stalls_total{job="raft", instance="b", cause="no CPU"}', values: 0x10 2x10}
+      - {series: 'event_loop_stalls_total{job="raft", instance="c", cause="no CPU"}', values: 0+1x20}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 15m30s
+        exp_samples:
+          - {labels: '{alertname="RaftClockWrong", instance="a"}', value: 1}
+          - {labels: '{alertname="RaftClockWrong", instance="b"}', value: 1}
+          - {labels: '{alertname="RaftLogTimeAhead"}', value: 1}
+          - {labels: '{alertname="RaftNodeStallsOften", instance="c"}', value: 1}

@@ -2,7 +2,9 @@
 
 import asyncio
 import itertools
+from unittest.mock import patch
 
+from grpc_lite import system
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
 from pyraft_lite.testing.simulation import play
 from tests.advice.test_flags import start, status, wait_until_healthy
@@ -82,3 +84,15 @@ def test_a_node_that_was_restored_alone_is_not_healthy_while_listed_nodes_wait(t
         await wait_until_healthy(world)
 
     play(story, [NODE], 2)
+
+
+def test_the_time_of_a_class_is_still_ahead_after_a_restore(tmp_path):
+    async def story(world):
+        with patch.object(system, "unix_time", lambda: world.loop.unix_time() + 7200):
+            await lose_all(world, tmp_path / "saved")
+        for machine in world.machines:
+            start(machine, peers=world.target, restore=tmp_path / "saved")
+        await wait_until_healthy(world)
+        assert "the log's time is 2 hours ahead" in (await status(world.target)).verdict
+
+    play(story, [NODE])

@@ -9,6 +9,9 @@ from pyraft_lite.core.settings import MAX_MESSAGE_BYTES
 
 NANOSECONDS = 1_000_000_000
 
+CLOCK_TOLERANCE = 3.0
+"""Seconds by which two clocks, or a clock and the log's time, may differ before that is reported."""
+
 ZERO_TIME = -62_135_596_800 * NANOSECONDS
 """Go's zero ``time.Time`` (year 1) in nanoseconds since the Unix epoch. Bootstrap entries have this time."""
 

@@ -663,6 +663,8 @@ class NodeResponse(_message.Message):
     MIGRATIONS_FIELD_NUMBER: _builtins.int
     PENDING_MIGRATIONS_FIELD_NUMBER: _builtins.int
     SQLITE_FORMAT_FIELD_NUMBER: _builtins.int
+    TIME_FIELD_NUMBER: _builtins.int
+    LOG_TIME_AHEAD_FIELD_NUMBER: _builtins.int
     role: _builtins.str
     """Follower, Candidate, Leader or Shutdown; Foreign if another member, or a node of another cluster, runs at the
     address; Separated if both clusters were one before a recovery with peers.json; New for a member that has lost its
@@ -713,6 +715,10 @@ class NodeResponse(_message.Message):
     """The number of migrations that the database of a SqliteFSM has had; otherwise 0."""
     sqlite_format: _builtins.int
     """The newest database format that the node of a SqliteFSM reads; otherwise 0, as in release 0.16."""
+    time: _builtins.float
+    """Unix time of this answer, by the node's clock; 0 before release 0.20."""
+    log_time_ahead: _builtins.float
+    """On the leader: seconds by which the log's time is ahead of that clock."""
     @_builtins.property
     def silences(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
         """On the leader: seconds since each other member answered, by id."""
@@ -789,10 +795,12 @@ class NodeResponse(_message.Message):
         migrations: _builtins.int = ...,
         pending_migrations: _abc.Mapping[_builtins.int, _builtins.str] | None = ...,
         sqlite_format: _builtins.int = ...,
+        time: _builtins.float = ...,
+        log_time_ahead: _builtins.float = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["busy", b"busy", "findings", b"findings", "history", b"history", "trouble", b"trouble"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["application", b"application", "application_version", b"application_version", "applied_index", b"applied_index", "busy", b"busy", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "commit_latency", b"commit_latency", "disk_full", b"disk_full", "disk_hangs", b"disk_hangs", "disk_id", b"disk_id", "disk_latency", b"disk_latency", "findings", b"findings", "follows", b"follows", "history", b"history", "http_address", b"http_address", "id", b"id", "last_index", b"last_index", "leader_error", b"leader_error", "level", b"level", "migrations", b"migrations", "milestones", b"milestones", "notice", b"notice", "pending_migrations", b"pending_migrations", "probes", b"probes", "refused_clients", b"refused_clients", "role", b"role", "silences", b"silences", "snapshot_error", b"snapshot_error", "snapshot_time", b"snapshot_time", "snapshot_transfer_errors", b"snapshot_transfer_errors", "sqlite_format", b"sqlite_format", "stalls", b"stalls", "term", b"term", "trouble", b"trouble", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["application", b"application", "application_version", b"application_version", "applied_index", b"applied_index", "busy", b"busy", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "commit_latency", b"commit_latency", "disk_full", b"disk_full", "disk_hangs", b"disk_hangs", "disk_id", b"disk_id", "disk_latency", b"disk_latency", "findings", b"findings", "follows", b"follows", "history", b"history", "http_address", b"http_address", "id", b"id", "last_index", b"last_index", "leader_error", b"leader_error", "level", b"level", "log_time_ahead", b"log_time_ahead", "migrations", b"migrations", "milestones", b"milestones", "notice", b"notice", "pending_migrations", b"pending_migrations", "probes", b"probes", "refused_clients", b"refused_clients", "role", b"role", "silences", b"silences", "snapshot_error", b"snapshot_error", "snapshot_time", b"snapshot_time", "snapshot_transfer_errors", b"snapshot_transfer_errors", "sqlite_format", b"sqlite_format", "stalls", b"stalls", "term", b"term", "time", b"time", "trouble", b"trouble", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -14,7 +14,10 @@ from grpc_lite.http2.frames import PREFACE
 from grpc_lite.server import pacing
 from grpc_lite.server.admission import ServiceLimits
 from grpc_lite.server.engines import ENGINES, new_server
+from grpc_lite.server.gathering import GatheringPacer
 from grpc_lite.server.methods import ServerMethod
+from pyraft_lite import Config, Node, NodeOptions, Settings
+from raftexample.application import WordTracker
 from tests.grpc_lite.http2.peers import DATA, END_STREAM, frame, settings
 from tests.grpc_lite.server import held_calls
 from tests.grpc_lite.server.held_calls import raw_client, request
@@ -178,3 +181,44 @@ async def test_random_calls_start_in_order_and_leave_time_for_others(seed):
     assert started == [name for name, task in enumerate(tasks) if not task.cancelled()]
     assert longest_turn <= 2 * (pacing.SLICE + longest_call)
     assert not pacer._waiting
+
+
+async def run_beside_steps(pacer, step, rate):
+    """Returns the longest wait of calls of 5 ms, and the most time that they took in one turn."""
+    loop, waits, tasks, longest_share = asyncio.get_running_loop(), [], [], 0
+    start = loop.time()
+
+    async def call(arrival):
+        if pacer.must_wait():
+            await pacer.wait()
+        waits.append(loop.time() - arrival)
+        loop.clock.now += 0.005
+
+    while len(waits) < 600:
+        loop.clock.now += step
+        before = loop.time()
+        while len(tasks) < min((before - start) * rate, 600):
+            tasks.append(asyncio.create_task(call(before)))
+        await asyncio.sleep(0)
+        longest_share = max(longest_share, loop.time() - before)
+    return max(waits), longest_share
+
+
+@pytest.mark.virtual_time
+@pytest.mark.parametrize("kind", [pacing.Pacer, GatheringPacer])
+@pytest.mark.parametrize("step", [0.01, 0.05, 0.1])
+async def test_a_light_load_keeps_up_beside_a_method_that_yields(kind, step):
+    longest_wait, _ = await run_beside_steps(kind(), step, rate=60)
+    assert longest_wait < 1
+
+
+@pytest.mark.virtual_time
+@pytest.mark.parametrize(
+    ("settings", "expected"),
+    [({}, 0.2), ({"heartbeat_timeout": 0.25}, 0.05), ({"leader_lease_timeout": 0.25}, 0.05)],
+)
+async def test_a_slice_stays_well_below_the_timeouts(tmp_path, settings, expected):
+    config = Config(local_id="a", local_address="127.0.0.1:1", settings=Settings(**settings))
+    node = Node(NodeOptions(raft=config, directory=tmp_path, listen="127.0.0.1:1", owns_process=False), WordTracker())
+    _, longest_share = await run_beside_steps(node._server.pacer, 0.2, rate=1000)
+    assert longest_share == pytest.approx(expected, abs=0.01)

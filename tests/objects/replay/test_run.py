@@ -274,3 +274,10 @@ def test_a_compressed_export_is_checked_and_replayed_with_progress(site, tmp_pat
 def test_invalid_arguments_are_named(site, options, error, text):
     with pytest.raises(error, match=text):
         replay(site.export, **options)
+
+
+def test_a_replay_by_time_warns_of_a_history_that_ends_in_the_future(site, monkeypatch):
+    assert "go by the log's time" in str(replay(site.export, until=site.deployed)[1])
+    monkeypatch.setattr("grpc_lite.system.unix_time", lambda: site.deployed.timestamp() - 7200)
+    assert "the history ends in the future" in str(replay(site.export, until=site.deployed)[1])
+    assert not replay(site.export, until=index_of(site.milk))[1].time_note

@@ -132,6 +132,7 @@ class ReplayReport:
         load_error: Why the class cannot load the cluster's newest snapshot, or "".
         unverified: The number of calls that it has compared with an outcome that may not be the leader's.
         leaders: Which version of the class led for which entries and times, as lines of text.
+        time_note: How it has read a time in ``since`` or ``until``, with a warning if a clock was wrong; or "".
 
     Notes:
         A node records no outcome for responses over 64 KiB, for the second before a crash, and for calls that it
@@ -160,6 +161,7 @@ class ReplayReport:
     load_error: str = ""
     unverified: int = 0
     leaders: list[str] = field(default_factory=list)
+    time_note: str = ""
 
     def __str__(self) -> str:
         lines = [
@@ -167,6 +169,8 @@ class ReplayReport:
             f"ended with entry {self.last}, {self.ended}",
             f"calls: {self.commands} run, {self.skipped} skipped",
         ]
+        if self.time_note:
+            lines.append(self.time_note)
         lines += [f"leader: {each}" for each in self.leaders]
         if self.difference:
             lines.append(f"first difference: {self.difference}")

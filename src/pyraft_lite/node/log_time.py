@@ -1,0 +1,38 @@
+"""Reports a log whose time is ahead of the leader's clock, as it is after a leader whose clock was fast."""
+
+import asyncio
+import logging
+from math import inf
+
+from grpc_lite import system
+from pyraft_lite.core.entry import NANOSECONDS
+from pyraft_lite.runtime import Raft, State
+from pyraft_lite.status.clocks import SEE_RUNBOOK, describe_log_time
+
+CHECK_INTERVAL = 1.0
+REPEAT_INTERVAL = 3600.0
+
+logger = logging.getLogger("node")
+
+
+def log_time_ahead(raft: Raft) -> float | None:
+    """Returns the seconds by which the log's time is ahead of this node's clock, or None unless the node leads."""
+    if raft.state is not State.LEADER:
+        return None
+    log_time = raft.log_time() / NANOSECONDS
+    if raft.application is not None:  # A class keeps its time in its snapshots, and thus through a restore.
+        log_time = max(log_time, raft.application.applied_time())
+    return max(log_time - system.unix_time(), 0)
+
+
+async def watch_log_time(raft: Raft) -> None:
+    """Warns as soon as this node leads such a log, and then every hour."""
+    warned_at = -inf
+    while True:
+        await asyncio.sleep(CHECK_INTERVAL)
+        problem = describe_log_time(raft.id, log_time_ahead(raft) or 0)
+        if not problem:
+            warned_at = -inf
+        elif system.monotonic() - warned_at >= REPEAT_INTERVAL:
+            warned_at = system.monotonic()
+            logger.warning("%s, and new writes get that time: %s", problem, SEE_RUNBOOK)
