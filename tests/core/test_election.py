@@ -171,7 +171,7 @@ def test_a_candidate_without_a_quorum_names_the_missing_voters_once_per_level() 
         node.tick_at_deadline()
         lines += [(note.level, note.message, note.fields.get("error")) for note in node.of(LogMessage)]
         assert not lines or node.now >= began + TIMEOUTS_BEFORE_WARNING, "the others may still be starting"
-    text = "start C, D, E; if they are lost for good, recover with peers.json on the others"
+    text = 'start C, D, E, or repair the network; if that fails, see the runbook "Lost quorum"'
     assert lines == [(level, "too few voters answer", text) for level in (Level.WARNING, Level.ERROR)]
 
 

@@ -166,7 +166,7 @@ TWIN = introduction("C")
                 TWIN,
             ),
             {},
-            "A lost their disks: recover with peers.json",
+            "waiting until d:1 has sent all data to this node",  # A recovery is no advice beside a leader.
         ),
         (
             (member("B", Configuration((Server("B", "b:1"), Server("A", "a:1")), "one"), leader=""), TWIN),

@@ -110,12 +110,17 @@ class Configuration:
         server = self.get(server_id)
         return server is not None and server.is_voter
 
-    def names(self, server_id: str, disk_id: str) -> Server | None:
-        """Returns the server with this id, unless it has another disk (R22). An unknown disk equals any other."""
+    def names(self, server_id: str, disk_id: str, *, unknown_matches: bool = True) -> Server | None:
+        """Returns the server with this id, unless it has another disk (R22).
+
+        Args:
+            unknown_matches: Whether an unknown disk equals any other. It may be that of an earlier holder of the id.
+        """
         server = self.get(server_id)
-        return (
-            server if server is not None and (server.disk_id == disk_id or not (server.disk_id and disk_id)) else None
-        )
+        if server is None:
+            return None
+        matches = server.disk_id == disk_id if server.disk_id and disk_id else unknown_matches
+        return server if matches else None
 
     def check(self) -> None:
         """Checks that there is a voter, and that ids and addresses are set and unique.

@@ -94,7 +94,8 @@ class Formation:
             cluster = f" of cluster {member.cluster_id}" if member.cluster_id else ""
             self._node.stop(
                 f"did not bootstrap a cluster: {member.address}{cluster} calls this node as a member; "
-                f"use --join {member.address} instead of {'--restore' if self.backup else self._node.bootstrap_flag}"
+                f"use --join {member.address} instead of {'--restore' if self.backup else self._node.bootstrap_flag}; "
+                "if this node is unrelated to that cluster, give it a different address"
             )
         elif not self._may_join(member):
             self._reject_cluster(member.address)
@@ -187,7 +188,7 @@ class Formation:
                 command = f"raftadmin --leader {shlex.join([member.sender.address, add, me.id, me.address])} 0"
                 text += f"; or, if that member is lost, replace it: {command}"
             self._report(Level.ERROR, "cannot join the cluster", text)
-        elif known is not None and (lost := self._find_lost_voters(configuration)):
+        elif known is not None and not self.leader and (lost := self._find_lost_voters(configuration)):
             text = f"{', '.join(lost)} lost their disks: recover with peers.json on the others"
             self._report(Level.ERROR, "too few voters kept their disks", text)
         elif not member.leader:
@@ -208,13 +209,14 @@ class Formation:
     def _find_lost_voters(self, configuration: Configuration) -> list[str]:
         """Returns the ids of the voters that lost their disks, if the others are no majority.
 
-        After a recovery, the configuration names no disks. Then an empty one is lost.
+        After a recovery, the configuration names no disks. Then an empty one is lost. A stranger at a voter's address
+        proves nothing.
         """
-        found = {address: (answer.sender.disk_id, answer.last_index) for address, answer in self._answers.items()}
-        found[self._node.me.address] = self._node.me.disk_id, self._node.log.last_index
+        found = {answer.sender.id: (answer.sender.disk_id, answer.last_index) for answer in self._answers.values()}
+        found[self._node.me.id] = self._node.me.disk_id, self._node.log.last_index
 
         def is_lost(voter: Server) -> bool:
-            disk_id, last_index = found.get(voter.address, (voter.disk_id, 1))
+            disk_id, last_index = found.get(voter.id, (voter.disk_id, 1))
             return disk_id != voter.disk_id if voter.disk_id else not last_index
 
         voters = configuration.voters
@@ -224,7 +226,7 @@ class Formation:
     def _is_copy(self) -> bool:
         """Returns True if this node has data of a cluster that it does not belong to, and all others are empty."""
         node, latest = self._node, self._node.configurations.latest
-        is_copy = bool(latest) and latest.names(node.me.id, node.me.disk_id) is None
+        is_copy = bool(latest) and latest.names(node.me.id, node.me.disk_id, unknown_matches=True) is None
         return is_copy and not self._failures and not any(answer.last_index for answer in self._answers.values())
 
     def _find_mistake(self) -> str:

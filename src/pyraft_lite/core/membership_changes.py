@@ -116,10 +116,17 @@ class MembershipChanges:
             # The vote of the lost disk ends with this configuration. The next one gives it to the new disk.
             self.queue.appendleft(ChangeMembership(event.token, replace(change, previous_index=0)))
             token = None
+        self._forget_previous_disk(change)
         self.successor = event.successor
         command, servers = change.command.value, configuration.describe()
         self._node.log_message(Level.INFO, "updating configuration", command=command, servers=servers)
         self._leader.append_configuration(token, configuration.encode())
+
+    def _forget_previous_disk(self, change: Change) -> None:
+        """An id that returns or moves may be a node without a disk id, which would otherwise count as lost forever."""
+        known = self._node.configurations.latest.get(change.server_id)
+        if change.address and (known is None or known.address != change.address):
+            self._leader.replication.disks.pop(change.server_id, None)
 
     # -- changes that the leader makes by itself ------------------------------------------------------------------
 

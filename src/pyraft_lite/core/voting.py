@@ -85,7 +85,9 @@ def _refusal_of_election(node: RawNode, request: RequestVoteRequest | RequestPre
 def _may_have_kept_disk(node: RawNode) -> bool:
     """True unless this node is empty, or a member with another disk. Earlier versions do not name disks (R22)."""
     me, latest = node.me, node.configurations.latest
-    return node.log.last_index > 0 and (latest.get(me.id) is None or latest.names(me.id, me.disk_id) is not None)
+    if not node.log.last_index:
+        return False
+    return latest.get(me.id) is None or latest.names(me.id, me.disk_id, unknown_matches=True) is not None
 
 
 def _refusal_of_candidate(node: RawNode, request: RequestVoteRequest | RequestPreVoteRequest) -> str:
@@ -93,6 +95,8 @@ def _refusal_of_candidate(node: RawNode, request: RequestVoteRequest | RequestPr
     member = _find_member(node, request.sender)
     if member is not None and not member.is_voter and not _may_lack_configuration(node, request):
         return "candidate is not a voter"
+    if node.is_catching_up and request.last_index < node.leader_commit:  # Our previous disk may have had them.
+        return "candidate lacks committed entries"
     return _older_log_refusal(node, request)
 
 

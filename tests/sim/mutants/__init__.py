@@ -9,6 +9,7 @@ from tests.sim.mutants import (
     fitness,
     forwarding,
     guarantees,
+    identity,
     links,
     membership,
     moves,
@@ -26,7 +27,7 @@ from tests.sim.mutants.mutant import Mutant
 
 _MODULES = (
     *(election, storage, replication, commit, membership, snapshots, reads, transfer, clusters, moves, links),
-    *(nodes, guarantees, divergence, databases, replicas, sqlite, transactions, fitness, forwarding),
+    *(identity, nodes, guarantees, divergence, databases, replicas, sqlite, transactions, fitness, forwarding),
 )
 
 ALL_MUTANTS = [mutant for module in _MODULES for mutant in vars(module).values() if isinstance(mutant, Mutant)]

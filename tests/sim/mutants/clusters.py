@@ -21,6 +21,7 @@ from pyraft_lite.core.messages import (
 )
 from pyraft_lite.core.own_membership import OwnMembership
 from pyraft_lite.core.replication import Replication
+from tests.sim.mutants.identity import a_replacement_elects_a_lagging_voter
 from tests.sim.mutants.mutant import mutant
 
 # -- lost disks --------------------------------------------------------------------------------------------------------
@@ -61,6 +62,7 @@ def _let_new_disks_vote(patch: pytest.MonkeyPatch, condition: Callable[[RawNode]
 @mutant("R22", budget=150, profile="lost disks")
 def a_new_disk_votes_when_it_has_a_log(patch: pytest.MonkeyPatch) -> None:
     """A node with a new disk votes in the name of the lost one as soon as it has an entry."""
+    a_replacement_elects_a_lagging_voter.patch(patch)
     _let_new_disks_vote(patch, lambda node: node.log.last_index > 0)
 
 
@@ -68,6 +70,7 @@ def a_new_disk_votes_when_it_has_a_log(patch: pytest.MonkeyPatch) -> None:
 def a_new_disk_votes_when_its_log_shows_a_promotion(patch: pytest.MonkeyPatch) -> None:
     """A node with a new disk votes as soon as its log shows that it was no voter and became one. That may have been an
     earlier disk."""
+    a_replacement_elects_a_lagging_voter.patch(patch)
 
     def has_promotion(node: RawNode) -> bool:
         members = [item.get(node.me.id) for _, item in node.configurations._history if item]

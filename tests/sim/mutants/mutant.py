@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import inspect
+import textwrap
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -64,6 +66,12 @@ class Mutant:
             return True
         return False
 
+    def fails(self, test: Callable[..., object], *arguments: object) -> bool:
+        """Returns whether a test passes without the bug, and fails with it."""
+        test(*arguments)
+        with self.put_back():
+            return self.is_shown_by(0, lambda _: test(*arguments))
+
 
 class NodeMutant(Mutant):
     """A bug outside the core, which a simulation of whole nodes must find."""
@@ -73,6 +81,17 @@ class NodeMutant(Mutant):
 
     def run(self, seed: int) -> None:
         run_ledger(seed)
+
+
+def edit(patch: pytest.MonkeyPatch, owner: object, name: str, old: str, new: str) -> None:
+    """Replaces a text in the source of a function, for a bug that no wrapper can cause."""
+    function = getattr(owner, name)
+    source = textwrap.dedent(inspect.getsource(function))
+    if source.count(old) != 1:
+        raise AttributeError(f"{name} does not contain {old!r} exactly once")
+    defined: dict[str, object] = {}
+    exec(source.replace(old, new), function.__globals__, defined)
+    patch.setattr(owner, name, defined[name])
 
 
 def _is_raised_here(error: BaseException) -> bool:

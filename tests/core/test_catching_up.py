@@ -1,0 +1,93 @@
+"""A node that a leader fills does not take an earlier holder of its id for itself (R22)."""
+
+import pytest
+
+from pyraft_lite.core import State
+from pyraft_lite.core.effects import LogMessage, ReceiveSnapshot
+from pyraft_lite.core.events import Form, Serving, SnapshotReceived
+from pyraft_lite.core.messages import (
+    AppendEntriesRequest,
+    InstallSnapshotRequest,
+    RequestVoteRequest,
+    TimeoutNowRequest,
+)
+from tests.core.driver import Node, commands, configuration_entry, log_of, members, peer, snapshot_of, with_disks
+from tests.sim.mutants import identity as bugs
+
+LOG = (*log_of(members("A"), 2), configuration_entry(3, 2, members("ABC")), *commands(4, 3))
+
+
+def filled(count, term=3, commit=4):
+    node = Node(term=0, disk_id="A")
+    node.ask(AppendEntriesRequest(term, peer("B"), entries=LOG[:count], leader_commit=commit))
+    return node
+
+
+def campaigns(node):
+    node.step(Serving())
+    node.ask(TimeoutNowRequest(peer("B"), node.core.term))
+    node.tick(after=3)
+    return node.core.state is not State.FOLLOWER
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize(("term", "commit"), [(3, 4), (3, 0), (2, 3)], ids=["usual", "new leader", "same term"])
+def test_half_of_the_log_starts_no_election(restarts, term, commit):
+    node = filled(2, term, commit)
+    node = node.restarted() if restarts else node
+    assert not campaigns(node)
+    assert "cannot campaign until" in str(node.of(LogMessage))
+    assert not node.core.own_membership.has_joined
+
+
+def test_the_whole_log_ends_the_wait():
+    assert filled(4).core.own_membership.has_joined
+    assert campaigns(filled(4))
+    assert campaigns(filled(4).restarted())
+
+
+def install(configuration):
+    node, snapshot = Node(term=0, disk_id="A"), snapshot_of(5, 2, configuration)
+    node.step(Form(("b:1",)))
+    rpc = node.receive(InstallSnapshotRequest(2, peer("B"), snapshot))
+    assert not node.of(ReceiveSnapshot)
+    assert ReceiveSnapshot(rpc, snapshot) in node.durable()
+    node.step(SnapshotReceived(rpc, snapshot))
+    node.durable()
+    return node
+
+
+def test_an_old_snapshot_starts_no_election():
+    assert not campaigns(install(members("A")).restarted())
+
+
+def test_a_snapshot_that_names_the_disk_makes_a_member():
+    node = install(with_disks("AB"))
+    assert node.core.own_membership.formation is None
+    assert campaigns(node)
+
+
+@pytest.mark.parametrize(("last_index", "is_granted"), [(3, False), (4, True)])
+def test_a_candidate_needs_all_entries_that_are_known_as_committed(last_index, is_granted):
+    request = RequestVoteRequest(4, peer("C"), last_index, LOG[last_index - 1].term, leadership_transfer=True)
+    assert filled(3).ask(request).granted == is_granted
+
+
+REVEALED_BY = {
+    bugs.a_replacement_campaigns_on_an_old_configuration: (test_half_of_the_log_starts_no_election, False, 3, 4),
+    bugs.a_restart_ends_the_catching_up: (test_half_of_the_log_starts_no_election, True, 3, 4),
+    bugs.the_commit_index_alone_ends_the_catching_up: (test_half_of_the_log_starts_no_election, False, 3, 0),
+    bugs.the_term_alone_ends_the_catching_up: (test_half_of_the_log_starts_no_election, False, 2, 3),
+    bugs.a_snapshot_is_stored_before_the_mark: (test_an_old_snapshot_starts_no_election,),
+    bugs.a_snapshot_does_not_end_the_formation: (test_a_snapshot_that_names_the_disk_makes_a_member,),
+    bugs.a_replacement_elects_a_lagging_voter: (
+        test_a_candidate_needs_all_entries_that_are_known_as_committed,
+        3,
+        False,
+    ),
+}
+
+
+@pytest.mark.parametrize("bug", REVEALED_BY, ids=lambda bug: bug.name)
+def test_a_test_reveals_the_bug(bug):
+    assert bug.fails(*REVEALED_BY[bug])
