@@ -113,7 +113,7 @@ def test_empty_nodes_form_a_cluster(caplog, join, pattern):
 
 @pytest.mark.parametrize(
     ("return_empty", "pattern"),
-    [(False, r"lost for good, recover with (\S+) on the others"), (True, r"their disks: recover with (\S+) on the")],
+    [(False, "if that fails, see the (runbook)"), (True, r"their disks: (recover with peers\.json) on")],
 )
 def test_the_last_voter_recovers(caplog, return_empty, pattern):
     async def story(world):
@@ -124,10 +124,10 @@ def test_the_last_voter_recovers(caplog, return_empty, pattern):
             wipe(machine)
             if return_empty:
                 machine.start()
-        file = (await printed(world, caplog, pattern))[1]
-        assert f"recover with {file}" in (await status(world.target)).verdict
+        advice = (await printed(world, caplog, pattern))[1]
+        assert advice in (await status(world.target)).verdict
         last.kill()
-        (last.directory / file).write_text(json.dumps([{"id": last.address, "address": last.address}]))
+        (last.directory / "peers.json").write_text(json.dumps([{"id": last.address, "address": last.address}]))
         last.start()
         if any(machine.raft and machine.raft.last_index for machine in lost):  # The old leader has just reached it.
             await printed(world, caplog, "start the other nodes with empty directories")

@@ -85,13 +85,13 @@ def with_certificate(name: str, lifetime: int, rest: int) -> Member:
             [member("a", "Candidate"), member("b", **DEAD), member("c", **DEAD)],
             "UNAVAILABLE",
             "no quorum: 1 of 3 voters work, 2 are needed: b has been unreachable for 12 s, "
-            "c has been unreachable for 12 s; restart b and c, repair the network, or, if a majority is lost, "
-            "recover with peers.json",
+            "c has been unreachable for 12 s; restart b and c, or repair the network; "
+            'if that fails, see the runbook "Lost quorum"',
         ),
         (
             [candidate("a", 7), candidate("b", 0), member("c", **DEAD)],
             "UNAVAILABLE",
-            "b has no data, c has been unreachable for 12 s; restart c, repair",
+            "b has no data, c has been unreachable for 12 s; restart c, or repair",
         ),
         (
             [member("a", "Leader"), member("b"), member("c", "Foreign")],
@@ -188,3 +188,18 @@ def test_the_verdict_says_what_to_do(members, health, verdict):
     found, text = judge(members)
     assert ClusterResponse.Health.Name(found) == health
     assert verdict in text
+
+
+@pytest.mark.parametrize(
+    ("members", "is_advised"),
+    [
+        ([candidate("a", 7), member("b", "New"), candidate("c", 0)], True),
+        ([member("a", "Leader"), member("b", "New"), member("c", "New")], False),
+        ([candidate("a", 7), member("b", "New"), member("c", **DEAD)], False),
+        ([candidate("a", 0), member("b", "New"), full("c")], False),
+        ([candidate("a", 7), member("b", "Foreign"), member("c", "Foreign")], False),
+        ([candidate("a", 7), other("b", "x"), other("c", "y")], False),
+    ],
+)
+def test_only_lost_disks_without_a_leader_call_for_a_recovery(members, is_advised):
+    assert ("peers.json" in judge(members)[1]) == is_advised

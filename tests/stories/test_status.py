@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import shutil
 from unittest.mock import patch
 
 from grpc_lite import system
@@ -94,5 +95,49 @@ def test_the_time_of_a_class_is_still_ahead_after_a_restore(tmp_path):
             start(machine, peers=world.target, restore=tmp_path / "saved")
         await wait_until_healthy(world)
         assert "the log's time is 2 hours ahead" in (await status(world.target)).verdict
+
+    play(story, [NODE])
+
+
+def test_a_member_with_writes_that_the_leader_lacks_is_named(tmp_path):
+    async def story(world):
+        await world.form()
+        ahead, (reverted, lagging) = world.leader, world.followers
+        shutil.copytree(reverted.directory, tmp_path / "image")
+        lagging.kill()
+        await add(world, 5)
+        await asyncio.sleep(3)
+        ahead.kill()
+        wipe(reverted)
+        shutil.copytree(tmp_path / "image", reverted.directory)
+        reverted.start()
+        lagging.start()
+        await add(world, 30)
+        ahead.start()
+        await asyncio.sleep(10)
+        found = await status(world.target)
+        assert found.health == ClusterResponse.DEGRADED
+        assert f"{ahead.address} has applied entries that the leader" in found.verdict
+        assert "MTU" not in found.verdict
+
+    play(story, [NODE])
+
+
+def test_a_foreign_caller_is_mentioned_while_it_calls():
+    async def story(world):
+        await world.form()
+        first, *others = world.machines
+        reconnect = isolate(world, first)
+        wipe(first)
+        start(first, bootstrap=True)
+        await asyncio.sleep(10)
+        reconnect()
+        await asyncio.sleep(10)
+        found = await status(first.address)
+        assert (found.health, "of a different cluster, calls" in found.verdict) == (ClusterResponse.HEALTHY, True)
+        for machine in others:
+            machine.kill()
+        await asyncio.sleep(35)
+        assert "cluster" not in (await status(first.address)).verdict
 
     play(story, [NODE])

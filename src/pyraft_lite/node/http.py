@@ -220,7 +220,7 @@ class HttpServer:
             return f"lacks {max(raft.commit_index, committed) - raft.applied_index} entries"
         if raft.managed is not None and (pending := raft.managed.trouble(is_leader=False).revisions.pending):
             return f"lacks revision {escape_control(pending)}"
-        member = raft.configuration.names(raft.id, raft.me.disk_id)
+        member = raft.configuration.names(raft.id, raft.me.disk_id, unknown_matches=True)
         return _NO_MEMBER if member is None or member.suffrage is Suffrage.STAGING else ""
 
     async def _show_status(self, _: web.Request) -> web.Response:

@@ -105,7 +105,7 @@ def report_membership(options: NodeOptions, raft: Raft) -> None:
         text = "%s: unless it still runs there, the leader will record %s; a leader with version 0.11 needs: %s"
         logger.warning(text, known, me.address, command)
     else:
-        step = "restart the nodes with --peers" if stored.disk_id else "recover with peers.json"
+        step = "restart the nodes with --peers" if stored.disk_id else 'see the runbook "Moved address"'
         logger.warning("%s; if there is no leader, %s; otherwise tell it the new address: %s", known, step, command)
 
 
@@ -121,8 +121,8 @@ async def _warn_of_older_nodes(options: NodeOptions, raft: Raft, older: list[Pat
     """Warns if this node forms a cluster without the ``older`` nodes, as after a second bootstrap or a new id."""
     with suppress(RaftError):  # The node has stopped.
         await raft.wait_applied(1)
-    is_new = (raft.configuration_index == 1 or options.restore) and raft.configuration.names(raft.id, raft.me.disk_id)
-    if not is_new:
+    is_first = raft.configuration_index == 1 or options.restore
+    if not (is_first and raft.configuration.names(raft.id, raft.me.disk_id, unknown_matches=False)):
         return
     if options.bootstrap:
         restart = "restart it without the bootstrap flag, and add it with raftadmin add_voter"

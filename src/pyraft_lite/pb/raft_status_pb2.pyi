@@ -665,6 +665,7 @@ class NodeResponse(_message.Message):
     SQLITE_FORMAT_FIELD_NUMBER: _builtins.int
     TIME_FIELD_NUMBER: _builtins.int
     LOG_TIME_AHEAD_FIELD_NUMBER: _builtins.int
+    LEADER_LACKS_ENTRIES_FIELD_NUMBER: _builtins.int
     role: _builtins.str
     """Follower, Candidate, Leader or Shutdown; Foreign if another member, or a node of another cluster, runs at the
     address; Separated if both clusters were one before a recovery with peers.json; New for a member that has lost its
@@ -700,7 +701,7 @@ class NodeResponse(_message.Message):
     refused_clients: _builtins.int
     """How many clients the node has refused since its start, because too many were connected."""
     notice: _builtins.str
-    """A remark of the application for the verdict, such as timed commands that wait for an upgrade; otherwise empty."""
+    """Remarks for the verdict, such as timed commands that wait for an upgrade; otherwise empty."""
     application: _builtins.str
     """The name of the replicated class; empty for other services."""
     application_version: _builtins.str
@@ -719,6 +720,8 @@ class NodeResponse(_message.Message):
     """Unix time of this answer, by the node's clock; 0 before release 0.20."""
     log_time_ahead: _builtins.float
     """On the leader: seconds by which the log's time is ahead of that clock."""
+    leader_lacks_entries: _builtins.bool
+    """The leader lacks entries that this member knows as committed, so the cluster has lost writes."""
     @_builtins.property
     def silences(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
         """On the leader: seconds since each other member answered, by id."""
@@ -797,10 +800,11 @@ class NodeResponse(_message.Message):
         sqlite_format: _builtins.int = ...,
         time: _builtins.float = ...,
         log_time_ahead: _builtins.float = ...,
+        leader_lacks_entries: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["busy", b"busy", "findings", b"findings", "history", b"history", "trouble", b"trouble"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["application", b"application", "application_version", b"application_version", "applied_index", b"applied_index", "busy", b"busy", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "commit_latency", b"commit_latency", "disk_full", b"disk_full", "disk_hangs", b"disk_hangs", "disk_id", b"disk_id", "disk_latency", b"disk_latency", "findings", b"findings", "follows", b"follows", "history", b"history", "http_address", b"http_address", "id", b"id", "last_index", b"last_index", "leader_error", b"leader_error", "level", b"level", "log_time_ahead", b"log_time_ahead", "migrations", b"migrations", "milestones", b"milestones", "notice", b"notice", "pending_migrations", b"pending_migrations", "probes", b"probes", "refused_clients", b"refused_clients", "role", b"role", "silences", b"silences", "snapshot_error", b"snapshot_error", "snapshot_time", b"snapshot_time", "snapshot_transfer_errors", b"snapshot_transfer_errors", "sqlite_format", b"sqlite_format", "stalls", b"stalls", "term", b"term", "time", b"time", "trouble", b"trouble", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["application", b"application", "application_version", b"application_version", "applied_index", b"applied_index", "busy", b"busy", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "commit_latency", b"commit_latency", "disk_full", b"disk_full", "disk_hangs", b"disk_hangs", "disk_id", b"disk_id", "disk_latency", b"disk_latency", "findings", b"findings", "follows", b"follows", "history", b"history", "http_address", b"http_address", "id", b"id", "last_index", b"last_index", "leader_error", b"leader_error", "leader_lacks_entries", b"leader_lacks_entries", "level", b"level", "log_time_ahead", b"log_time_ahead", "migrations", b"migrations", "milestones", b"milestones", "notice", b"notice", "pending_migrations", b"pending_migrations", "probes", b"probes", "refused_clients", b"refused_clients", "role", b"role", "silences", b"silences", "snapshot_error", b"snapshot_error", "snapshot_time", b"snapshot_time", "snapshot_transfer_errors", b"snapshot_transfer_errors", "sqlite_format", b"sqlite_format", "stalls", b"stalls", "term", b"term", "time", b"time", "trouble", b"trouble", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

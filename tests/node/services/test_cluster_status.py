@@ -78,6 +78,21 @@ class Follower(StatusService):
         return NodeResponse(role="Follower")
 
 
+@pytest.mark.parametrize(("term", "grows", "is_ahead"), [(1, False, True), (1, True, False), (2, False, False)])
+async def test_a_later_answer_does_not_put_a_member_ahead_of_its_leader(term, grows, is_ahead):
+    class Late(StatusService):
+        def node(self) -> NodeResponse:
+            raft.last_index += grows
+            return NodeResponse(role="Follower", term=term, commit_index=6)
+
+    server = chosen_engine()
+    add_RaftStatusServicer_to_server(Late(ScriptedRaft(), None, None), server)
+    async with listening(server) as address:
+        raft = ScriptedRaft(configuration=Configuration((Server("b", address),)), last_index=5)
+        [member] = (await StatusService(raft, None, None).cluster()).members
+    assert member.node.leader_lacks_entries == is_ahead
+
+
 class LeaderOfTwo(StatusService):
     """A leader that has just heard from b."""
 

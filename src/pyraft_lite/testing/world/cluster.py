@@ -222,5 +222,5 @@ class World:
 
 def _member(raft: Raft, seen_by: Raft) -> Server | None:
     """Returns a node's entry in the configuration of ``seen_by``, if it names the node's present disk and address."""
-    server = seen_by.configuration.names(raft.id, raft.me.disk_id)
+    server = seen_by.configuration.names(raft.id, raft.me.disk_id, unknown_matches=True)
     return server if server and server.address == raft.me.address else None
