@@ -89,7 +89,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The log's time in {{ $labels.job }} is {{ $value | humanizeDuration }} ahead of the leader's clock"
-          next_step: Check the clocks of all nodes. Then wait for twice that time, or restore the cluster from a new backup.
+          next_step: Check the clocks of all nodes. Then wait for twice that time, or reset the log's time as in the runbook.
           runbook: runbooks.md#wrong-clock
 
       - alert: RaftNodeStuck

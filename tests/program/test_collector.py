@@ -15,7 +15,7 @@ from pyraft_lite.sqlite import SqliteFSM
 from raftexample.application import WordTracker
 
 kind, address, directory, at_import, *steps = sys.argv[1:]
-collector.CHECK_INTERVAL = 0.001
+collector.CHECK_INTERVAL, collector.RECOUNT_SHARE = 0.001, 1
 exec(at_import)
 
 async def main():
@@ -34,6 +34,7 @@ async def main():
 run_process(main())
 """
 CACHE = "cache = [object() for _ in range(2_500_000)]"
+LISTS = CACHE.replace("object()", "[]")
 
 
 @pytest.mark.parametrize(
@@ -41,12 +42,13 @@ CACHE = "cache = [object() for _ in range(2_500_000)]"
     [
         ("WordTracker", "", [""], [50_000]),
         ("SqliteFSM", "", ["", CACHE, "del cache"], [20_000, 50_000, 20_000]),
-        ("SqliteFSM", CACHE, [CACHE, "del cache", CACHE], [50_000, 20_000, 50_000]),
+        ("SqliteFSM", CACHE, ["", "del cache", CACHE], [20_000, 20_000, 50_000]),
+        ("SqliteFSM", f"gc.disable(); {LISTS}", ["", LISTS], [20_000, 50_000]),
         ("SqliteFSM", "gc.set_threshold(50_000, 10, 100)", [""], [50_000]),
         ("SqliteFSM", "", ["gc.set_threshold(700, 10, 10)", CACHE], [700, 700]),
         ("WordTracker", "gc.set_threshold(1234)", [""], [1234]),
     ],
-    ids=["memory", "growing cache", "reloaded cache", "own at import", "own later", "own in memory"],
+    ids=["memory", "growing cache", "reloaded cache", "replaced cache", "own at import", "own later", "own in memory"],
 )
 def test_thresholds(tmp_path, kind, at_import, steps, expected):
     command = [sys.executable, "-c", PROGRAM, kind, f"127.0.0.1:{free_ports(1)[0]}", tmp_path, at_import, *steps]

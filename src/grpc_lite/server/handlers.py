@@ -32,7 +32,7 @@ class HandlerGroup:
         self._handlers.extend(generic_rpc_handlers)
 
     def is_registered(self, path: str) -> bool:
-        """Returns whether a table of methods lists a path. Any other handler may accept endlessly many."""
+        """Returns whether a table of methods lists a path. Any other handler may accept any number of paths."""
         tables = [each for each in self._handlers if type(each) is _MethodTable]
         if find_handler(tables, CallDetails(path, ())):
             return True

@@ -20,7 +20,7 @@ def reported_status(status: str, remaining: float, seconds: float) -> str:
     """
     margin = 0.0
     if status == "CANCELLED":
-        margin = min(DEADLINE_MARGIN + TIMEOUT_ROUNDING * seconds, seconds)
+        margin = min(DEADLINE_MARGIN + TIMEOUT_ROUNDING * seconds, seconds)  # A timeout may be shorter than that.
     return "DEADLINE_EXCEEDED" if remaining <= margin else status
 
 

@@ -20,6 +20,9 @@ LONGEST_SLICE = 0.2
 """In a backlog, a slice lasts as long as the gap before it, up to so many seconds. The calls thus get half of the event
 loop beside other work, which takes its share in every turn."""
 
+GROWTH = 1.5
+"""The largest ratio of such a slice to the previous one."""
+
 BREAK = 0.001
 """Seconds between two full slices. A heartbeat takes several turns, and would otherwise meet a slice in each."""
 
@@ -44,6 +47,7 @@ class Pacer:
         self._waiting = OrderedDict[tuple[float, object], asyncio.Future[None]]()  # Each key starts with its arrival.
         self._slice_ends_at = -inf
         self._gap_started_at = inf
+        self._backlog_slice = SLICE
         self._is_same_turn = False  # As at the start of the slice.
         self._is_wakeup_due = False
         self._wake_count: int | None = None  # None: all.
@@ -96,10 +100,18 @@ class Pacer:
             return False
         self._is_same_turn = True
         now = system.monotonic()
-        gap = now - self._gap_started_at if self._waiting else 0
-        self._slice_ends_at = now + max(SLICE, min(gap, self.longest_slice))
+        if self._waiting:
+            self._adapt_slice(now - self._gap_started_at)
+        self._slice_ends_at = now + (self._backlog_slice if self._waiting else SLICE)
         asyncio.get_running_loop().call_soon(self._note_new_turn)
         return True
+
+    def _adapt_slice(self, gap: float) -> None:
+        """Follows the gap. That may consist of the later steps of the started calls, and then grows with each slice. So
+        a slice grows gradually, and shrinks after a gap that endangers heartbeats."""
+        longest_gap = 2 * self.longest_slice
+        factor = min(GROWTH, longest_gap / max(gap, SLICE))
+        self._backlog_slice = max(SLICE, min(gap, factor * self._backlog_slice, self.longest_slice))
 
     def _note_new_turn(self) -> None:
         self._is_same_turn = False

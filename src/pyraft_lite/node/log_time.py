@@ -26,7 +26,7 @@ def log_time_ahead(raft: Raft) -> float | None:
 
 
 async def watch_log_time(raft: Raft) -> None:
-    """Warns as soon as this node leads such a log, and then every hour."""
+    """Warns as soon as this node leads a log whose time is ahead, and then every hour."""
     warned_at = -inf
     while True:
         await asyncio.sleep(CHECK_INTERVAL)

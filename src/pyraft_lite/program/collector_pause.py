@@ -1,7 +1,9 @@
 """Pauses the garbage collector, for any number of threads at once.
 
-It takes no lock, which a signal handler or a watchdog's interruption could leak. Instead, each pause ends without a
-call before ``gc.enable``: only at a call or in a loop does CPython switch threads, or raise such an exception.
+It takes no lock, which a signal handler or a watchdog's interruption could leak. CPython switches threads and raises
+such exceptions only at a call or in a loop. So a pause ends atomically, with ``-=`` in place of a call of ``discard``.
+
+A ``gc.disable()`` of the application goes unnoticed during a pause, and is undone at its end.
 """
 
 import gc

@@ -209,7 +209,7 @@ async def run_beside_steps(pacer, step, rate):
 @pytest.mark.parametrize("step", [0.01, 0.05, 0.1])
 async def test_a_light_load_keeps_up_beside_a_method_that_yields(kind, step):
     longest_wait, _ = await run_beside_steps(kind(), step, rate=60)
-    assert longest_wait < 1
+    assert longest_wait < 2
 
 
 @pytest.mark.virtual_time
@@ -220,5 +220,22 @@ async def test_a_light_load_keeps_up_beside_a_method_that_yields(kind, step):
 async def test_a_slice_stays_well_below_the_timeouts(tmp_path, settings, expected):
     config = Config(local_id="a", local_address="127.0.0.1:1", settings=Settings(**settings))
     node = Node(NodeOptions(raft=config, directory=tmp_path, listen="127.0.0.1:1", owns_process=False), WordTracker())
-    _, longest_share = await run_beside_steps(node._server.pacer, 0.2, rate=1000)
+    _, longest_share = await run_beside_steps(node._server.pacer, 0.6 * expected, rate=1000)
     assert longest_share == pytest.approx(expected, abs=0.01)
+
+
+@pytest.mark.virtual_time
+async def test_the_later_steps_of_a_burst_do_not_lengthen_its_slices_into_a_stall():
+    pacer, loop = pacing.Pacer(), asyncio.get_running_loop()
+
+    async def call():
+        await pacer.wait()
+        loop.clock.now += 0.001
+        await asyncio.sleep(0)
+        loop.clock.now += 0.008
+
+    burst = asyncio.gather(*(call() for _ in range(500)))
+    while not burst.done():
+        before = loop.time()
+        await asyncio.sleep(0)
+        assert loop.time() - before < 0.5

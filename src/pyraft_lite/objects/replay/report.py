@@ -132,7 +132,7 @@ class ReplayReport:
         load_error: Why the class cannot load the cluster's newest snapshot, or "".
         unverified: The number of calls that it has compared with an outcome that may not be the leader's.
         leaders: Which version of the class led for which entries and times, as lines of text.
-        time_note: How it has read a time in ``since`` or ``until``, with a warning if a clock was wrong; or "".
+        time_note: A remark on the log's time, if ``since`` or ``until`` is a time; otherwise "".
 
     Notes:
         A node records no outcome for responses over 64 KiB, for the second before a crash, and for calls that it
