@@ -1,4 +1,4 @@
-"""The id and the first index of a cluster that was recovered with a new list of members, or restored from a backup.
+"""The id, term and first index of a cluster that was recovered with a new list of members, or restored from a backup.
 
 The id differs from the previous one, so that the new cluster never merges with the one that it came from (R25, R26).
 """
@@ -18,6 +18,9 @@ LATEST_START = 2**52
 
 BLIND_JUMP = 2**40
 """How far a restore moves the index if the clock is behind the backup: 100,000 entries a second for four months."""
+
+TERM_JUMP = 10**9
+"""How far a recovery moves the term: an election every second for thirty years."""
 
 
 class Recovery(NamedTuple):
@@ -39,6 +42,19 @@ def begin_recovery(latest: Recovery | None, end: Position, cluster_id: str) -> R
     of members was wrong.
     """
     return latest if latest is not None and latest.end == end else Recovery(end, cluster_id)
+
+
+def recovered_term(term: int, last_term: int, *, is_repeated: bool) -> int:
+    """Returns a term that the lost cluster has not reached. ``last_term`` is that of the last entry.
+
+    A repeated recovery does not jump again: a member that missed that jump would reuse terms in the next recovery.
+    """
+    return max(term if is_repeated else term + TERM_JUMP, last_term + TERM_JUMP)
+
+
+def spans_recovery(earlier_term: int, later_term: int) -> bool:
+    """Returns whether a recovery lies between two terms."""
+    return later_term - earlier_term > TERM_JUMP // 2
 
 
 def recovered_id(cluster_id: str, members: Configuration, rng: Random) -> str:

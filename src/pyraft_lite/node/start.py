@@ -1,6 +1,7 @@
 """What a node does with its data before Raft starts: recovers it, stages a backup, or finds out how to begin."""
 
 import asyncio
+import errno
 import json
 import logging
 import os
@@ -21,7 +22,7 @@ from pyraft_lite.program.own_threads import in_own_thread
 from pyraft_lite.runtime import Raft, read_peers_json, recover_cluster
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore
 from pyraft_lite.storage.backups import open_restore_source
-from pyraft_lite.storage.files import sync_directory
+from pyraft_lite.storage.files import DISK_FULL, sync_directory, write_file
 from pyraft_lite.transport.grpc_transport import GrpcTransport
 
 logger = logging.getLogger("node")
@@ -47,13 +48,15 @@ def recover(options: NodeOptions, store: JournaledStore, snapshots: FileSnapshot
     logger.warning("recovering the cluster from %s: %s", peers_json, configuration.describe())
     copy = peers_json.with_suffix(".tmp")
     try:
-        copy.write_bytes(peers_json.read_bytes())
+        write_file(copy, [peers_json.read_bytes()])
         copy.replace(peers_json)  # Fails, before anything is recovered, if the file cannot be removed.
         recover_cluster(store, snapshots, configuration)
         peers_json.unlink()
         sync_directory(peers_json.parent)
     except OSError as error:
         copy.unlink(missing_ok=True)
+        if error.errno in (*DISK_FULL, errno.EIO):
+            raise StorageError(f"cannot recover from {peers_json}: {error.strerror}") from error
         reason = f"{error.strerror}, and the recovery would run again at every start"
         raise StorageError(f"cannot remove {peers_json}: {reason}; put a plain file there, not a mount") from error
     except RaftError as error:

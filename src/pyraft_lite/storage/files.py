@@ -64,6 +64,20 @@ def flush_drive_cache(descriptor: int) -> None:
                 raise
 
 
+def drop_cache(descriptor: int) -> None:
+    """Asks the system to read a file from the disk again.
+
+    After a failed write, Linux keeps the page in its cache, marked clean. It stays readable, but no fsync writes it.
+    """
+    try:
+        sync_file(descriptor)  # A killed process may have left dirty pages, which would stay.
+    except OSError as error:
+        if error.errno not in DISK_FULL:
+            raise
+    with contextlib.suppress(AttributeError, OSError):  # macOS lacks it, and a sandbox may refuse it.
+        os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
+
+
 def sync_directory(path: Path) -> None:
     """Makes created, renamed and removed names in ``path`` durable: an fsync of a file does not cover its name."""
     if not CAN_SYNC_DIRECTORIES:
@@ -120,8 +134,9 @@ def lock_directory(directory: Path) -> Iterator[BinaryIO]:
             except BlockingIOError as error:
                 holder = lock.read(20).decode(errors="replace").strip() or "unknown"
                 raise StorageError(f"{directory} is in use by process {holder}") from error
-            os.ftruncate(descriptor, 0)
-            os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
+        with contextlib.suppress(OSError):  # Only the error above needs it, and the disk may be full.
+            size = os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
+            os.ftruncate(descriptor, size)
         yield lock
 
 

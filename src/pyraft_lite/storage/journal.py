@@ -16,7 +16,15 @@ import zlib
 from pathlib import Path
 
 from pyraft_lite.core.errors import DamagedError, NoRoomError, StorageError
-from pyraft_lite.storage.files import DISK_FULL, check_same_file, flush_drive_cache, rename, trying_to, write_file
+from pyraft_lite.storage.files import (
+    DISK_FULL,
+    check_same_file,
+    drop_cache,
+    flush_drive_cache,
+    rename,
+    trying_to,
+    write_file,
+)
 
 JOURNAL_BYTES = 1024 * 1024
 BLOCK = 4096
@@ -70,6 +78,11 @@ class Journal:
         if any(record is not None and record[0] == generation for at, record in records.items() if at > self._end):
             raise DamagedError(f"{self.file} is corrupt at byte {self._end}: intact records follow")
         return contents
+
+    def drop_cache(self) -> None:
+        """Makes the next :meth:`read` show what the disk has, if the system allows that."""
+        with trying_to(f"sync {self.file}"):
+            drop_cache(self._descriptor)
 
     def has_room(self, size: int) -> bool:
         return self._end + _HEAD.size + size <= JOURNAL_BYTES
