@@ -70,6 +70,13 @@ def test_a_recovery_clears_the_mark_and_the_release_opens_its_result(sources, ma
     subprocess.run(on_sources(sources, "-c", OPEN + check, marked), check=True)
 
 
+def test_repeating_a_recovery_of_the_release_advances_the_term(sources, marked):
+    subprocess.run(on_sources(sources, "-c", OPEN + RECOVER, marked), check=True)
+    with closing(JournaledStore(marked, "A")) as store:
+        recover_cluster(store, FileSnapshotStore(marked), members("AB"))
+    assert hard_state_in(marked) == (10**9 + 2, "")
+
+
 @pytest.mark.parametrize("old", ["nodeA", "nodeC"], ids=["old leader", "old replacement"])
 def test_a_mixed_cluster_replaces_a_lost_disk(sources, tmp_path, old):
     class Mixed(Cluster):

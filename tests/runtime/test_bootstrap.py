@@ -295,3 +295,18 @@ async def test_a_node_refuses_a_log_that_begins_after_a_snapshot_that_is_not_the
         ):
             await broken.start()
         broken.store.close()
+
+
+def test_each_recovery_advances_the_term_once(tmp_path):
+    store, snapshots = JournaledStore(tmp_path, "nodeA"), FileSnapshotStore(tmp_path)
+    bootstrap_cluster(store, snapshots, TWO)
+    store.write(StoreWrite(hard_state=HardState(7, "b:1")))
+    recover_cluster(store, snapshots, TWO)
+    assert store.hard_state() == (10**9 + 7, "")
+    store.write(StoreWrite(hard_state=HardState(10**9 + 8, "b:1")))
+    recover_cluster(store, snapshots, TWO)
+    assert store.hard_state() == (10**9 + 8, "b:1")
+    store.write(StoreWrite(entries=commands(2, 2, 10**9 + 8)))
+    recover_cluster(store, snapshots, TWO)
+    assert store.hard_state() == (2 * 10**9 + 8, "")
+    store.close()

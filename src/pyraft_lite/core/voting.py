@@ -45,6 +45,7 @@ def handle_vote(node: RawNode, rpc: Token, request: RequestVoteRequest, *, names
 
 def handle_pre_vote(node: RawNode, rpc: Token, request: RequestPreVoteRequest, *, names_disk: bool) -> None:
     """Says whether we would grant a vote. This changes neither term nor vote nor timer (R2)."""
+    node.first_election.note(request)
     refusal = _refusal_of_election(node, request, names_disk) or _refusal_of_candidate(node, request)
     if refusal:
         _log_refusal(node, "pre-vote", request.sender, refusal)

@@ -15,6 +15,7 @@ from tests.sim.mutants import (
     moves,
     nodes,
     reads,
+    recovery,
     replicas,
     replication,
     snapshots,
@@ -27,7 +28,8 @@ from tests.sim.mutants.mutant import Mutant
 
 _MODULES = (
     *(election, storage, replication, commit, membership, snapshots, reads, transfer, clusters, moves, links),
-    *(identity, nodes, guarantees, divergence, databases, replicas, sqlite, transactions, fitness, forwarding),
+    *(identity, recovery),
+    *(nodes, guarantees, divergence, databases, replicas, sqlite, transactions, fitness, forwarding),
 )
 
 ALL_MUTANTS = [mutant for module in _MODULES for mutant in vars(module).values() if isinstance(mutant, Mutant)]

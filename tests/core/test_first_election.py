@@ -1,0 +1,82 @@
+"""After a recovery, the most recent log wins, and a survivor that comes too late stops (R25)."""
+
+import pytest
+
+from pyraft_lite.core.effects import LogMessage, Stopped
+from pyraft_lite.core.messages import (
+    AppendEntriesRequest,
+    InstallSnapshotRequest,
+    RequestPreVoteRequest,
+    RequestPreVoteResponse,
+)
+from pyraft_lite.core.recovery import TERM_JUMP
+from tests.core.driver import Node, commands, follower, members, peer, snapshot_of
+from tests.sim.mutants import recovery as bugs
+
+TERM = TERM_JUMP + 2
+
+
+def seconds_until_election(node, grants, rival="", rival_stops_at=1000):
+    """The other voters refuse. A rival campaigns with a longer log."""
+    start, logged = node.now, []
+    while node.core.term == TERM and node.now < start + 100:
+        if rival and node.now < start + rival_stops_at:
+            node.ask(RequestPreVoteRequest(TERM + 1, peer(rival), 9, 2))
+        node.tick_at_deadline()
+        logged += node.of(LogMessage)
+        for send, _ in node.sent(RequestPreVoteRequest):
+            node.answer(send, RequestPreVoteResponse(TERM, send.to.id in grants))
+    return pytest.approx(node.now - start, abs=2), str(logged)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "expected"),
+    [(["BC"], 0), (["B"], 30), (["B", "N"], 30), (["B", "C"], 60), (["B", "C", 40], 45)],
+    ids=["all", "majority", "better nonvoter", "better voter", "better voter stops"],
+)
+def test_how_long_a_candidate_waits(arguments, expected):
+    seconds, logged = seconds_until_election(follower("ABC", "N", terms=[2], term=TERM), *arguments)
+    assert seconds == expected
+    assert ("'voters': 'C'" in logged) == bool(expected)
+
+
+def test_the_wait_starts_with_the_majority():
+    node = follower(terms=[2], term=TERM)
+    seconds_until_election(node, "")
+    assert seconds_until_election(node, "B")[0] == 30
+
+
+def test_neither_a_sole_voter_nor_a_later_election_waits():
+    assert seconds_until_election(follower("A", "N", terms=[2], term=TERM), "")[0] == 0
+    assert seconds_until_election(follower(terms=[2, TERM]), "B")[0] == 0
+
+
+@pytest.mark.parametrize(
+    ("request_", "stops"),
+    [
+        (AppendEntriesRequest(TERM, peer("B"), 3, 2, commands(4, TERM)), True),
+        (AppendEntriesRequest(TERM, peer("B"), 5, TERM), True),
+        (InstallSnapshotRequest(TERM, peer("B"), snapshot_of(4, TERM, members("ABC"))), True),
+        (AppendEntriesRequest(TERM, peer("B"), 3, 2, commands(4, 2, 2, TERM)), False),
+        (InstallSnapshotRequest(TERM, peer("B"), snapshot_of(9, TERM, members("ABC"))), False),
+        (AppendEntriesRequest(4, peer("B"), 5, 4), False),
+    ],
+    ids=["compacted", "last", "snapshot", "nothing lost", "snapshot beyond", "no recovery"],
+)
+def test_a_late_survivor(request_, stops):
+    node = Node(snapshot=snapshot_of(5, 2, members("BC", "A")), has_joined=True)
+    node.receive(request_)
+    assert ("Lost writes" in str(node.of(Stopped))) == stops
+    assert not (stops and node.unwritten)
+
+
+REVEALED_BY = {
+    bugs.the_first_election_waits_for_nobody: (test_how_long_a_candidate_waits, ["B"], 30),
+    bugs.a_candidate_outvotes_a_running_survivor: (test_how_long_a_candidate_waits, ["B", "C"], 60),
+    bugs.a_late_survivor_runs_on: (test_a_late_survivor, AppendEntriesRequest(TERM, peer("B"), 5, TERM), True),
+}
+
+
+@pytest.mark.parametrize("bug", REVEALED_BY, ids=lambda bug: bug.name)
+def test_a_test_reveals_the_bug(bug):
+    assert bug.fails(*REVEALED_BY[bug])
