@@ -47,3 +47,8 @@ async def test_only_a_wrong_clock_gets_a_remark(monkeypatch, follower, remark):
         raft = ScriptedRaft(configuration=Configuration((Server("a", a), Server("b", b))))
         status = await cluster_status.StatusService(raft, None, None).cluster()
     assert (status.health, status.verdict.partition("; ")[2]) == (ClusterResponse.HEALTHY, remark)
+
+
+def test_the_minority_comes_first():
+    offsets = {"a": clocks.Offset(0, 0), "b": clocks.Offset(-10, -10), "c": clocks.Offset(0, 0)}
+    assert "by 10 seconds, with b behind a and c:" in clocks.remark_on_clocks([], offsets)

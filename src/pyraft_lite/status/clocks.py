@@ -39,9 +39,10 @@ def _describe_skew(offsets: Mapping[str, Offset]) -> str:
     if fastest - slowest <= CLOCK_TOLERANCE:
         return ""
     middle = (fastest + slowest) / 2
-    ahead = " and ".join(sorted(name for name, each in offsets.items() if each.least > middle))
-    behind = " and ".join(sorted(name for name, each in offsets.items() if each.most < middle))
-    return f"the clocks differ by {_roughly(fastest - slowest)}, with {ahead} ahead of {behind}"
+    ahead = sorted(name for name, each in offsets.items() if each.least > middle)
+    behind = sorted(name for name, each in offsets.items() if each.most < middle)
+    few, side, many = (behind, "behind", ahead) if len(behind) < len(ahead) else (ahead, "ahead of", behind)
+    return f"the clocks differ by {_roughly(fastest - slowest)}, with {' and '.join(few)} {side} {' and '.join(many)}"
 
 
 def _roughly(seconds: float) -> str:
