@@ -46,6 +46,26 @@ def test_the_whole_log_ends_the_wait():
     assert campaigns(filled(4).restarted())
 
 
+def test_the_commit_index_of_a_different_cluster_is_forgotten():
+    node = Node(term=0, disk_id="A")
+    node.ask(AppendEntriesRequest(2, peer("X"), 500, 2, leader_commit=500))
+    node.ask(AppendEntriesRequest(3, peer("B"), entries=LOG, leader_commit=4))
+    assert campaigns(node)
+
+
+def test_an_earlier_id_of_the_cluster_does_not_stop_the_catching_up():
+    node, leader = Node(term=0, disk_id="A"), peer("B")._replace(cluster_id="new")
+    node.ask(AppendEntriesRequest(3, leader, entries=log_of(with_disks("B"))))
+    node.receive(AppendEntriesRequest(3, leader, 1, 1, commands(2, 1)), "A")
+    assert (node.core.me.cluster_id, node.core.log.last_index) == ("ours", 2)
+
+
+def test_a_snapshot_from_before_a_return_reports_no_removal():
+    node, snapshot = Node(log=log_of(members("AB")), has_joined=True), snapshot_of(5, 2, members("B"))
+    node.step(SnapshotReceived(node.receive(InstallSnapshotRequest(2, peer("B"), snapshot)), snapshot))
+    assert "removed" not in str(node.effects)
+
+
 def install(configuration):
     node, snapshot = Node(term=0, disk_id="A"), snapshot_of(5, 2, configuration)
     node.step(Form(("b:1",)))

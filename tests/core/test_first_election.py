@@ -40,10 +40,11 @@ def test_how_long_a_candidate_waits(arguments, expected):
     assert ("'voters': 'C'" in logged) == bool(expected)
 
 
-def test_the_wait_starts_with_the_majority():
+@pytest.mark.parametrize(("rival", "expected"), [("", 30), ("C", 60)])
+def test_the_wait_starts_with_the_majority(rival, expected):
     node = follower(terms=[2], term=TERM)
-    seconds_until_election(node, "")
-    assert seconds_until_election(node, "B")[0] == 30
+    seconds_until_election(node, "", rival)
+    assert seconds_until_election(node, "B", rival)[0] == expected
 
 
 def test_neither_a_sole_voter_nor_a_later_election_waits():

@@ -6,7 +6,7 @@ import pytest
 from msgspec import structs
 
 from pyraft_lite.core import messages
-from pyraft_lite.core.configuration import Change, ChangeCommand
+from pyraft_lite.core.configuration import Change, ChangeCommand, Configuration, Server
 from pyraft_lite.core.effects import LogMessage, ReceiveSnapshot, SendSnapshot
 from pyraft_lite.core.events import ChangeMembership, Serving
 from pyraft_lite.core.messages import (
@@ -22,6 +22,7 @@ from tests.sim.mutants import identity as bugs
 
 STRANGER = Peer("X", "b:1", disk_id="X")
 GO = Peer(address="x:1")
+ALIASED = Configuration((Server("A", "alias:1"), Server("B", "b:1")))
 OUR_LEADER = Peer("B", "b:1", "ours", "B")
 
 
@@ -161,6 +162,18 @@ def test_a_leader_without_a_cluster_id(voters, follows, sender, obeys):
     assert (node.core.leader == sender) == obeys
 
 
+@pytest.mark.parametrize(("seconds", "obeys"), [(2, True), (8, False)], ids=["a successor", "a second cluster"])
+def test_a_rejected_caller_after_a_failover(seconds, obeys):
+    node = member_of("ABC")
+    for _ in range(seconds):
+        node.ask(AppendEntriesRequest(2, OUR_LEADER))
+        assert "refuses" in node.refusal(AppendEntriesRequest(9, GO))
+        node.tick(after=1)
+    node.tick(after=2)
+    node.receive(AppendEntriesRequest(9, GO))
+    assert (node.core.leader == GO) == obeys
+
+
 @pytest.mark.parametrize(("their_ids", "obeys"), [("aX", False), ("AX", True), ("X", True)])
 def test_a_snapshot_without_a_cluster_id(their_ids, obeys):
     node = member_of("ABC")
@@ -187,7 +200,7 @@ def test_a_leader_that_lacks_committed_entries_is_refused(request_):
 # -- clones
 
 
-@pytest.mark.parametrize("configuration", [with_disks("ABC"), with_disks("A"), members("ABC")])
+@pytest.mark.parametrize("configuration", [with_disks("ABC"), with_disks("A"), members("ABC"), ALIASED])
 @pytest.mark.parametrize("answered_by", ["itself", "the original", "a neighbor", "nobody"])
 def test_only_a_clone_stops(configuration, answered_by):
     node = Node(log=log_of(configuration), disk_id="A")

@@ -31,7 +31,9 @@ async def running(directory, fsm, **options):
 async def test_a_failed_restore_is_repeated(tmp_path, failure):
     class Database(LmdbFSM):
         def open(self, directory):
-            return super().open(tmp_path if failure == "outside the directory" else directory)
+            with (directory / "notes").open("a") as notes:
+                notes.write(".")
+            return super().open(tmp_path if failure == "outside the directory" else directory / "db")
 
     class Failing(Database):
         def restore(self, source, mark):
@@ -53,4 +55,4 @@ async def test_a_failed_restore_is_repeated(tmp_path, failure):
     assert any(directory.glob("snapshots/*")) == (failure == "outside the directory")
     async with running(directory, fsm := Database(), restore=backup):
         assert fsm.get() == b"saved"
-    assert notes.read_text() == "of the operator"
+    assert notes.read_text().startswith("of the operator")

@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import json
 import shutil
 from unittest.mock import patch
 
@@ -139,5 +140,26 @@ def test_a_foreign_caller_is_mentioned_while_it_calls():
             machine.kill()
         await asyncio.sleep(35)
         assert "cluster" not in (await status(first.address)).verdict
+
+    play(story, [NODE])
+
+
+def test_a_survivor_that_misses_the_recovery_is_named():
+    async def story(world):
+        await world.form()
+        *prompt, late = world.machines
+        listed = json.dumps([{"id": each.address, "address": each.address} for each in world.machines])
+        for machine in world.machines:
+            machine.kill()
+            (machine.directory / "peers.json").write_text(listed)
+        for machine in prompt:
+            machine.start()
+        await asyncio.sleep(10)
+        assert f"start {late.address} now" in (await status(world.target)).verdict
+        await asyncio.sleep(30)
+        assert f"{late.address} may have writes that the recovery has missed" in (await status(world.target)).verdict
+        late.start()
+        await wait_until_healthy(world)
+        assert "recovery" not in (await status(world.target)).verdict
 
     play(story, [NODE])

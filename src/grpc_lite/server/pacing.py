@@ -17,7 +17,7 @@ SLICE = 0.02
 """Seconds of a turn after which further calls wait."""
 
 LONGEST_SLICE = 0.2
-"""In a backlog, a slice lasts as long as the gap before it, up to so many seconds. The calls thus get half of the event
+"""In a backlog, slices approach the length of their gaps, up to so many seconds. The calls thus get half of the event
 loop beside other work, which takes its share in every turn."""
 
 GROWTH = 1.5

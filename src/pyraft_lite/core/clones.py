@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class CloneCheck:
-    """Asks who answers at the node's own address. Nothing waits for that, since a NAT may drop such a request.
+    """Asks who answers at the node's recorded address. Nothing waits for that, since a NAT may drop such a request.
 
     Attributes:
         rpc_id: That of the request in flight, or None.
@@ -30,9 +30,10 @@ class CloneCheck:
     def ask(self) -> None:
         """Sends the request, unless one has ever arrived here."""
         node, me = self._node, self._node.me
-        is_recorded = node.configurations.latest.at_address(me.address) is not None
-        if me.disk_id and is_recorded and not self._has_reached_itself and self.rpc_id is None:
-            self.rpc_id = node.send(Server("", me.address), IntroduceRequest(me))
+        latest = node.configurations.latest
+        member = latest.get(me.id) or latest.at_address(me.address)  # Its address may be an alias, or its id mistyped.
+        if me.disk_id and member and not self._has_reached_itself and self.rpc_id is None:
+            self.rpc_id = node.send(Server("", member.address), IntroduceRequest(me))
 
     def note(self, asker: Peer) -> None:
         self._has_reached_itself |= self._is_like_this_node(asker)

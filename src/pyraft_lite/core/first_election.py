@@ -28,9 +28,8 @@ class FirstElection:
     def __init__(self, node: RawNode) -> None:
         self._node = node
         self._waiting_since = inf
-        self._better: dict[
-            str, tuple[float, float]
-        ] = {}  # When each voter with a more recent log first and last asked.
+        # When each voter with a more recent log first and last asked.
+        self._better: dict[str, tuple[float, float]] = {}
 
     @property
     def is_pending(self) -> bool:
@@ -56,5 +55,5 @@ class FirstElection:
         return [
             voter
             for voter, (first, last) in self._better.items()
-            if node.now < min(first + LONGEST_YIELD * timeout, last + SILENCE * timeout)
+            if node.now < min(max(first, self._waiting_since) + LONGEST_YIELD * timeout, last + SILENCE * timeout)
         ]

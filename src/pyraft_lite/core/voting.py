@@ -72,6 +72,8 @@ def _refusal_of_election(node: RawNode, request: RequestVoteRequest | RequestPre
     if not names_disk and not _may_have_kept_disk(node):
         # If the old one was lost, the candidate may lack entries that we had acknowledged.
         return "our disk may be new"
+    if not names_disk and node.is_catching_up and request.last_index < node.leader_commit:
+        return "candidate lacks committed entries"
     if [voter.id for voter in node.configurations.latest.voters] == [node.me.id]:
         return "we are the only voter"  # We may have been bootstrapped again after our disk was lost.
     is_outdated = _may_lack_configuration(node, request)
@@ -96,8 +98,6 @@ def _refusal_of_candidate(node: RawNode, request: RequestVoteRequest | RequestPr
     member = _find_member(node, request.sender)
     if member is not None and not member.is_voter and not _may_lack_configuration(node, request):
         return "candidate is not a voter"
-    if node.is_catching_up and request.last_index < node.leader_commit:  # Our previous disk may have had them.
-        return "candidate lacks committed entries"
     return _older_log_refusal(node, request)
 
 
