@@ -123,6 +123,11 @@ class Disk(LogReader):
         disk = self if disk_id in ("", self.disk_id) else self._previous[disk_id]
         return disk.term(index) == term or any(meta.index >= index for meta in disk.snapshots)
 
+    def has_held(self, index: int, term: int | None, disk_id: str) -> bool:
+        """Like :meth:`holds`, but an unknown disk may be any that the node has had."""
+        disks = [disk_id] if disk_id else [self.disk_id, *self._previous]
+        return any(self.holds(index, term, each) for each in disks)
+
     def write(self, write: StoreWrite) -> None:
         self._queue.append(write)
         self._start_commit()

@@ -63,6 +63,7 @@ class SimulatedNode:
     """
 
     core: RawNode
+    _earlier_version = EarlierVersion
 
     def __init__(self, simulation: Cluster, name: str, address: str, clock_rate: float) -> None:
         self.simulation = simulation
@@ -117,7 +118,7 @@ class SimulatedNode:
         self.lifetime = Lifetime()
         snapshot = next(iter(self.disk.snapshots), None)
         try:
-            self.core = (EarlierVersion if self.is_earlier else RawNode)(
+            self.core = (self._earlier_version if self.is_earlier else RawNode)(
                 Peer(self.name, self.address, disk_id=self.disk.disk_id),
                 self.simulation.profile.settings,
                 self.disk,

@@ -67,12 +67,13 @@ class AppendLists:
     rarely linearizable."""
 
     model: Model | None = ListModel()
+    _prefix = "list"
 
     def fsm(self) -> FSM:
         return _Lists()
 
     def request(self, random: Random, number: int, /) -> Write | Read:
-        key = f"list{random.randrange(5)}"
+        key = f"{self._prefix}{random.randrange(5)}"
         if random.random() < 0.75:
             return Write(Append(key, number), json.dumps([key, number]).encode())
         return Read(Elements(key), lambda fsm: tuple(fsm.lists.get(key, ())))

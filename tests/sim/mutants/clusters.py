@@ -21,6 +21,7 @@ from pyraft_lite.core.messages import (
 )
 from pyraft_lite.core.own_membership import OwnMembership
 from pyraft_lite.core.replication import Replication
+from pyraft_lite.runtime import bootstrap
 from tests.sim.mutants.identity import a_replacement_elects_a_lagging_voter
 from tests.sim.mutants.mutant import mutant
 
@@ -217,10 +218,10 @@ def a_replaced_disk_is_taken_for_a_removal(patch: pytest.MonkeyPatch) -> None:
 @mutant("R25", budget=0)
 def a_recovered_cluster_keeps_its_id(patch: pytest.MonkeyPatch) -> None:
     """Nodes that were recovered with peers.json still accept requests of those that were only unreachable."""
-    patch.setattr(recovery, "recovered_id", lambda cluster_id, members, rng: cluster_id)
+    patch.setattr(bootstrap, "recovered_id", lambda cluster_id, members, rng: cluster_id)
 
 
 @mutant("R25", budget=0)
 def a_recovery_forgets_that_it_began(patch: pytest.MonkeyPatch) -> None:
     """A node that repeats its recovery derives another id than the other nodes."""
-    patch.setattr(recovery, "begin_recovery", lambda latest, end, cluster_id: recovery.Recovery(end, cluster_id))
+    patch.setattr(bootstrap, "begin_recovery", lambda latest, end, cluster_id: recovery.Recovery(end, cluster_id))

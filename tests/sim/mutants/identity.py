@@ -6,10 +6,10 @@ from pyraft_lite.core.clones import CloneCheck
 from pyraft_lite.core.membership_changes import MembershipChanges
 from pyraft_lite.core.own_membership import OwnMembership
 from pyraft_lite.core.replication import Replication
-from tests.sim.mutants.mutant import edit, mutant
+from tests.sim.mutants.mutant import HistoryMutant, edit, mutant
 
 
-@mutant("R22", budget=0)
+@mutant("R22", budget=300, kind=HistoryMutant)
 def a_replacement_campaigns_on_an_old_configuration(patch):
     """An empty node takes an earlier holder of its id for itself."""
     patch.setattr(RawNode, "set_catching_up", lambda *_: None)
@@ -42,7 +42,7 @@ def a_snapshot_is_stored_before_the_mark(patch):
 @mutant("R22", budget=0)
 def a_replacement_elects_a_lagging_voter(patch):
     """A node with half of the log votes for a candidate that lacks committed entries."""
-    edit(patch, voting, "_refusal_of_candidate", "node.is_catching_up", "False")
+    edit(patch, voting, "_refusal_of_election", "node.is_catching_up", "False")
 
 
 @mutant("R24", budget=0)
@@ -51,7 +51,7 @@ def a_snapshot_does_not_end_the_formation(patch):
     edit(patch, raw_node, "snapshot_received", "node.own_membership.check()", "pass")
 
 
-@mutant("R23", budget=0)
+@mutant("R23", budget=300, kind=HistoryMutant)
 def a_returning_id_is_promoted_forever(patch):
     """The leader expects the disk that an id had before its removal."""
     patch.setattr(MembershipChanges, "_forget_previous_disk", lambda *_: None)
@@ -63,7 +63,7 @@ def a_new_disk_inherits_the_progress_of_a_go_node(patch):
     edit(patch, Replication, "_is_same_disk", "not peer.match", "True")
 
 
-@mutant("R30", budget=0)
+@mutant("R30", budget=300, kind=HistoryMutant)
 def a_stranger_counts(patch):
     """Any node counts for the voter with an unknown disk at whose address it runs."""
     patch.setattr(identity, "_may_be_mistyped", lambda _node, asked, _sender: not asked.disk_id)
@@ -130,7 +130,7 @@ def a_vote_counts_for_the_address(patch):
     patch.setattr(Candidate, "_credit_sender", lambda self, asked, _: self._count_vote(asked.id))
 
 
-@mutant("R30", budget=0)
+@mutant("R30", budget=300, kind=HistoryMutant)
 def a_moved_member_acknowledges_twice(patch):
     """A member at the address of a voter with an unknown disk counts for both."""
     edit(patch, identity, "acknowledges_for", "sender.id == asked.id", "sender.id == asked.id or not asked.disk_id")

@@ -14,6 +14,7 @@ from typing import ClassVar
 import pytest
 
 from pyraft_lite.sim import PROFILES, Simulation, Violation
+from tests.support.sim.histories.history import History
 from tests.support.sim.ledger import run_ledger
 
 BUDGET = 60
@@ -81,6 +82,16 @@ class NodeMutant(Mutant):
 
     def run(self, seed: int) -> None:
         run_ledger(seed)
+
+
+class HistoryMutant(Mutant):
+    """A bug that needs a cluster with a past."""
+
+    __slots__ = ()
+    seed_takes = 1.0
+
+    def run(self, seed: int) -> None:
+        History(seed).run()
 
 
 def edit(patch: pytest.MonkeyPatch, owner: object, name: str, old: str, new: str) -> None:

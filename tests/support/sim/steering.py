@@ -2,14 +2,12 @@
 
 from collections.abc import Callable
 from copy import copy
-from dataclasses import replace
 from itertools import permutations
 from typing import Any
 
-from pyraft_lite.core import Settings, State, recovery
+from pyraft_lite.core import Settings, State
 from pyraft_lite.core.configuration import Change, ChangeCommand, Configuration, Server
 from pyraft_lite.core.effects import LogMessage
-from pyraft_lite.core.entry import EntryType, Position
 from pyraft_lite.core.events import ChangeMembership, Form, TransferLeadership
 from pyraft_lite.sim import Profile, Simulation, Violation
 from pyraft_lite.sim.clients import Clients
@@ -17,6 +15,7 @@ from pyraft_lite.sim.injector import Injector
 from pyraft_lite.sim.invariants import Linearizability, Step
 from pyraft_lite.sim.node import SimulatedNode
 from pyraft_lite.sim.oracle import Oracle
+from tests.support.sim.recovery import Recoveries
 
 CONDITION_TIMEOUT = 60.0
 """Seconds until a situation must have occurred."""
@@ -47,7 +46,7 @@ class Cluster:
         self.logs: list[tuple[str, str]] = []
         self._clock, self._random = self.simulation.clock, self.simulation.random("script")
         self._is_over = False
-        self._recoveries: dict[str, recovery.Recovery] = {}  # by disk
+        self._recoveries = Recoveries(self._random)
         if listed is not None:
             self.list_nodes(listed, *self.nodes)
         self.start(*self.nodes)
@@ -213,17 +212,7 @@ class Cluster:
 
     def recover(self, node: SimulatedNode, *listed: SimulatedNode) -> None:
         """Recovers a stopped node with a ``peers.json`` of these nodes (R25)."""
-        disk = node.disk
-        end = Position(disk.last_index(), disk.term(disk.last_index()) or 0)
-        (entry,) = disk.entries(disk.configurations()[-1], disk.configurations()[-1], 1)
-        cluster_id = Configuration.decode(entry.data).cluster_id
-        known = recovery.begin_recovery(self._recoveries.get(disk.disk_id), end, cluster_id)
-        self._recoveries[disk.disk_id] = known
-        members = Configuration(tuple(Server(each.name, each.address) for each in listed))
-        data = replace(members, cluster_id=recovery.recovered_id(known.cluster_id, members, self._random)).encode()
-        disk._entries = tuple(
-            each._replace(data=data) if each.type is EntryType.CONFIGURATION else each for each in disk._entries
-        )
+        self._recoveries.recover(node.disk, Configuration(tuple(Server(each.name, each.address) for each in listed)))
 
     def split(self, *nodes: SimulatedNode) -> "Cluster":
         """Returns these stopped nodes as a cluster of their own, whose entries may differ from now on."""

@@ -1,0 +1,69 @@
+"""The documented limits of the guarantees. One excuses a violation only once its exact situation has occurred."""
+
+from collections import defaultdict
+
+from pyraft_lite.core import State
+from pyraft_lite.core.effects import Send, SendSnapshot
+from pyraft_lite.core.events import Receive
+from pyraft_lite.core.messages import AppendEntriesRequest, RequestPreVoteRequest, RequestVoteRequest
+
+UNKNOWN_DISK = "R22: a replacement breaks a promise of an unrecorded disk"
+GO_REPLACEMENT = "R22: a Go node under an old id campaigns while it catches up"
+LOST_DISKS = "R25: only lost disks held the writes"
+LATE_SURVIVOR = "R25: the most recent survivor is late, or no voter"
+GO_STRANGER = "R30: Go nodes go by the address"
+MISTYPED_ID = "R30: a node with data passes for a mistyped id"
+
+
+class Limits:
+    """Attributes:
+    reached: The limits whose situations have occurred, the first one first.
+    """
+
+    def __init__(self, history):
+        self._history = history
+        self._promises = defaultdict(list)  # By id: the term and the end of the log of each lost disk.
+        self.reached = {}
+
+    def note_loss(self, node):
+        self._promises[node.name].append((node.disk.hard_state.term, node.log_end))
+
+    def forget_promises(self):
+        self._promises.clear()
+
+    def on_step(self, step):
+        for send in step.effects_of(Send | SendSnapshot):
+            if not isinstance(send.request, RequestPreVoteRequest):
+                self._check_receiver(step.node, send.to)
+        for term, log_end in self._promises[step.node.name]:
+            self._check_promise(step, term, log_end)
+
+    def _check_receiver(self, sender, to):
+        receiver, latest = self._history.network.nodes.get(to.address), sender.core.configurations.latest
+        if receiver is None or not receiver.is_running or to.id in ("", receiver.name):
+            return
+        recorded = latest.at_address(to.address)
+        if sender.is_earlier or (receiver.is_earlier and recorded and recorded.id == to.id):
+            self.reached[GO_STRANGER] = None
+        had_data = receiver in self._history.nodes and receiver.core.log.last_index  # Strangers start empty.
+        if had_data and not (latest.cluster_id or latest.get(receiver.name)):
+            self.reached[MISTYPED_ID] = None
+
+    def _check_promise(self, step, term, log_end):
+        node = step.node
+        if node.is_earlier and step.after.state is State.CANDIDATE and node.log_end < log_end:
+            self.reached[GO_REPLACEMENT] = None
+        match step.event:
+            case Receive(request=RequestVoteRequest() as request) if step.after.voted_for == request.sender.vote:
+                is_broken = request.term <= term or (request.last_term, request.last_index) < log_end
+            case Receive(request=AppendEntriesRequest() as request):
+                is_broken = step.after.term == request.term < term
+            case _:
+                return
+        if is_broken and (node.is_earlier or not self._knows_disk(request.sender, node)):
+            self.reached[UNKNOWN_DISK] = None
+
+    def _knows_disk(self, sender, node):
+        caller = self._history.network.nodes.get(sender.address)
+        member = caller and caller.core.configurations.latest.get(node.name)
+        return bool(member and member.disk_id)
