@@ -236,6 +236,7 @@ class AcceptedConnection(Http2Protocol[ServerConnection]):
             method.outcomes["PERMISSION_DENIED"] += 1
             stream.send_headers(denial, ended=True)
         elif method.limit.is_reached:
+            method.limit.note_refusal()
             method.outcomes["RESOURCE_EXHAUSTED"] += 1
             stream.send_headers(method.limit.refusal, ended=True)
         elif (places := self._missing_places(method)) and not self._server.connections.give_place(self, places):

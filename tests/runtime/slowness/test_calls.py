@@ -194,6 +194,14 @@ async def test_an_interrupted_transaction_is_logged_with_its_frames(node, caplog
     assert "..." in frames
 
 
+async def test_a_slow_transaction_explains_its_batch(node, caplog):
+    await node.call(lambda store: store.transaction(lambda db: db.execute("INSERT INTO t VALUES (nap(1))").rowcount))
+    await node.logged("slow transaction")
+    index = node.raft.last_index
+    await node.store.submit(script("INSERT INTO t VALUES (nap(1))"))
+    assert (await node.logged("slow batch of the state machine"))["first"] > index
+
+
 async def test_many_paths_share_a_rate_limit_and_a_histogram(caplog):
     slow_calls = calls.SlowCalls(Stalls(), float, has_database=False)
     slow_calls.has_histograms, slow_calls._unexplained._interval = True, 0.01

@@ -4,12 +4,14 @@ import asyncio
 import logging
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
+from math import inf
 from typing import Any
 
 from grpc_lite import system
 from grpc_lite.server.observing import ObservedCall, reported_status
+from pyraft_lite.core.entry import Entry
 from pyraft_lite.runtime.api import BUCKETS, Timing
 from pyraft_lite.runtime.node_log import NodeLog
 from pyraft_lite.runtime.slowness.stalls import Stalls
@@ -45,6 +47,7 @@ class SlowCalls:
         self.needs_current_call = has_database
         self._stalls = stalls
         self._write_delay = write_delay
+        self._slow_transaction_at = -inf
         self._durations: dict[str, list[float]] = {}
         self._histograms: dict[str, Timing] = {}
         # Separate, so that neither victims nor long polls crowd a culprit out.
@@ -96,6 +99,16 @@ class SlowCalls:
         elif call.note is None or self._rank(work) > self._rank(call.note):
             call.note = work
 
+    def batch_applied(self, entries: Sequence[Entry], seconds: float) -> None:
+        """Logs a slow batch of the state machine, once its callers have had time to log a slow transaction instead."""
+        if seconds >= self.threshold:
+            fields = {"first": entries[0].index, "last": entries[-1].index, "seconds": round(seconds, 3)}
+            asyncio.get_running_loop().call_later(0.1, self._log_batch, fields, system.monotonic())
+
+    def _log_batch(self, fields: dict[str, float], applied_at: float) -> None:
+        if self._slow_transaction_at < applied_at:
+            self._culprits.write_slowest("slow batch of the state machine", "", fields["seconds"], lambda: fields)
+
     def _rank(self, work: Work) -> tuple[bool, bool, float]:
         """A slow transaction comes first, since it has delayed others."""
         is_slow = work.running >= self.threshold
@@ -113,6 +126,8 @@ class SlowCalls:
 
         if work is not None and work.running >= min(self.threshold, seconds / 2):
             log, message, kind = self._culprits, f"slow {work.lane.kind}", work.name
+            if work.lane.kind == "transaction":
+                self._slow_transaction_at = system.monotonic()
         elif fields.get("queued", 0) + (work.waiting if work else 0) >= seconds / 2:
             log, message, kind = self._victims, "delayed call", ""
         else:

@@ -1,0 +1,115 @@
+"""KeyWatches on a real node."""
+
+import asyncio
+import copy
+import random
+
+import pytest
+
+from pyraft_lite import KeyWatches
+from pyraft_lite.core.errors import NotLeaderError, OverloadedError, ShutdownError
+from tests.runtime.raft_cluster import cluster
+
+pytestmark = pytest.mark.virtual_time
+
+
+class Site:
+    """A value that is an exception makes its key unreadable."""
+
+    def __init__(self, raft):
+        self.raft, self.values, self.reads, self.delay = raft, {}, 0, float
+        self.watches = KeyWatches(raft, self.read)
+
+    async def read(self, keys):
+        await self.raft.read_index()
+        self.reads += 1
+        found = {key: copy.deepcopy(self.values[key]) for key in keys if key in self.values}
+        await asyncio.sleep(self.delay())
+        for value in found.values():
+            if isinstance(value, Exception):
+                raise value
+        return found
+
+    async def put(self, key, value):
+        self.values[key] = value
+        await self.raft.barrier()
+
+    async def idle(self, key):
+        """Returns a task that gets the second value."""
+        watch = self.watches.follow(key)
+        await anext(watch)
+        return asyncio.ensure_future(anext(watch))
+
+
+@pytest.fixture
+async def site(tmp_path):
+    async with cluster(tmp_path, 2) as members:
+        yield Site((await members.leader()).raft)
+
+
+@pytest.mark.parametrize("seed", range(5))
+async def test_watches_never_go_back_and_get_the_last_value(site, seed):
+    chance = random.Random(seed)
+    site.delay, site.values = lambda: chance.choice([0, 0.01, 0.1]), dict.fromkeys("abc", 0)
+
+    async def watch(key, slowness):
+        last = site.values[key] - 1
+        async for value in site.watches.follow(key):
+            assert value > last
+            if (last := value) == 100:
+                return
+            await asyncio.sleep(slowness)
+
+    async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
+        for number in range(1, 50):
+            tasks.create_task(watch(chance.choice("abc"), chance.choice([0, 0.05, 5])))
+            await site.put(chance.choice("abc"), number)
+            await asyncio.sleep(site.delay())
+        for key in "abc":
+            await site.put(key, 100)
+
+
+async def test_idle_watches_share_a_read_and_nan_is_no_change(site):
+    watches = []
+    for key in range(20):
+        site.values[key] = [float("nan")]
+        watches.append(await site.idle(key))
+    site.reads = 0
+    site.values = {key: [float("nan")] for key in site.values}
+    await site.put(0, "new")
+    await asyncio.sleep(2)
+    assert ([each.result() for each in watches if each.done()], site.reads) == (["new"], 1)
+    await site.raft.shutdown()
+    assert {type(each) for each in await asyncio.gather(*watches[1:], return_exceptions=True)} == {ShutdownError}
+
+
+async def test_an_unreadable_key_ends_only_its_watch(site):
+    watches = [await site.idle(key) for key in range(5)]
+    site.values = dict.fromkeys(range(5), "new")
+    await site.put(3, ValueError("corrupt"))
+    assert [*map(str, await asyncio.gather(*watches, return_exceptions=True))] == [*["new"] * 3, "corrupt", "new"]
+
+
+async def test_an_overload_ends_no_watch(site):
+    watch = await site.idle("a")
+    await site.put("a", OverloadedError("overloaded: too many reads"))
+    await asyncio.sleep(1)
+    site.values["a"] = 1
+    assert await watch == 1
+
+
+async def test_a_stalled_read_does_not_delay_later_changes(site):
+    first, second = await site.idle("a"), await site.idle("b")
+    site.delay = lambda: 5
+    await site.put("a", 1)
+    await first
+    site.delay = float
+    await site.put("b", 2)
+    assert await asyncio.wait_for(second, 0.3) == 2
+
+
+async def test_a_step_down_ends_linearizable_watches(site):
+    watch = await site.idle("a")
+    await site.raft.leadership_transfer()
+    with pytest.raises(NotLeaderError):
+        await watch
