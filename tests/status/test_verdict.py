@@ -203,3 +203,9 @@ def test_the_verdict_says_what_to_do(members, health, verdict):
 )
 def test_only_lost_disks_without_a_leader_call_for_a_recovery(members, is_advised):
     assert ("peers.json" in judge(members)[1]) == is_advised
+
+
+@pytest.mark.parametrize(("source", "is_advised"), [("a", True), ("b", False), ("unlisted", False)])
+def test_only_a_member_with_its_disk_advises_a_recovery(source, is_advised):
+    members = [candidate("a", 7), member("b", "New"), member("c", "New")]
+    assert ("peers.json" in judge(members, source)[1]) == is_advised
