@@ -325,7 +325,8 @@ class SimulatedNode:
         self.step(events.SnapshotTaken(self.disk.store_snapshot(meta, state)))
 
     def _send_snapshot(self, effect: effects.SendSnapshot) -> None:
-        state = self.disk.snapshots.get(effect.request.snapshot)
+        by_id = {meta.id: state for meta, state in self.disk.snapshots.items()}  # Versions read the rest differently.
+        state = by_id.get(effect.request.snapshot.id)
         if state is None:
             failed = events.RpcFailed(effect.rpc_id, "newer snapshots have replaced this one")
             self.simulation.clock.call_later(0.0, self.lifetime.bind(self.step), failed)

@@ -100,6 +100,8 @@ class History(Simulation):
         try:
             super().run()
         except Violation as violation:
+            if violation.invariant == "Liveness":
+                self.limits.check_stranded()
             if not self.limits.reached or violation.invariant == "NoException":
                 raise
             self.exemptions[next(iter(self.limits.reached))] += 1
@@ -131,6 +133,10 @@ class History(Simulation):
 
     def sleep(self, seconds):
         self.clock.run_until(self.clock.now + seconds)
+
+    @property
+    def is_repaired(self):
+        return self._troubled.is_over
 
     @property
     def leader(self):
@@ -195,7 +201,7 @@ class History(Simulation):
             self._check_recovery(step.node)
         if step.after.state is State.LEADER and step.effects_of(MembersChanged):
             self._check_demotions(step.node)
-        if not self._troubled.is_over:
+        if not self.is_repaired:
             self._aim_at(step)
         if self._is_settled and "peers.json" in str(step.effects_of(LogMessage)):
             raise Violation("Advice", f"the cluster commits, but the log of {step.node.name} advises a recovery")

@@ -7,10 +7,12 @@ from pyraft_lite.core.effects import Send, SendSnapshot
 from pyraft_lite.core.events import Receive
 from pyraft_lite.core.messages import AppendEntriesRequest, RequestPreVoteRequest, RequestVoteRequest
 
+DROPPED_ID = "R21: a replacement stops at a cluster id that a Go leader has dropped"
 UNKNOWN_DISK = "R22: a replacement breaks a promise of an unrecorded disk"
 GO_REPLACEMENT = "R22: a Go node under an old id campaigns while it catches up"
 LOST_DISKS = "R25: only lost disks held the writes"
 LATE_SURVIVOR = "R25: the most recent survivor is late, or no voter"
+FOLLOWED_ROLLBACK = "R27: a member rolls back while the leader follows it to a different address"
 GO_STRANGER = "R30: Go nodes go by the address"
 MISTYPED_ID = "R30: a node with data passes for a mistyped id"
 
@@ -23,6 +25,7 @@ class Limits:
     def __init__(self, history):
         self._history = history
         self._promises = defaultdict(list)  # By id: the term and the end of the log of each lost disk.
+        self._has_go_led = False
         self.reached = {}
 
     def note_loss(self, node):
@@ -32,11 +35,22 @@ class Limits:
         self._promises.clear()
 
     def on_step(self, step):
+        self._has_go_led |= step.node.is_earlier and step.after.state is State.LEADER
         for send in step.effects_of(Send | SendSnapshot):
             if not isinstance(send.request, RequestPreVoteRequest):
                 self._check_receiver(step.node, send.to)
         for term, log_end in self._promises[step.node.name]:
             self._check_promise(step, term, log_end)
+
+    def check_stranded(self):
+        """Looks for a member that the leader cannot reach without an operator."""
+        leader = self._history.leader
+        for member in leader.core.configurations.latest if leader else ():
+            node = self._history.node_of(member)
+            if node.core.is_catching_up and node.core.me.is_foreign_to(leader.core.me) and self._has_go_led:
+                self.reached[DROPPED_ID] = None
+            if node.is_earlier and leader.core.locator.locate(member) != member:
+                self.reached[FOLLOWED_ROLLBACK] = None
 
     def _check_receiver(self, sender, to):
         receiver, latest = self._history.network.nodes.get(to.address), sender.core.configurations.latest

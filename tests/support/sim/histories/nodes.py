@@ -61,6 +61,9 @@ class Host(SimulatedNode):
         match effect:
             case effects.RestoreBackup():
                 self._call_soon(0.1, self._restore, effect.members)
+            case effects.ReceiveSnapshot() if self.simulation.is_repaired:  # No stream breaks now.
+                stored = self.disk.store_snapshot(effect.snapshot, effect.rpc.state)
+                self.step(events.SnapshotReceived(effect.rpc, stored))
             case effects.Stopped() if "Lost writes" in effect.reason:
                 self.simulation.operator.replace_late_survivor(self)
             case _:
