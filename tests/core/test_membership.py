@@ -81,9 +81,9 @@ def test_a_voter_receives_entries_at_its_new_address() -> None:
 def test_an_address_change_keeps_the_lease_as_short_as_it_was() -> None:
     node = leader(settings=Settings(lease_reads=True))
     node.tick(after=0.4)
-    end = leader_role(node)._lease_end()
+    end = leader_role(node)._quorum_deadline()
     change(node, ADD_VOTER, "B", address="new:1")
-    assert leader_role(node)._lease_end() == end
+    assert leader_role(node)._quorum_deadline() == end
 
 
 @pytest.mark.parametrize("command", [DEMOTE, REMOVE])

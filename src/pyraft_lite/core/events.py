@@ -50,7 +50,7 @@ class RpcFailed(Event):
 
 
 class Written(Event):
-    """The Write effect with this ``seq`` and all before it are durable."""
+    """The StoreWrite effect with this ``seq`` and all before it are durable."""
 
     seq: int
 

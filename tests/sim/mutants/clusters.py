@@ -110,7 +110,7 @@ def a_lost_disk_is_demoted_without_a_quorum(patch: pytest.MonkeyPatch) -> None:
         heard = [node.now if voter.id == node.me.id else peers[voter.id].heard for voter in voters]
         return majority_reached(heard) + node.settings.quorum_timeout
 
-    patch.setattr(Leader, "_lease_end", lease_end)
+    patch.setattr(Leader, "_quorum_deadline", lease_end)
     patch.setattr(Leader, "is_alive", lambda leader, configuration, without="": True)
 
 

@@ -17,7 +17,7 @@ from tests.sim.mutants.mutant import mutant
 def the_quorum_check_uses_the_read_lease(patch: pytest.MonkeyPatch) -> None:
     """A leader steps down 500 ms after it sent the last request that was answered."""
     patch.setattr(
-        Leader, "_lease_end", lambda leader: leader._quorum_contact() + leader.node.settings.leader_lease_timeout
+        Leader, "_quorum_deadline", lambda leader: leader._quorum_contact() + leader.node.settings.leader_lease_timeout
     )
 
 

@@ -128,7 +128,7 @@ def a_newer_term_is_ignored(patch: pytest.MonkeyPatch) -> None:
             original(node, event)
 
     patch.setattr(RawNode, "_dispatch", dispatch)
-    patch.setattr(Leader, "_lease_end", lambda leader: inf)
+    patch.setattr(Leader, "_quorum_deadline", lambda leader: inf)
 
 
 @mutant("R8")

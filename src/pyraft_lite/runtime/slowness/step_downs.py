@@ -5,9 +5,8 @@ from collections.abc import Callable
 from math import inf
 
 from grpc_lite import system
-from pyraft_lite.core.effects import Milestone, State
+from pyraft_lite.core.effects import LogMessage, Milestone, QuorumLost, State
 from pyraft_lite.core.entry import NANOSECONDS
-from pyraft_lite.core.leader import NO_QUORUM
 from pyraft_lite.runtime.config import Config
 from pyraft_lite.runtime.node_log import NodeLog
 from pyraft_lite.runtime.slowness.stalls import Stall, Stalls
@@ -25,9 +24,9 @@ class StepDowns:
         """Notes that the leader is asked to step down, so that no previous stall is the cause."""
         self._requested_at = system.boot_time()
 
-    def replaces(self, message: str) -> bool:
+    def replaces(self, message: LogMessage) -> bool:
         """Returns whether :meth:`notice_role` is about to log a better reason than this message of the core."""
-        return message == NO_QUORUM and self._cause() is not None
+        return isinstance(message, QuorumLost) and self._cause() is not None
 
     def notice_role(self, state: State) -> None:
         if self._was_leader and state is State.FOLLOWER and (stall := self._cause()):

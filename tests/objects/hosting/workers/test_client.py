@@ -235,7 +235,7 @@ def lasting_leader(start):
     deadline = Follower.deadline
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Follower, "deadline", lambda role: inf if role.node.leader else deadline(role))
-        for name in ("_lease_end", "_storage_deadline"):
+        for name in ("_quorum_deadline", "_storage_deadline"):
             patch.setattr(Leader, name, lambda _: inf)
         yield
 
