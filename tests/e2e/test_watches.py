@@ -9,6 +9,7 @@ from examples.sqlite_kv import kv_pb2 as pb
 from grpc_lite.client.channel import Channel
 from grpc_lite.server.engines import ENGINES
 from pyraft_lite import CallError, LeaderChannel
+from pyraft_lite.pb.private.raft_admin_pb2 import StatsRequest, StatsResponse
 from pyraft_lite.testing import LocalCluster
 from tests.e2e.sqlite_kv import FLAGS, SERVER, call
 from tests.support.sizes import size

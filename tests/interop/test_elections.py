@@ -66,5 +66,5 @@ def test_a_nonvoter_at_the_address_of_a_go_voter_gives_no_vote(tmp_path):
         cluster.start("py2")
         cluster.wait_until_up("py2")
         cluster.start("py1")
-        cluster.wait_for(lambda: "start go1, go2;" in cluster.nodes["py1"].log.read_text(), "py1 names the voters")
+        cluster.wait_for(lambda: "start go1, go2," in cluster.nodes["py1"].log.read_text(), "py1 names the voters")
         assert cluster.stats("py1")["term"] == term

@@ -195,7 +195,10 @@ async def test_an_interrupted_transaction_is_logged_with_its_frames(node, caplog
 
 
 async def test_a_slow_transaction_explains_its_batch(node, caplog):
-    await node.call(lambda store: store.transaction(lambda db: db.execute("INSERT INTO t VALUES (nap(1))").rowcount))
+    def write(db):
+        db.execute("INSERT INTO t VALUES (?)", db.execute("SELECT nap(1)").fetchone())
+
+    await node.call(lambda store: store.transaction(write))
     await node.logged("slow transaction")
     index = node.raft.last_index
     await node.store.submit(script("INSERT INTO t VALUES (nap(1))"))
