@@ -28,6 +28,7 @@ from bench.systems.clusters import (
     ForwardingCluster,
     GoCluster,
     GrpcioCluster,
+    TlsCluster,
 )
 from bench.systems.peers import Etcd, Redis, install_peers, peer_versions
 from bench.systems.simulated_network import why_unavailable
@@ -38,6 +39,7 @@ from bench.workloads.embedded import Machines, embedded
 from bench.workloads.failover import failover
 from bench.workloads.idle_clients import idle_clients
 from bench.workloads.log_size import log_size
+from bench.workloads.metadata import ChannelCluster, ChannelClusterWithoutIds, forwarding, metadata, request_ids
 from bench.workloads.network import SYSTEMS as NETWORK_SYSTEMS
 from bench.workloads.network import network
 from bench.workloads.objects import ObjectCluster, records
@@ -47,6 +49,7 @@ from bench.workloads.sqlite_kv import SqliteCluster, SubmitCluster, TransactionC
 from bench.workloads.sqlite_size import RowsCluster, sqlite_size
 from bench.workloads.takeover import Workers, takeover
 from bench.workloads.values import MSGSPEC, PICKLE, ValueCluster, values
+from bench.workloads.watches import FewWatches, ManyWatches, Unwatched, watches
 from bench.workloads.web import LOCAL_READS, NoStore, StoreCluster, web
 from bench.workloads.workers import TableCluster, workers
 from pyraft_lite.testing.processes import LocalClusterError
@@ -57,15 +60,32 @@ BUILD = ROOT / "build" / "bench"
 Workload = Callable[[Any, Path, float], Iterator[Measurement] | Iterator[tuple[str, Measurement]]]
 """Measures one system. Those in ``INTERLEAVED`` take all systems at once, and yield their titles too."""
 
-INTERLEAVED = ("web", "workers", "unary", "engines", "forwarding", "streamed", "reads", "sqlite-writes")
+INTERLEAVED = (
+    "web",
+    "workers",
+    "unary",
+    "metadata",
+    "tls",
+    "request-ids",
+    "watches",
+    "engines",
+    "forwarding",
+    "streamed",
+    "reads",
+    "sqlite-writes",
+)
 
 WORKLOADS: dict[str, tuple[Workload, Sequence[Any]]] = {
     "workers": (workers, [TableCluster]),
     "web": (web, [StoreCluster, NoStore]),
     "embedded": (embedded, [Machines]),
     "unary": (unary, [BenchCluster, GoCluster, EtcdCluster]),
+    "metadata": (metadata, [BenchCluster, GoCluster]),
+    "tls": (metadata, [BenchCluster, TlsCluster]),
+    "request-ids": (request_ids, [ChannelCluster, ChannelClusterWithoutIds]),
+    "watches": (watches, [Unwatched, FewWatches, ManyWatches]),
     "engines": (engines, [BenchCluster, GrpcioCluster, EchoServer]),
-    "forwarding": (engines, [ForwardingCluster, FollowerCluster]),
+    "forwarding": (forwarding, [ForwardingCluster, FollowerCluster]),
     "streamed": (streamed, [BenchCluster]),
     "reads": (reads, [BenchCluster, GoCluster, EtcdCluster]),
     "failover": (failover, [BenchCluster, GoCluster]),
@@ -88,6 +108,8 @@ COMPARABLE = (
     "workers",
     "embedded",
     "unary",
+    "metadata",
+    "request-ids",
     "engines",
     "forwarding",
     "streamed",

@@ -2,18 +2,21 @@
 
 import contextlib
 import json
+import os
 import socket
 import sys
 import urllib.request
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
+from unittest.mock import patch
 
 from grpc_lite.addresses import split_address
 from pyraft_lite.core import State
 from pyraft_lite.pb.raft_admin_pb2 import AppliedIndexRequest
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, LocalNode, free_ports
+from tests.support.certificates import Authority
 from tests.support.example_cluster import ExampleCluster
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -35,6 +38,10 @@ class BenchCluster(ExampleCluster):
     write = "add_word"
     read = "get_words"
     linearizable_read: str | None = "get_words_quorum"
+
+    def environment(self) -> contextlib.AbstractContextManager[object]:
+        """Sets the variables that the nodes and their clients need."""
+        return contextlib.nullcontext()
 
     def command(self, node: LocalNode) -> list[str]:
         return [
@@ -64,6 +71,19 @@ class GrpcioCluster(BenchCluster):
 
     def command(self, node: LocalNode) -> list[str]:
         return [*super().command(node), "--grpc_engine=grpcio"]
+
+
+class TlsCluster(BenchCluster):
+    """Nodes of raft-example that require mutual TLS of their clients and of each other."""
+
+    title = "with TLS"
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__(directory, NODES, ["--tls_peer_names=node", "--tls_admin_names=node"])
+        self._variables = Authority(directory).variables("node", "127.0.0.1")
+
+    def environment(self) -> contextlib.AbstractContextManager[object]:
+        return patch.dict(os.environ, self._variables)
 
 
 class EchoServer(BenchCluster):

@@ -22,7 +22,8 @@ def live_clusters(systems: Sequence[type[BenchCluster]], directory: Path) -> Ite
     with ExitStack() as stack:
         clusters = [stack.enter_context(system(directory / str(number))) for number, system in enumerate(systems)]
         for cluster in clusters:
-            cluster.form()
+            with cluster.environment():
+                cluster.form()
         yield clusters
 
 
@@ -34,17 +35,18 @@ def alternate(
     slices: dict[str, list[Figures]] = {cluster.title: [] for cluster in clusters}
     for number in range(count):
         for cluster in reversed(clusters) if number % 2 else clusters:
-            slices[cluster.title].append(measure(cluster, seconds / count))
+            with cluster.environment():
+                slices[cluster.title].append(measure(cluster, seconds / count))
     for title, measured in slices.items():
         yield title, (case, {name: statistics.mean(each[name] for each in measured) for name in measured[0]})
 
 
-def call_leader(cluster: BenchCluster, request: str, callers: int, seconds: float, authorization: str = "") -> Figures:
+def call_leader(cluster: BenchCluster, request: str, callers: int, seconds: float, **flags: float | str) -> Figures:
     """Measures a closed loop, in which each caller waits for its response before the next call."""
     leader = cluster.nodes[cluster.leader()]
     cpu_before = cpu_seconds(leader)
     target = cluster.called_node(leader).address
-    result = run_load([target], request, seconds, concurrency=callers, authorization=authorization)
+    result = run_load([target], request, seconds, concurrency=callers, **flags)
     return {
         "ops/s": result.per_second,
         "p50 ms": result.p50_ms,

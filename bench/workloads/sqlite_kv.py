@@ -60,4 +60,4 @@ def _measure_slice(callers: int, reads: bool, cluster: BenchCluster, seconds: fl
     request = cluster.write
     if reads:
         request = "kv_get" if is_example else "etcd_range"
-    return call_leader(cluster, request, callers, seconds, authorization)
+    return call_leader(cluster, request, callers, seconds, authorization=authorization)

@@ -9,13 +9,15 @@ import pytest
 
 from bench.report.results import Samples
 from bench.systems.base import on_sources
-from bench.systems.clusters import BenchCluster, EchoServer, FollowerCluster, GoCluster
+from bench.systems.clusters import BenchCluster, EchoServer, FollowerCluster, GoCluster, TlsCluster
 from bench.systems.processes import tree_cpu_seconds
 from bench.workloads import sqlite_size
 from bench.workloads.calls import engines, unary
 from bench.workloads.classes import CounterCluster, SyncObjCluster, classes
+from bench.workloads.metadata import ChannelCluster, forwarding, metadata, request_ids
 from bench.workloads.sqlite_kv import CASES, SqliteCluster, sqlite_writes
 from bench.workloads.values import MSGSPEC, PICKLE, ValueCluster, values
+from bench.workloads.watches import FewWatches, watches
 from bench.workloads.workers import Callers, TableCluster, workers
 from pyraft_lite.testing.processes import LocalClusterError
 from tests.interop.mixed_cluster import ROOT
@@ -33,11 +35,19 @@ def test_a_run_saves_its_results(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("workload", "system"), [(unary, GoCluster), (engines, EchoServer), (engines, FollowerCluster)]
+    ("workload", "system"),
+    [
+        (unary, GoCluster),
+        (engines, EchoServer),
+        (forwarding, FollowerCluster),
+        (metadata, TlsCluster),
+        (request_ids, ChannelCluster),
+        (watches, FewWatches),
+    ],
 )
 def test_other_systems_are_measured(workload, system, tmp_path):
     for _, (case, metrics) in workload([system], tmp_path, seconds=1):
-        assert metrics.pop("failed calls/s") == 0
+        assert metrics.pop("failed calls/s", 0) == 0
         assert all(value > 0 for value in metrics.values()), case
 
 

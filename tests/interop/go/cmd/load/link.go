@@ -167,8 +167,8 @@ func (l *link) begin(c *call) {
 	} {
 		l.encoder.WriteField(field)
 	}
-	if *authorization != "" {
-		l.encoder.WriteField(hpack.HeaderField{Name: "authorization", Value: *authorization})
+	for _, field := range metadata() {
+		l.encoder.WriteField(field)
 	}
 	l.framer.WriteHeaders(http2.HeadersFrameParam{StreamID: c.id, BlockFragment: l.block.Bytes(), EndHeaders: true})
 	if !l.send(c) {

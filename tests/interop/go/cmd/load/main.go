@@ -21,8 +21,6 @@ const (
 	unanswered = 32
 )
 
-var authorization = flag.String("authorization", "", "the authorization metadata of each call; not for streams")
-
 type options struct {
 	targets     []string
 	request     string
