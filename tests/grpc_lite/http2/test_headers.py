@@ -1,6 +1,7 @@
 """Header blocks, compared with the library hpack."""
 
 from collections.abc import Sequence
+from random import Random
 from typing import NamedTuple
 
 import hpack
@@ -8,6 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from grpc_lite.http2 import headers as header_blocks
 from grpc_lite.http2.frames import COMPRESSION_ERROR, ENHANCE_YOUR_CALM, ProtocolError
 from grpc_lite.http2.headers import (
     MAX_DECODED,
@@ -118,6 +120,26 @@ def test_the_output_of_any_encoder_is_decoded(sent: list[Sent], data: st.DataObj
         fields = [(name, value, each.sensitive) for name, value in each.headers]
         blocks.append(encoder.encode(fields, huffman=each.huffman))
     assert check(blocks) == [each.headers for each in sent]
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_unique_values_evict_the_repeated_ones_in_a_table_of_any_size(seed):
+    random, encoder = Random(seed), hpack.Encoder()
+    repeated = [(b"name-%d" % each, random.randbytes(random.choice([0, 5, 127, 400]))) for each in range(6)]
+    sent, blocks = [], []
+    for _ in range(120):
+        if random.random() < 0.05:
+            encoder.header_table_size = random.choice([0, TABLE, TABLE, random.randrange(TABLE)])
+        unique = [(b"id", random.randbytes(random.choice([1, 16])).hex().encode()) for _ in range(3)]
+        sent.append(tuple(random.sample(repeated + unique, random.randrange(10))))
+        blocks.append(encoder.encode(sent[-1], huffman=random.random() < 0.8))
+    assert check(blocks) == sent
+
+
+def test_a_string_that_fits_in_no_table_is_not_cached():
+    header_blocks._decode_recent.cache_clear()
+    check([hpack.Encoder().encode([(b"authorization", b"x" * length)]) for length in (400, 2 * TABLE)])
+    assert header_blocks._decode_recent.cache_info().currsize == 1
 
 
 PLACES = st.sampled_from([2, 3, NEWEST, NEWEST + 1, NEWEST + 2]) | st.integers(1, 70)
