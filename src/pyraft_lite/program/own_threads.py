@@ -62,3 +62,8 @@ async def in_own_thread(function: Callable[..., T], /, *arguments: Any) -> T:
     """Works like ``asyncio.to_thread``. On an event loop without a node, it uses the default executor too."""
     loop = asyncio.get_running_loop()
     return await loop.run_in_executor(_pools.get(loop), copy_context().run, function, *arguments)
+
+
+async def start_first_thread() -> None:
+    """Starts the thread that snapshots and the shutdown need. Later, the process may have too many."""
+    await in_own_thread(lambda: None)

@@ -51,9 +51,13 @@ class SlowCalls:
         self._durations: dict[str, list[float]] = {}
         self._histograms: dict[str, Timing] = {}
         # Separate, so that neither victims nor long polls crowd a culprit out.
-        self._culprits = NodeLog(logger, 10, 60, MAX_KINDS)
-        self._victims = NodeLog(logger, 10, 60, MAX_KINDS)
-        self._unexplained = NodeLog(logger, 60, 3600, MAX_KINDS)
+        self._culprits = NodeLog(logger, interval=10, longest=60, max_kinds=MAX_KINDS)
+        self._victims = NodeLog(logger, interval=10, longest=60, max_kinds=MAX_KINDS)
+        self._unexplained = NodeLog(logger, interval=60, longest=3600, max_kinds=MAX_KINDS)
+
+    def configure(self, threshold: float, *, has_histograms: bool) -> None:
+        """Adopts the node's options. Call it before the first call arrives."""
+        self.threshold, self.has_histograms = threshold, has_histograms
 
     def durations_of(self, path: str) -> list[float] | None:
         if not self.has_histograms:
@@ -111,20 +115,20 @@ class SlowCalls:
 
     def _rank(self, work: Work) -> tuple[bool, bool, float]:
         """A slow transaction comes first, since it has delayed others."""
-        is_slow = work.running >= self.threshold
+        is_slow = work.run_seconds >= self.threshold
         return is_slow and work.lane.kind == "transaction", is_slow, work.seconds
 
     def _log(self, fields: dict[str, Any], work: Work | None) -> None:
         if work is not None and work.is_running:  # A culprit's client often gives up first.
             asyncio.get_running_loop().call_later(0.1, self._log, fields, work)
             return
-        seconds = max(fields["seconds"], work.running if work else 0)
+        seconds = max(fields["seconds"], work.run_seconds if work else 0)
         if seconds < self.threshold:
             return
         if stall := self._stalls.within(seconds):
             fields["stalled"] = stall.seconds
 
-        if work is not None and work.running >= min(self.threshold, seconds / 2):
+        if work is not None and work.run_seconds >= min(self.threshold, seconds / 2):
             log, message, kind = self._culprits, f"slow {work.lane.kind}", work.name
             if work.lane.kind == "transaction":
                 self._slow_transaction_at = system.monotonic()

@@ -2,6 +2,7 @@
 
 import os
 import sys
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from inspect import unwrap
@@ -23,15 +24,11 @@ class _Frame(NamedTuple):
     module: object
 
 
-def name_of(function: Any) -> str:
+def name_of(function: Any, arguments: Sequence[Any] = ()) -> str:
     """Returns a text such as ``reprice at server.py:12``. It never uses ``repr``, which shows a partial's arguments.
 
-    It also takes a name, or a pair of a function and its arguments. A function among those is named too, since many
-    applications pass each of theirs through one helper.
+    A function among the arguments is named too, since many applications pass each of theirs through one helper.
     """
-    if isinstance(function, str):
-        return function
-    function, arguments = function if type(function) is tuple else (function, ())
     with suppress(Exception):  # It is written in C, or an object with its own ``__getattr__``.
         while isinstance(function := unwrap(function), partial):
             function, arguments = function.func, (*function.args, *arguments, *function.keywords.values())

@@ -36,7 +36,10 @@ logger = logging.getLogger("node")
 
 
 def _stamping(times: deque[float]) -> property:
-    """Returns a property that appends the time whenever it is read."""
+    """Returns a property that appends the time whenever it is read.
+
+    It equals ``property(lambda _: times.append(boot_time()))``, but consists only of functions that are written in C.
+    """
     return property(partial(next, map(times.append, iter(portable.boot_time, None))))
 
 

@@ -1,8 +1,9 @@
 """Where the time of a transaction or read goes, and which function it has waited for."""
 
 from collections import defaultdict, deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from math import inf
+from typing import Any
 
 import msgspec
 
@@ -20,6 +21,9 @@ RELEVANT_SHARE = 0.1
 REDACTION_BUDGET = 20_000
 """The characters of SQL that one line may redact, since that happens on the event loop."""
 
+LoggedAs = str | tuple[Callable[..., Any], Sequence[Any]]
+"""A name for the log, or a function and its arguments, which are named only when needed."""
+
 
 class Lane:
     """The transactions, or the reads, of a database.
@@ -34,15 +38,15 @@ class Lane:
         self.kind = kind
         self.redact = redact
         self.seconds = 0.0
-        self.running: set[Work] = set()
+        self.active: set[Work] = set()
         self.recent: deque[tuple[float, float, str]] = deque(maxlen=1024)
 
     def describe_running(self) -> str:
-        return ", ".join(map(str, self.running.copy()))
+        return ", ".join(map(str, self.active.copy()))
 
     def seconds_by_name(self, *periods: tuple[float, float]) -> dict[str, float]:
         """Returns how long each function has run within some periods."""
-        running = [(each.began, inf, each.name) for each in self.running.copy()]
+        running = [(each.began, inf, each.name) for each in self.active.copy()]
         seconds = defaultdict[str, float](float)
         for began, ended, name in (*self.recent.copy(), *running):
             for start, end in periods:
@@ -55,7 +59,6 @@ class Work(msgspec.Struct, eq=False):
     """One transaction, command or read. A moment that it has not reached is infinite.
 
     Attributes:
-        function: The argument for :func:`name_of`.
         call: The gRPC call, or the one that has started this task.
         queued, released: Between these moments, it runs or waits for others. Otherwise it waits for a quorum.
             ``queued`` is 0 if it was queued at once.
@@ -65,7 +68,7 @@ class Work(msgspec.Struct, eq=False):
     """
 
     lane: Lane
-    function: object
+    function: LoggedAs
     call: ObservedCall | None = None
     created: float = 0.0
     queued: float = 0.0
@@ -80,19 +83,19 @@ class Work(msgspec.Struct, eq=False):
 
     def begin(self) -> None:
         self.began = system.monotonic()
-        self.lane.running.add(self)
+        self.lane.active.add(self)
 
     def end(self) -> None:
         lane, self.ended = self.lane, system.monotonic()
         seconds = self.ended - self.began
         lane.seconds += seconds
-        lane.running.discard(self)
+        lane.active.discard(self)
         if seconds > NOTABLE:
             lane.recent.append((self.began, self.ended, self.name))
 
     @property
     def name(self) -> str:
-        function = name_of(self.function)
+        function = self._function_name()
         if self.call is None or (self.call.has_ended and self.finished == inf):  # Its task has outlived the call.
             return function
         return f"{function} in {self.call.path.rpartition('/')[2]:.100}"
@@ -106,7 +109,7 @@ class Work(msgspec.Struct, eq=False):
         return self.finished - self.created
 
     @property
-    def running(self) -> float:
+    def run_seconds(self) -> float:
         """The seconds of the function: infinite while it runs."""
         return 0.0 if self.began == inf else self.ended - self.began
 
@@ -118,18 +121,21 @@ class Work(msgspec.Struct, eq=False):
         """Returns the fields for the log. Call it once the function has ended, or if it will never run."""
         (start, _), (_, end) = self._waits()
         fields: dict[str, object] = {
-            "function": name_of(self.function),
+            "function": self._function_name(),
             "waiting": self.waiting,
-            "running": self.running,
+            "running": self.run_seconds,
             "confirm" if self.lane.kind == "read" else "commit": self.seconds - (end - start),
         }
         name, seconds = _longest(self.lane.seconds_by_name(*self._waits()))
         if min(seconds, self.waiting) > RELEVANT_SHARE * self.seconds:
             fields["behind"] = name
         sql, seconds = _longest(self._redacted_statements())
-        if seconds > max(RELEVANT_SHARE * self.running, NOTABLE):
+        if seconds > max(RELEVANT_SHARE * self.run_seconds, NOTABLE):
             fields |= {"sql_seconds": seconds, "sql": sql}
         return fields
+
+    def _function_name(self) -> str:
+        return self.function if isinstance(self.function, str) else name_of(*self.function)
 
     def _redacted_statements(self) -> dict[str, float]:
         """Returns the seconds of the slowest statements. Those that differ only in their literals count as one."""
