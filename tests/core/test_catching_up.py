@@ -60,6 +60,23 @@ def test_an_earlier_id_of_the_cluster_does_not_stop_the_catching_up():
     assert (node.core.me.cluster_id, node.core.log.last_index) == ("ours", 2)
 
 
+@pytest.mark.parametrize("order", [("theirs", "ours"), ("ours", "theirs")])
+def test_a_node_that_two_clusters_claim_takes_entries_from_one(order):
+    node, leaders = Node(term=0, disk_id="A"), {each: peer("B")._replace(cluster_id=each) for each in order}
+    for leader in leaders.values():
+        node.ask(AppendEntriesRequest(3, leader))
+    node.ask(AppendEntriesRequest(3, leaders["ours"], entries=log_of(with_disks("B"))))
+    node.receive(AppendEntriesRequest(3, leaders["theirs"], 1, 1, commands(2, 1)), "A")
+    assert node.core.log.last_index == 1
+
+
+def test_the_commit_index_of_its_own_cluster_outlasts_a_term():
+    node, leader = Node(term=0, disk_id="A"), peer("B")._replace(cluster_id="ours")
+    node.ask(AppendEntriesRequest(2, leader, 500, 2, leader_commit=500))
+    node.ask(AppendEntriesRequest(3, leader))
+    assert node.core.leader_commit == 500
+
+
 def test_a_snapshot_from_before_a_return_reports_no_removal():
     node, snapshot = Node(log=log_of(members("AB")), has_joined=True), snapshot_of(5, 2, members("B"))
     node.step(SnapshotReceived(node.receive(InstallSnapshotRequest(2, peer("B"), snapshot)), snapshot))
