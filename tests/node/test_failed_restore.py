@@ -27,7 +27,7 @@ async def running(directory, fsm, **options):
         await task
 
 
-@pytest.mark.parametrize("failure", ["before the change", "after the change", "outside the directory"])
+@pytest.mark.parametrize("failure", ["before the change", "in place", "after the change", "outside the directory"])
 async def test_a_failed_restore_is_repeated(tmp_path, failure):
     class Database(LmdbFSM):
         def open(self, directory):
@@ -37,7 +37,9 @@ async def test_a_failed_restore_is_repeated(tmp_path, failure):
 
     class Failing(Database):
         def restore(self, source, mark):
-            if failure != "before the change":
+            if failure == "in place":
+                self.apply_batch([], mark)
+            elif failure != "before the change":
                 super().restore(source, mark)
             raise OSError("the disk has failed")
 
@@ -49,9 +51,10 @@ async def test_a_failed_restore_is_repeated(tmp_path, failure):
     notes.parent.mkdir(parents=True)
     notes.write_text("of the operator")
 
-    with pytest.raises(StorageError, match="the disk has failed"):
-        async with running(directory, Failing(), restore=backup):
-            pass
+    for _ in range(1 if failure == "outside the directory" else 2):
+        with pytest.raises(StorageError, match="the disk has failed"):
+            async with running(directory, Failing(), restore=backup):
+                pass
     assert any(directory.glob("snapshots/*")) == (failure == "outside the directory")
     async with running(directory, fsm := Database(), restore=backup):
         assert fsm.get() == b"saved"
