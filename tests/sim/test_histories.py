@@ -26,5 +26,5 @@ def test_only_a_limit_that_was_reached_excuses_a_violation():
     with pytest.raises(Violation):
         History(0, observer=lose_a_write).run()
     history = History(0, observer=lose_a_write)
-    history.limits.reached[GO_STRANGER] = None
+    history.limits.reached[GO_STRANGER] = 0
     assert history.run().exemptions == {GO_STRANGER: 1}

@@ -7,7 +7,7 @@ from random import Random
 from typing import Protocol
 
 from pyraft_lite.core import RawNode, State, effects, events
-from pyraft_lite.core.configuration import Change, ChangeCommand, Server
+from pyraft_lite.core.configuration import Change, ChangeCommand, Configuration, Server
 from pyraft_lite.core.entry import Entry
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.core.leader import Leader
@@ -314,6 +314,10 @@ class SimulatedNode:
         self._call_soon(JOIN_TIME, self.step, events.JoinEnded())
 
     # -- snapshots -----------------------------------------------------------------------------------------------------
+
+    def kept_by_all_versions(self, configuration: Configuration) -> Configuration:
+        """Returns the part of a configuration that a snapshot has, whichever node took it."""
+        return configuration.without_disks()
 
     def take_snapshot(self) -> None:
         """Takes a snapshot of the state machine, if it has applied entries since the last one."""

@@ -104,7 +104,9 @@ class History(Simulation):
                 self.limits.check_stranded()
             if not self.limits.reached or violation.invariant == "NoException":
                 raise
-            self.exemptions[next(iter(self.limits.reached))] += 1
+            limit, at = max(self.limits.reached.items(), key=lambda item: item[1])
+            self.exemptions[limit] += 1
+            self.story.append(f"at {self.clock.now:.3f} s: {violation}; excused by {limit}, at {at:.3f} s")
         totals = self._steps, self.clock.now * MACHINES, len(self.oracle.acknowledged), dict(self.counts)
         return HistoryReport(self.seed, *totals, self._hash.hexdigest(), exemptions=dict(self.exemptions))
 

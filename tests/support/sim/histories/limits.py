@@ -19,7 +19,7 @@ MISTYPED_ID = "R30: a node with data passes for a mistyped id"
 
 class Limits:
     """Attributes:
-    reached: The limits whose situations have occurred, the first one first.
+    reached: When the situation of each limit has last occurred.
     """
 
     def __init__(self, history):
@@ -48,9 +48,9 @@ class Limits:
         for member in leader.core.configurations.latest if leader else ():
             node = self._history.node_of(member)
             if node.core.is_catching_up and node.core.me.is_foreign_to(leader.core.me) and self._has_go_led:
-                self.reached[DROPPED_ID] = None
+                self.reached[DROPPED_ID] = self._history.clock.now
             if node.is_earlier and leader.core.locator.locate(member) != member:
-                self.reached[FOLLOWED_ROLLBACK] = None
+                self.reached[FOLLOWED_ROLLBACK] = self._history.clock.now
 
     def _check_receiver(self, sender, to):
         receiver, latest = self._history.network.nodes.get(to.address), sender.core.configurations.latest
@@ -58,15 +58,15 @@ class Limits:
             return
         recorded = latest.at_address(to.address)
         if sender.is_earlier or (receiver.is_earlier and recorded and recorded.id == to.id):
-            self.reached[GO_STRANGER] = None
+            self.reached[GO_STRANGER] = self._history.clock.now
         had_data = receiver in self._history.nodes and receiver.core.log.last_index  # Strangers start empty.
         if had_data and not (latest.cluster_id or latest.get(receiver.name)):
-            self.reached[MISTYPED_ID] = None
+            self.reached[MISTYPED_ID] = self._history.clock.now
 
     def _check_promise(self, step, term, log_end):
         node = step.node
         if node.is_earlier and step.after.state is State.CANDIDATE and node.log_end < log_end:
-            self.reached[GO_REPLACEMENT] = None
+            self.reached[GO_REPLACEMENT] = self._history.clock.now
         match step.event:
             case Receive(request=RequestVoteRequest() as request) if step.after.voted_for == request.sender.vote:
                 is_broken = request.term <= term or (request.last_term, request.last_index) < log_end
@@ -75,7 +75,7 @@ class Limits:
             case _:
                 return
         if is_broken and (node.is_earlier or not self._knows_disk(request.sender, node)):
-            self.reached[UNKNOWN_DISK] = None
+            self.reached[UNKNOWN_DISK] = self._history.clock.now
 
     def _knows_disk(self, sender, node):
         caller = self._history.network.nodes.get(sender.address)

@@ -57,6 +57,9 @@ class Host(SimulatedNode):
         in_log = disk.term(disk.last_index()) or 0, disk.last_index()
         return max([in_log, *((meta.term, meta.index) for meta in disk.snapshots)])
 
+    def kept_by_all_versions(self, configuration):
+        return Configuration(configuration.without_disks().servers)
+
     def _carry_out(self, effect):
         match effect:
             case effects.RestoreBackup():
