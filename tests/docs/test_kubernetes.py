@@ -20,7 +20,7 @@ kubectl() {
     case "$*" in
     "get statefulset"*) echo 2 ;;
     wait*) ;;
-    "get pods"*'!=2'*) echo theatre-0 theatre-2 ;;
+    "get pods"*'!=2'*) echo shop-0 shop-2 ;;
     "get pods"*) if fails_once "terminating-$pod"; then echo absent >>calls; else echo "pod/$pod"; fi ;;
     exec*status) if fails_once "degraded-$2"; then echo degraded >>calls; return 3; fi; echo healthy >>calls ;;
     "create --raw /api/v1/namespaces/default/pods/$pod/eviction -f -")
@@ -66,7 +66,7 @@ def test_the_pods_read_the_secret_that_the_page_creates():
 def test_the_script_checks_the_status_before_each_eviction_and_waits_for_the_new_pod(tmp_path: Path):
     run([KUBECTL, *blocks(PAGE, "bash")], tmp_path, WAIT_TIMEOUT)
     expected = []
-    for pod in ("theatre-0", "theatre-2"):
+    for pod in ("shop-0", "shop-2"):
         expected += ["degraded", "healthy", "denied", "healthy", f"evicted-{pod}", "absent", "degraded", "healthy"]
         assert json.loads((tmp_path / f"{pod}.json").read_text())["metadata"] == {"name": pod}
     assert (tmp_path / "calls").read_text().split() == expected

@@ -62,13 +62,13 @@ FAULTS = {
         raftadmin --leader $NODES barrier
         until grep 'disk hangs' node2/log; do sleep 0.1; done""",
     "Wrong restore": f"""
-        raftadmin $NODES backup theatre.backup
-        cp theatre.backup opt
+        raftadmin $NODES backup shop.backup
+        cp shop.backup opt
         raftadmin --leader $NODES apply_log {LATER} ''
         on node1 'systemctl stop pyraft-lite@node1; rm -r /var/lib/pyraft-lite/node1'
-        on node1 'RAFT_RESTORE=/opt/theatre.backup systemctl start pyraft-lite@node1' || true
+        on node1 'RAFT_RESTORE=/opt/shop.backup systemctl start pyraft-lite@node1' || true
         until grep 'leave out --restore' node1/log; do sleep 0.1; done # It serves before it hears from its peers.
-        rm opt/theatre.backup""",
+        rm opt/shop.backup""",
     "Expired certificate": """
         cp short.pem node2/etc/node2.pem
         cp short.key node2/etc/node2.key
