@@ -26,7 +26,7 @@ class Site:
         found = {key: copy.deepcopy(self.values[key]) for key in keys if key in self.values}
         await asyncio.sleep(self.delay())
         for value in found.values():
-            if isinstance(value, Exception):
+            if isinstance(value, BaseException):
                 raise value
         return found
 
@@ -90,9 +90,34 @@ async def test_an_unreadable_key_ends_only_its_watch(site):
     assert [*map(str, await asyncio.gather(*watches, return_exceptions=True))] == [*["new"] * 3, "corrupt", "new"]
 
 
-async def test_an_overload_ends_no_watch(site):
+async def test_a_slow_failure_of_all_keys_is_not_bisected_to_the_end(site):
+    watches = [await site.idle(key) for key in range(200)]
+    site.values, site.delay, site.reads = dict.fromkeys(range(200), OSError()), lambda: 1, 0
+    await site.raft.barrier()
+    assert {type(each) for each in await asyncio.gather(*watches, return_exceptions=True)} == {OSError}
+    assert site.reads < 20
+
+
+class Array(list):
+    __hash__ = None
+
+    def __eq__(self, other):
+        raise ValueError("ambiguous")
+
+
+async def test_a_value_that_cannot_be_compared_is_sent_once(site):
+    site.values["a"] = Array([1])
     watch = await site.idle("a")
-    await site.put("a", OverloadedError("overloaded: too many reads"))
+    await site.put("b", 1)
+    await asyncio.sleep(1)
+    await site.put("a", Array([2]))
+    assert [*await watch] == [2]
+
+
+@pytest.mark.parametrize("error", [OverloadedError("overloaded: too many reads"), asyncio.CancelledError()])
+async def test_an_overloaded_or_cancelled_read_ends_no_watch(site, error):
+    watch = await site.idle("a")
+    await site.put("a", error)
     await asyncio.sleep(1)
     site.values["a"] = 1
     assert await watch == 1

@@ -94,3 +94,14 @@ async def test_a_database_names_its_slow_batch_and_gets_no_calls_once_closed(tmp
         await raft.shutdown()
         for method in ("Call", "List"):
             assert (await call(nodes.leader, method, timeout=WAIT_TIMEOUT))["raised"] is UNAVAILABLE
+
+
+async def test_no_interceptor_runs_on_a_closed_database(tmp_path, monkeypatch):
+    class Failing(grpc.aio.ServerInterceptor):
+        async def intercept_service(self, continuation, details):
+            raise OSError("the database is closed")
+
+    monkeypatch.setattr(servers, "WordTracker", LmdbFSM)
+    async with two_nodes(tmp_path, serving(interceptors=[Failing()])) as nodes:
+        await nodes.nodes[0].raft.shutdown()
+        assert (await call(nodes.leader, timeout=WAIT_TIMEOUT))["raised"] is UNAVAILABLE
