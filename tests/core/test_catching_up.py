@@ -65,9 +65,18 @@ def test_a_node_that_two_clusters_claim_takes_entries_from_one(order):
     node, leaders = Node(term=0, disk_id="A"), {each: peer("B")._replace(cluster_id=each) for each in order}
     for leader in leaders.values():
         node.ask(AppendEntriesRequest(3, leader))
+        node.tick(after=3)
     node.ask(AppendEntriesRequest(3, leaders["ours"], entries=log_of(with_disks("B"))))
     node.receive(AppendEntriesRequest(3, leaders["theirs"], 1, 1, commands(2, 1)), "A")
     assert node.core.log.last_index == 1
+
+
+@pytest.mark.parametrize("entries", [(), LOG])
+def test_a_node_without_a_cluster_id_stays_with_its_leader(entries):
+    node = Node(term=0, disk_id="A")
+    node.ask(AppendEntriesRequest(3, peer("B")._replace(cluster_id="ours"), entries=entries, leader_commit=500))
+    assert node.refusal(AppendEntriesRequest(4, peer("X")._replace(cluster_id="theirs")))
+    assert (node.core.leader.id, node.core.term) == ("B", 3)
 
 
 def test_the_commit_index_of_its_own_cluster_outlasts_a_term():
