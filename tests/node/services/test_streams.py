@@ -60,6 +60,14 @@ async def test_a_removal_ends_streams(tmp_path, engine):
         assert (later["raised"], later["responses"]) == (UNAVAILABLE, [])
 
 
+async def test_a_removed_follower_forwards_no_stream(tmp_path):
+    async with two_nodes(tmp_path, serving()) as nodes, Channel(nodes.follower) as channel:
+        await nodes.nodes[0].raft.remove_server("b")
+        await nodes.nodes[1].raft.removed.wait()
+        with pytest.raises(grpc.RpcError, match="not the leader"):
+            await start(channel, "List", "", timeout=WAIT_TIMEOUT).read()
+
+
 async def test_an_empty_node_starts_no_stream(tmp_path):
     async with new_node(tmp_path) as node, asyncio.TaskGroup() as tasks:
         serving()(node)
