@@ -25,10 +25,11 @@ PAGES = ("README.md", MAIN_PAGE, CLASSES_PAGE, RESULTS_PAGE)
 TABLE = re.compile(r"^(<!-- bench: (.+) -->\n)(?:\n\*Machine: .*\n)?(?:\n(?:\|.*\n)+)?", re.MULTILINE)
 
 README_FIGURES = {
-    "writes/s, 1 caller": ("unary", "1 caller", "ops/s"),
-    "writes/s, 64 callers": ("unary", "64 callers", "ops/s"),
-    "local reads/s, 10 callers": ("reads", "10 callers", "ops/s"),
-    "local reads/s, 64 callers": ("reads", "64 callers", "ops/s"),
+    "writes/s, 1 caller": ("metadata", "writes, 1 caller", "ops/s"),
+    "writes/s, 64 callers": ("metadata", "writes, 64 callers", "ops/s"),
+    "writes/s, 64 connections": ("metadata", "writes, 64 connections", "ops/s"),
+    "local reads/s, 64 callers": ("metadata", "reads, 64 callers", "ops/s"),
+    "local reads/s, 64 connections": ("metadata", "reads, 64 connections", "ops/s"),
     "ms without a write after `kill -9` of the leader": ("failover", "kill -9", "ms without a write"),
 }
 
@@ -125,6 +126,8 @@ def _ratios(workload: str, base: str) -> Summary:
 
 SUMMARIES = {
     "beside hashicorp/raft": Summary([workload for workload, _, _ in README_FIGURES.values()], _beside_hashicorp),
+    "tls ratios": _ratios("tls", base="raft-example"),
+    "watches ratios": _ratios("watches", base="no watches"),
     "engines ratios": _ratios("engines", base="raft-example"),
     "forwarding ratios": _ratios("forwarding", base="to the leader"),
 }

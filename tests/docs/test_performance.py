@@ -46,12 +46,12 @@ def test_every_workload_of_the_reference_run_has_one_table():
 
 def test_a_table_names_the_machine_of_each_of_its_workloads():
     xeon = {"cores": 2, "processor": "Intel(R) Xeon(R) Processor @ 2.00GHz, cpu family 6, model 85, cpu MHz 1995.311"}
-    results = KEPT | {"run": {"cores": 8, "processor": "aarch64", "measured separately": {"reads": xeon}}}
+    results = KEPT | {"run": {"cores": 8, "processor": "aarch64", "measured separately": {"metadata": xeon}}}
     named = "2-core Intel Xeon (family 6, model 85) at 2.0 GHz"
     expected = {
         "unary": "8-core aarch64",
-        "reads": named,
-        "beside hashicorp/raft": f"8-core aarch64 for `unary`; {named} for `reads`; 8-core aarch64 for `failover`",
+        "metadata": named,
+        "beside hashicorp/raft": f"{named} for `metadata`; 8-core aarch64 for `failover`",
     }
     for name, machine in expected.items():
         assert f"\n*Machine: {machine}.*\n" in rewritten(f"<!-- bench: {name} -->\n", results)
@@ -119,7 +119,7 @@ def test_adopting_a_run_replaces_the_figures_and_keeps_the_text(tmp_path, reposi
     lone_writer = {"raft-example": {"ops/s": [123, 100, 200]}, "hashicorp/raft": {"ops/s": [45_678, 40_000, 50_000]}}
     results = KEPT | {
         "classes": classes,
-        "unary": KEPT["unary"] | {"1 caller": lone_writer},
+        "metadata": KEPT["metadata"] | {"writes, 1 caller": lone_writer},
         "class-failover": {"kill -9": {"Replicated": {"lost": [-1234, 0, 0]}}},
         "workers": KEPT["workers"] | {"get, 1 worker": stores},
     }
@@ -140,8 +140,8 @@ def test_adopting_a_run_replaces_the_figures_and_keeps_the_text(tmp_path, reposi
 def test_adopting_one_workload_keeps_the_others(tmp_path, repository):
     network = {"30 ms": {"raft-example": {"round trips": [1.034, 1, 2]}}}
     run = {"commit": "abc", "cores": 8, "processor": "aarch64"}
-    save_run(tmp_path, {"run": run, "network": network, "reads": {}})
-    for workload, missing in ("overload", "overload"), ("reads", "10 callers"):
+    save_run(tmp_path, {"run": run, "network": network, "metadata": {}})
+    for workload, missing in ("overload", "overload"), ("metadata", "writes, 1 caller"):
         with pytest.raises(click.ClickException, match=f"no results for '{missing}'"):
             adopt_workloads(tmp_path, repository, [workload])
     adopt_workloads(tmp_path, repository, ["network"])
@@ -174,7 +174,7 @@ def test_the_readme_shows_a_tie_as_a_tie(rounds, cell):
     samples = Samples()
     for system, values in {"raft-example": [10, 20, 30, 40, 50], "hashicorp/raft": rounds}.items():
         for value in values:
-            samples.add("reads", system, ("64 callers", {"ops/s": value}))
+            samples.add("metadata", system, ("reads, 64 callers", {"ops/s": value}))
     results = KEPT | {name: KEPT[name] | cases for name, cases in samples.summary().items()}
     page = rewritten("<!-- bench: beside hashicorp/raft -->\n", results)
     assert f"| local reads/s, 64 callers | 30 | {cell} |" in page
@@ -188,7 +188,7 @@ def test_a_new_workload_gets_its_table_from_its_first_run():
 
 def test_a_partial_run_is_rejected_and_changes_nothing(tmp_path, repository):
     save_run(tmp_path, {"unary": KEPT["unary"]})
-    with pytest.raises(click.ClickException, match="no results for 'reads'"):
+    with pytest.raises(click.ClickException, match="no results for 'metadata'"):
         adopt(tmp_path, repository)
     for name in (*PAGES, REFERENCE / "results.json", REFERENCE / "unary.svg"):
         assert (repository / name).read_text() == (ROOT / name).read_text()
