@@ -2,12 +2,15 @@
 
 import asyncio
 import copy
+import itertools
 import random
+from types import SimpleNamespace
 
 import pytest
 
 from pyraft_lite import KeyWatches
 from pyraft_lite.core.errors import NotLeaderError, OverloadedError, ShutdownError
+from pyraft_lite.node.services import key_watches
 from tests.runtime.raft_cluster import cluster
 
 pytestmark = pytest.mark.virtual_time
@@ -112,6 +115,46 @@ async def test_a_value_that_cannot_be_compared_is_sent_once(site):
     await asyncio.sleep(1)
     await site.put("a", Array([2]))
     assert [*await watch] == [2]
+
+
+async def test_the_idle_watches_of_a_key_share_one_comparison(site):
+    comparisons = []
+
+    class Settings:
+        def __eq__(self, other):
+            comparisons.append(other)
+            return isinstance(other, Settings)
+
+    site.values["a"] = Settings()
+    watches = [await site.idle("a") for _ in range(20)]
+    for _ in range(2):  # In the first pass, each watch still has its own copy.
+        comparisons.clear()
+        await site.put("b", 1)
+        await asyncio.sleep(1)
+    assert len(comparisons) == 1
+    await site.put("a", "new")
+    assert await asyncio.gather(*watches) == ["new"] * 20
+
+
+async def test_slow_comparisons_leave_the_event_loop_to_others(site, monkeypatch):
+    order, clock = [], itertools.count()
+
+    class Settings:
+        def __eq__(self, other):
+            order.append("comparison")
+            asyncio.get_running_loop().call_soon(order.append, "other work")
+            return True
+
+    site.values = dict.fromkeys("ab", Settings())
+    watches = [await site.idle(key) for key in "ab"]
+    await asyncio.sleep(1)
+    order.clear()
+    monkeypatch.setattr(key_watches, "system", SimpleNamespace(monotonic=clock.__next__))
+    await site.put("c", 1)
+    await asyncio.sleep(1)
+    assert order == ["comparison", "other work"] * 2
+    for watch in watches:
+        watch.cancel()
 
 
 @pytest.mark.parametrize("error", [OverloadedError("overloaded: too many reads"), asyncio.CancelledError()])
