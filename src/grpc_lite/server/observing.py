@@ -6,8 +6,8 @@ from typing import Any, Protocol
 DEADLINE_MARGIN = 0.05
 """A client cancels its call at the deadline, which the server sees up to so many seconds later."""
 
-TIMEOUT_ROUNDING = 0.01
-"""grpcio also rounds the timeout that it sends up, by at most this fraction."""
+TIMEOUT_ROUNDING = 0.1
+"""Clients also round the timeout that they send up: ours by at most this fraction, and grpcio by less."""
 
 
 def reported_status(status: str, remaining: float, seconds: float) -> str:

@@ -5,6 +5,7 @@ import asyncio
 import grpc
 import pytest
 
+from grpc_lite.metadata import encode_timeout, parse_timeout
 from grpc_lite.server import methods
 from grpc_lite.server.observing import reported_status
 from grpc_lite.server.server import AsyncioServer
@@ -66,9 +67,15 @@ async def test_a_cancellation_at_the_deadline_counts_as_an_expiry(expires, expec
         ("OK", 0.001, 1, "OK"),
         ("OK", 0, 1, "DEADLINE_EXCEEDED"),
         ("CANCELLED", 0.1, 30, "DEADLINE_EXCEEDED"),
-        ("CANCELLED", 0.1, 1, "CANCELLED"),
+        ("CANCELLED", 0.2, 1, "CANCELLED"),
         ("CANCELLED", 0.03, 0.001, "CANCELLED"),
     ],
 )
 def test_the_reported_status_is_that_of_the_client(status, remaining, seconds, expected):
     assert reported_status(status, remaining, seconds) == expected
+
+
+@pytest.mark.parametrize("timeout", [0.101, 1.01, 2.01, 10.1, 125])
+def test_a_timeout_that_our_client_has_rounded_up_counts_as_an_expiry(timeout):
+    remaining = parse_timeout(encode_timeout(timeout)) - timeout
+    assert reported_status("CANCELLED", remaining, timeout) == "DEADLINE_EXCEEDED"
