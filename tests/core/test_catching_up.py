@@ -75,8 +75,9 @@ def test_a_node_that_two_clusters_claim_takes_entries_from_one(order):
 def test_a_node_without_a_cluster_id_stays_with_its_leader(entries):
     node = Node(term=0, disk_id="A")
     node.ask(AppendEntriesRequest(3, peer("B")._replace(cluster_id="ours"), entries=entries, leader_commit=500))
-    assert node.refusal(AppendEntriesRequest(4, peer("X")._replace(cluster_id="theirs")))
+    rpc = node.receive(AppendEntriesRequest(4, peer("X")._replace(cluster_id="theirs")))
     assert (node.core.leader.id, node.core.term) == ("B", 3)
+    assert "refuses the requests" in str(node.refused(rpc))
 
 
 def test_the_commit_index_of_its_own_cluster_outlasts_a_term():
@@ -130,6 +131,14 @@ REVEALED_BY = {
         test_a_candidate_needs_all_entries_that_are_known_as_committed,
         3,
         False,
+    ),
+    bugs.a_replacement_obeys_every_cluster_that_found_it_empty: (
+        test_a_node_that_two_clusters_claim_takes_entries_from_one,
+        ("theirs", "ours"),
+    ),
+    bugs.a_replacement_leaves_its_leader_for_a_different_cluster: (
+        test_a_node_without_a_cluster_id_stays_with_its_leader,
+        (),
     ),
 }
 

@@ -45,6 +45,18 @@ def a_replacement_elects_a_lagging_voter(patch):
     edit(patch, voting, "_refusal_of_election", "node.is_catching_up", "False")
 
 
+@mutant("R22", budget=0)
+def a_replacement_obeys_every_cluster_that_found_it_empty(patch):
+    """A node mixes the entries of two clusters."""
+    edit(patch, OwnMembership, "was_found_only_by", "== {sender.cluster_id}", ">= {sender.cluster_id}")
+
+
+@mutant("R22", budget=0)
+def a_replacement_leaves_its_leader_for_a_different_cluster(patch):
+    """A node whose data has no cluster id yet follows any caller."""
+    edit(patch, identity, "is_foreign", "sender.is_foreign_to(node.leader)", "False")
+
+
 @mutant("R24", budget=0)
 def a_snapshot_does_not_end_the_formation(patch):
     """A node that has joined through a snapshot keeps polling."""
