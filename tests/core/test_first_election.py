@@ -71,6 +71,15 @@ def test_a_late_survivor(request_, stops):
     assert not (stops and node.unwritten)
 
 
+@pytest.mark.parametrize(("term", "warns"), [(TERM, True), (3, False)], ids=["recovery", "no recovery"])
+def test_a_survivor_warns_of_dropped_entries_whose_commit_it_has_forgotten(term, warns):
+    node = follower(terms=[2, 2])
+    last = node.core.log.last_index
+    node.receive(AppendEntriesRequest(term, peer("B"), last - 1, 2, commands(last, term)))
+    assert node.core.log.last_term == term
+    assert ("Lost writes" in str(node.of(LogMessage))) == warns
+
+
 REVEALED_BY = {
     bugs.the_first_election_waits_for_nobody: (test_how_long_a_candidate_waits, ["B"], 30),
     bugs.a_candidate_outvotes_a_running_survivor: (test_how_long_a_candidate_waits, ["B", "C"], 60),

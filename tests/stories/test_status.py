@@ -155,9 +155,9 @@ def test_a_survivor_that_misses_the_recovery_is_named():
         for machine in prompt:
             machine.start()
         await asyncio.sleep(10)
-        assert f"start {late.address} now" in (await status(world.target)).verdict
+        assert f"a recovery waits for {late.address}," in (await status(world.target)).verdict
         await asyncio.sleep(30)
-        assert f"{late.address} may have writes that the recovery has missed" in (await status(world.target)).verdict
+        assert f"before you restart or replace {late.address}, copy" in (await status(world.target)).verdict
         late.start()
         await wait_until_healthy(world)
         assert "recovery" not in (await status(world.target)).verdict
