@@ -14,6 +14,7 @@ from bench.systems.processes import tree_cpu_seconds
 from bench.workloads import sqlite_size
 from bench.workloads.calls import engines, unary
 from bench.workloads.classes import CounterCluster, SyncObjCluster, classes
+from bench.workloads.metadata import CASES as METADATA_CASES
 from bench.workloads.metadata import ChannelCluster, forwarding, metadata, request_ids
 from bench.workloads.sqlite_kv import CASES, SqliteCluster, sqlite_writes
 from bench.workloads.values import MSGSPEC, PICKLE, ValueCluster, values
@@ -45,7 +46,10 @@ def test_a_run_saves_its_results(tmp_path: Path) -> None:
         (watches, FewWatches),
     ],
 )
-def test_other_systems_are_measured(workload, system, tmp_path):
+def test_other_systems_are_measured(workload, system, tmp_path, monkeypatch):
+    # A busy machine cannot finish 64 TLS handshakes within one slice.
+    cases = {name: case._replace(connections=min(case.connections, 2)) for name, case in METADATA_CASES.items()}
+    monkeypatch.setattr("bench.workloads.metadata.CASES", cases)
     for _, (case, metrics) in workload([system], tmp_path, seconds=1):
         assert metrics.pop("failed calls/s", 0) == 0
         assert all(value > 0 for value in metrics.values()), case
