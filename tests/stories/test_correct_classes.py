@@ -489,7 +489,7 @@ async def test_a_removal_that_waits_for_a_different_change_holds_no_commands(wor
 # -- costs ------------------------------------------------------------------------------------------------------------
 
 
-@story(snapshot_interval=1.0, snapshot_threshold=20)
+@story(snapshot_interval=1.0, snapshot_threshold=25)  # The start takes about ten entries, depending on its races.
 async def test_only_commands_make_a_snapshot_due(world, depot):
     for rounds in (0, 1):
         before = [each.raft._core.log.snapshot_index for each in world.machines]
