@@ -136,6 +136,19 @@ async def test_the_idle_watches_of_a_key_share_one_comparison(site):
     assert await asyncio.gather(*watches) == ["new"] * 20
 
 
+async def test_a_tolerance_does_not_hide_gradual_changes(site):
+    class Reading(float):
+        def __eq__(self, other):
+            return abs(self - other) < 1
+
+    site.values["a"] = Reading(0)
+    watch = await site.idle("a")
+    for value in 0.6, 1.2:
+        await site.put("a", Reading(value))
+        await asyncio.sleep(1)
+    assert float(watch.result()) == 1.2
+
+
 async def test_slow_comparisons_leave_the_event_loop_to_others(site, monkeypatch):
     order, clock = [], itertools.count()
 
