@@ -165,6 +165,13 @@ class Cluster:
             time.sleep(0.2)
         self._may_have_exited.clear()
 
+    def restart_all(self) -> None:
+        """Restarts one node after the other, so that all run the same program."""
+        for machine in self.machines:
+            machine.signal(signal.SIGTERM)
+            machine.start()
+            self.wait_healthy()
+
     @contextmanager
     def fault(self, fault: Fault, random: Random) -> Iterator[None]:
         """Injects a fault, which ends with the context."""
