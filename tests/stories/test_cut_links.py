@@ -77,6 +77,7 @@ def test_a_node_that_fails_and_returns_is_never_taken_for_a_cut_link(role, fault
         if fault == "killed":
             victim.kill()
             repairs = [victim.start]
+            await asyncio.sleep(0.05)  # One follower may notice the closed connection just before the other.
         else:
             repairs = [cut(world, victim, each) for each in others]
         await watch(others, 25)
