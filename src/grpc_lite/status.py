@@ -43,8 +43,11 @@ _RESET_CODES = {
 }
 """The meaning of the HTTP/2 error code of a reset stream (gRPC's PROTOCOL-HTTP2.md); else INTERNAL."""
 
+MAX_WHOLE_DETAILS = 3000
+"""Bytes of encoded details and trailing metadata up to which nothing is cut. nginx rejects over 4 KiB of headers."""
+
 MAX_DETAILS = 1000
-"""Characters of the details that are sent."""
+"""Characters of longer details that are sent."""
 
 MAX_ENCODED_DETAILS = 6000
 """Bytes of these characters, each of which may become 12. Many clients refuse more than 8 KiB of headers."""
@@ -150,12 +153,13 @@ def with_unknown_effect(error: CallError) -> CallError:
     return CallError(*error.status, error.reason)
 
 
-def encode_status(code: grpc.StatusCode, details: str) -> Headers:
+def encode_status(code: grpc.StatusCode, details: str, metadata_size: int = 0) -> Headers:
     """Returns a status as trailers, which must fit into a frame."""
     status = (b"grpc-status", str(code.value[0]).encode())
     if not details:
         return (status,)
-    details = details[:MAX_DETAILS]
+    if len(percent_encode(details[: MAX_WHOLE_DETAILS + 1])) + metadata_size > MAX_WHOLE_DETAILS:
+        details = details[:MAX_DETAILS]
     while (size := len(encoded := percent_encode(details))) > MAX_ENCODED_DETAILS:
         details = details[: len(details) * MAX_ENCODED_DETAILS // size]
     return status, (b"grpc-message", encoded)

@@ -23,15 +23,15 @@ class Stub:
             setattr(self, method, make(f"/{NAME}/{method}", StringValue.SerializeToString, StringValue.FromString))
 
 
-def register(servicer, server):
+def register(servicer, server, name=NAME):
     """Registers those methods that the servicer has, as generated code does."""
     handlers = {}
     for method, kind in KINDS.items():
         if hasattr(servicer, method):
             make = getattr(grpc, f"{kind}_rpc_method_handler")
             handlers[method] = make(getattr(servicer, method), StringValue.FromString, StringValue.SerializeToString)
-    server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler(NAME, handlers)])
-    server.add_registered_method_handlers(NAME, handlers)
+    server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler(name, handlers)])
+    server.add_registered_method_handlers(name, handlers)
 
 
 def request_for(method, text):
@@ -90,14 +90,14 @@ async def plain_server(servicer, interceptors=None, credentials=None):
         await server.stop(0)
 
 
-def new_node(directory, **options):
+def new_node(directory, new_fsm=WordTracker, **options):
     (port,) = free_ports(1)
     address = f"127.0.0.1:{port}"
     # A follower must not forget its leader on a busy machine.
     settings = Settings() if options.get("bootstrap") else Settings(heartbeat_timeout=60, election_timeout=60)
     config = Config(local_id=directory.name, local_address=address, settings=settings)
     node_options = NodeOptions(raft=config, directory=directory, listen=address, owns_process=False, **options)
-    return Node(node_options, WordTracker())
+    return Node(node_options, new_fsm())
 
 
 @asynccontextmanager

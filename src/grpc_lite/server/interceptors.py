@@ -7,7 +7,6 @@ gets a handler that passes serialized messages, and the chosen handler runs insi
 import inspect
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import aclosing
-from functools import partial
 from typing import Any, TypeAlias
 
 import grpc
@@ -23,12 +22,22 @@ ServerInterceptor: TypeAlias = "grpc.aio.ServerInterceptor[Any, Any]"
 
 
 async def choose_handler(
-    interceptors: Sequence[ServerInterceptor], find: Callable[[Any], "MethodHandler | None"], details: Any
+    interceptors: Sequence[ServerInterceptor],
+    find: Callable[[Any], "MethodHandler | None"],
+    adapt: Callable[[MethodHandler], MethodHandler],
+    details: Any,
 ) -> "MethodHandler | None":
-    """Returns the handler of a call. The first interceptor is the outermost, and the last one calls ``find``."""
-    if not interceptors:
-        return find(details)
-    continuation: Any = partial(choose_handler, interceptors[1:], find)
+    """Returns the handler of a call. The first interceptor is the outermost, and the last one calls ``find``.
+
+    A handler that one interceptor returns to another passes through ``adapt``.
+    """
+
+    async def continuation(details: Any) -> Any:
+        if len(interceptors) == 1:
+            return find(details)
+        handler = await choose_handler(interceptors[1:], find, adapt, details)
+        return handler and adapt(handler)
+
     return await interceptors[0].intercept_service(continuation, details)
 
 
@@ -116,10 +125,9 @@ class _PlainContext(ContextView):
     has_returned = False
 
     def abort(self, *arguments: Any, **keywords: Any) -> Any:
-        aborting = self._context.abort(*arguments, **keywords)
         if self.has_returned:
-            return aborting
-        raise _Aborted(aborting)
+            return self._context.abort(*arguments, **keywords)
+        raise _Aborted(self._context.abort(*arguments, **keywords))
 
 
 class _Messages(ContextView):

@@ -18,6 +18,9 @@ MAX_LENGTH = 128
 DEFAULT_TIMEOUT = 60.0
 """Seconds for a call that has an id but no timeout. State machines expire ids, so a call must not retry forever."""
 
+SCOPE_ATTRIBUTE = "_pyraft_scope"
+"""On a node, this attribute of a context has the ``CallScope``."""
+
 
 def has_request_id(metadata: Metadata) -> bool:
     """Returns whether the metadata of a call lets the service deduplicate its attempts."""
@@ -37,21 +40,36 @@ def with_request_id(metadata: MetadataLike, chosen: str = "") -> Metadata:
     return (*pairs, (REQUEST_ID, chosen or new_request_id()))
 
 
-def request_id(context: "CallContext | grpc.aio.ServicerContext[Any, Any]", required: bool = True) -> bytes:
+def request_id(
+    context: "CallContext | grpc.aio.ServicerContext[Any, Any]",
+    required: bool = True,
+    *,
+    prefix: bytes = b"",
+    suffix: bytes = b"",
+) -> bytes:
     """Returns the ``raft-request-id`` metadata of a call, by which a ``SqliteFSM`` deduplicates its attempts.
 
     Any other state machine must do that itself: pass the id to :meth:`Raft.apply` as ``extensions``.
 
     Args:
-        required: If False, a call without an id gives ``b""``, and its retry may take effect again.
+        required: If False, a call without an id gives ``b""``, and its retry may take effect again. Add nothing to
+            that result, or all such calls would share one id.
+        prefix: Precedes the id, if the call has one. A tenant's prefix must end in a separator that no tenant's name
+            contains.
+        suffix: Follows the id, if the call has one. Each write of a call needs its own.
 
     Raises:
         ValueError: The call does not have exactly one id of 16 to 128 characters. A node reports this error to the
             client as INVALID_ARGUMENT.
     """
+    for keyword, given in ("prefix", prefix), ("suffix", suffix):
+        if not isinstance(given, bytes):
+            raise TypeError(f"{keyword} must be bytes, not {type(given).__name__}: encode it, as in text.encode()")
     metadata: Any = context.invocation_metadata() or ()
     ids: list[str] = [value for name, value in metadata if name == REQUEST_ID]
     if not ids and not required:
+        if scope := getattr(context, SCOPE_ATTRIBUTE, None):
+            scope.lacks_request_id = True
         return b""
     if not ids:
         problem = "is missing"
@@ -60,7 +78,7 @@ def request_id(context: "CallContext | grpc.aio.ServicerContext[Any, Any]", requ
     elif not MIN_LENGTH <= len(ids[0]) <= MAX_LENGTH:
         problem = f"has length {len(ids[0])}"
     else:
-        return ids[0].encode()
+        return prefix + ids[0].encode() + suffix
     raise ValueError(
         f"the metadata {REQUEST_ID} {problem}: send one unique value of {MIN_LENGTH} to {MAX_LENGTH} characters, "
         "the same in every attempt, or use LeaderChannel(request_ids=True) or grpcio_channel(request_ids=True)"

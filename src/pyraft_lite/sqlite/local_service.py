@@ -3,11 +3,12 @@
 import sqlite3
 import threading
 from collections.abc import Callable
+from contextvars import Context, copy_context
 from typing import TypeVar, cast
 
 from pyraft_lite.core.arguments import to_bytes
 from pyraft_lite.core.entry import Entry, EntryType
-from pyraft_lite.sqlite.cluster.reads import run_read
+from pyraft_lite.sqlite.cluster.reads import in_callers_context, run_read
 from pyraft_lite.sqlite.db.connection import Handle
 from pyraft_lite.sqlite.machine import migrations
 from pyraft_lite.sqlite.machine.machine import SqliteMachine
@@ -26,6 +27,7 @@ class LocalService:
         self._machine = machine
         self._clock = clock
         self._index = 0
+        self._apply_context = Context()  # As on a node, execute sees no caller's variables.
         self._lock = threading.RLock()
         self._is_in_trial = False
 
@@ -38,7 +40,10 @@ class LocalService:
         return self.transact(function, request_id, is_schema)
 
     async def read(self, job: Callable[[Handle], T], local: bool, logged_as: object = None) -> T:
-        return run_read(self._machine.database, job)
+        return self.run_read(job)
+
+    def run_read(self, job: Callable[[Handle], T]) -> T:
+        return run_read(self._machine.database, in_callers_context(job))
 
     def apply(self, command: bytes, extensions: bytes) -> object:
         """Applies an entry, and returns its outcome."""
@@ -48,11 +53,12 @@ class LocalService:
             self._index += 1
             data = to_bytes("a command", command)
             entry = Entry(self._index, TERM, EntryType.COMMAND, data, extensions, self._clock())
-            return self._machine.apply_batch([entry], str(self._index))[0]
+            return self._apply_context.run(self._machine.apply_batch, [entry], str(self._index))[0]
 
     def transact(self, function: Callable[[sqlite3.Connection], T], request_id: bytes, is_schema: bool) -> T:
         """Tries a function, and applies its record, as a leader does."""
-        call, batch = Call(function, request_id, is_schema), Batch(TERM, self._clock(), is_schema, [])
+        call = Call(lambda db: copy_context().run(function, db), request_id, is_schema)
+        batch = Batch(TERM, self._clock(), is_schema, [])
         if not isinstance(batch.time, int):
             raise TypeError(f"LocalDatabase.time is {batch.time!r}: want nanoseconds, as from time.time_ns()")
         with self._lock:

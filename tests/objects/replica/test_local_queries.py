@@ -1,6 +1,8 @@
 """A node inside a program runs local queries on their callers' threads, and calls itself without the network."""
 
 import asyncio
+import contextvars
+import decimal
 import multiprocessing
 import os
 import signal
@@ -243,3 +245,25 @@ def test_the_leader_calls_itself_without_the_network(accounts, monkeypatch):
     with monkeypatch.context() as patched:
         patched.delattr(LeaderChannel, "attempt")
         assert (accounts.move(), accounts.total()) == (2, 100)
+
+
+@pytest.mark.parametrize("on_state_thread", [False, True])
+def test_a_query_leaves_no_context_variable_behind(node, monkeypatch, on_state_thread):
+    user, seen = contextvars.ContextVar("user", default="nobody"), []
+
+    def look():
+        seen.append((user.get(), decimal.getcontext().prec))
+
+    def sign_in():
+        look()
+        user.set("admin")
+        decimal.getcontext().prec = 3
+
+    if on_state_thread:
+        monkeypatch.setattr(LocalQueries, "run", lambda *_: None)
+    hooks.update(all=sign_in, move=look)
+    with node as accounts:
+        for _ in range(2):
+            accounts.move()
+            accounts.all()
+    assert seen == [("nobody", 28)] * 4

@@ -1,17 +1,104 @@
-"""What a ``SqliteFSM`` needs to know of the gRPC call in which it is used."""
+"""The state of a call in the application's code, and the context through which an abort works without ``await``.
 
+``context.abort`` raises at once in two cases, and the node then awaits it in the application's place:
+
+* within the function of a transaction or a read, which :func:`call_plain` runs;
+* wherever its caller discards the result. A check that was written for a synchronous server would otherwise pass.
+"""
+
+import asyncio
+import inspect
+import sys
 import threading
 from collections.abc import Awaitable, Callable
-from contextvars import ContextVar
-from functools import partial
+from functools import partial, update_wrapper
 from typing import Any, TypeVar
 
 import grpc
 
+from grpc_lite.server.handlers import behaviour_of, handler_like
+from grpc_lite.server.interface import MethodHandler
+from pyraft_lite.clients.request_ids import SCOPE_ATTRIBUTE
+from pyraft_lite.node.services.discarded import discards_result
+
 T = TypeVar("T")
 
-used_request_ids: ContextVar[dict[bytes, None] | None] = ContextVar("used_request_ids", default=None)
-"""The ids of the call's transactions, the oldest first. None outside a call."""
+_ABORTS = "abort", "abort_with_status"
+
+
+class CallScope:
+    """The ``Interceptor`` creates one for each call. Every call pays for it, so its attributes have defaults.
+
+    Attributes:
+        discarded_abort: The abort that :meth:`finish_abort` has yet to await.
+        lacks_request_id: The application has asked for an optional request id, and the client has sent none.
+        written_ids: The request ids of the call's writes, the oldest first.
+    """
+
+    discarded_abort: Awaitable[object] | None = None
+    lacks_request_id = False
+    written_ids: dict[bytes, None] | None = None
+
+    def guard(self, context: Any) -> Any:
+        """Returns the context for the application."""
+        if type(context) is _Context and _state(context)[1] is self:
+            return context
+        stand_in = _Context()
+        _set_state(stand_in, (context, self))
+        return stand_in
+
+    def guard_again(self, context: Any) -> Any:
+        """The same for the context that an interceptor passes on. It stays the same object unless it hides aborts."""
+        if type(context) is _Context:
+            return context
+        if any(inspect.iscoroutinefunction(getattr(context, name, None)) for name in _ABORTS):
+            return self.guard(context)
+        return context
+
+    def guard_handler(self, handler: MethodHandler) -> MethodHandler:
+        """Returns the handler of an inner interceptor for an outer one, which may replace the context."""
+        behaviour = behaviour_of(handler)
+        guarded = _GuardedBehaviour(behaviour)
+        update_wrapper(guarded, behaviour)
+        guarded._pyraft_call = lambda request, context: behaviour(request, self.guard_again(context))
+        return handler_like(handler, guarded, handler.request_deserializer, handler.response_serializer)
+
+    async def finish_abort(self) -> None:
+        """Awaits the discarded abort, if any. Its status is final, even if the application has caught its error."""
+        aborting, self.discarded_abort = self.discarded_abort, None
+        if aborting is not None:
+            await aborting
+
+    def _abort(self, method: Callable[..., Any], /, *arguments: Any, **keywords: Any) -> Any:
+        if _thread.aborts is not None:
+            error = DeferredAbortError(partial(method, *arguments, **keywords))
+            _thread.aborts.append(error)
+            raise error
+        is_discarded = discards_result(sys._getframe().f_back)
+        if self.discarded_abort is None:
+            aborting = method(*arguments, **keywords)
+            needs_await = inspect.isawaitable(aborting) and not asyncio.isfuture(aborting)
+            if not (is_discarded and needs_await):
+                return aborting
+            self.discarded_abort = aborting
+        elif not is_discarded:
+            return self.finish_abort()  # The first abort decides.
+        raise grpc.aio.AbortError("the function has aborted its call")
+
+
+def scope_of(context: object) -> CallScope:
+    """Returns the scope of a context that has passed through interceptors; a new one if they hide it."""
+    scope = getattr(context, SCOPE_ATTRIBUTE, None)
+    return scope if isinstance(scope, CallScope) else CallScope()
+
+
+class _GuardedBehaviour(partial[Any]):
+    """As a ``partial``, it counts as a coroutine or generator function if the original is one."""
+
+    _pyraft_call: Callable[[Any, Any], Any]
+
+    def __call__(self, /, request: Any, context: Any) -> Any:
+        return self._pyraft_call(request, context)
 
 
 class DeferredAbortError(grpc.aio.AbortError):
@@ -43,25 +130,23 @@ def call_plain(function: Callable[..., T], *arguments: object) -> T:
             raise aborts[0]
 
 
-def enter_call(context: Any) -> Any:
-    """Starts the scope of a call in the current task, and returns the context for its method."""
-    used_request_ids.set({})
-    stand_in = _Context()
-    _set_original(stand_in, context)
-    return stand_in
-
-
 class _Context:
-    """Stands in for a context in all but ``abort``, which a plain function cannot await, and would otherwise skip.
+    """Stands in for a context, which may belong to grpcio or to an interceptor, and passes its aborts to the scope."""
 
-    The original may belong to grpcio or to an interceptor, so it cannot do that itself.
-    """
-
-    __slots__ = "__weakref__", "_pyraft_original"
+    __slots__ = "__weakref__", "_pyraft_state"
 
     def __getattribute__(self, name: str) -> Any:
-        value = getattr(_original(self), name)
-        return partial(_abort, value) if name in ("abort", "abort_with_status") else value
+        original, scope = _state(self)
+        if name == SCOPE_ATTRIBUTE:
+            return scope
+        value = getattr(original, name)
+        if name in _ABORTS:
+            return partial(scope._abort, value)
+        if name == "add_done_callback":
+            return partial(_add_done_callback, self)
+        if scope.discarded_abort is not None and name == "write":
+            return lambda message: scope.finish_abort()
+        return value
 
     def __setattr__(self, name: str, value: Any) -> None:
         setattr(_original(self), name, value)
@@ -69,20 +154,30 @@ class _Context:
     def __delattr__(self, name: str) -> None:
         delattr(_original(self), name)
 
+    def __getitem__(self, key: object) -> Any:
+        return _original(self)[key]
+
+    def __setitem__(self, key: object, value: object) -> None:
+        _original(self)[key] = value
+
+    def __contains__(self, key: object) -> bool:
+        return key in _original(self)
+
     def __eq__(self, other: object) -> bool:
-        return other is self or other is _original(self)
+        return other is self or bool(_original(self) == other)
 
     def __hash__(self) -> int:
         return hash(_original(self))
 
 
-_original = vars(_Context)["_pyraft_original"].__get__
-_set_original = vars(_Context)["_pyraft_original"].__set__
+_state = vars(_Context)["_pyraft_state"].__get__
+_set_state = vars(_Context)["_pyraft_state"].__set__
 
 
-def _abort(method: Callable[..., Any], /, *arguments: Any, **keywords: Any) -> Any:
-    if _thread.aborts is None:
-        return method(*arguments, **keywords)
-    error = DeferredAbortError(partial(method, *arguments, **keywords))
-    _thread.aborts.append(error)
-    raise error
+def _original(stand_in: _Context) -> Any:
+    return _state(stand_in)[0]
+
+
+def _add_done_callback(stand_in: _Context, callback: Callable[[Any], object]) -> None:
+    original = _original(stand_in)
+    original.add_done_callback(lambda done: callback(stand_in if done is original else done))

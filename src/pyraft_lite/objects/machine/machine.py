@@ -60,6 +60,7 @@ from pyraft_lite.objects.messages import (
 )
 from pyraft_lite.objects.methods import Method, methods_of
 from pyraft_lite.objects.responses import limit_response
+from pyraft_lite.program.contexts import isolated_context
 from pyraft_lite.program.logs import escape_control
 from pyraft_lite.runtime.api import Busy
 from pyraft_lite.runtime.watchdog import SLOW_CALL
@@ -219,7 +220,8 @@ class ObjectMachine:
         log = QueryLog(max(self._index, applied), self._time)
         self.state.log = log
         self.query_log = log
-        response = self.runner.run(method, self.state, method.decode_arguments(data), responses=format_for(data))
+        arguments = method.decode_arguments(data)
+        response = isolated_context().run(self.runner.run, method, self.state, arguments, responses=format_for(data))
         if log.was_read and method.is_local:
             self._check_clock_use(method, log, "local")
         return response
@@ -235,7 +237,7 @@ class ObjectMachine:
         """The same as :meth:`query`, for a thread of the program that holds the lock; see :meth:`Runner.run_here`."""
         log = QueryLog(max(self._index, applied), self._time)
         self.state.log = log
-        found = self.runner.run_here(method, self.state, method.decode_arguments(data))
+        found = isolated_context().run(self.runner.run_here, method, self.state, method.decode_arguments(data))
         if log.was_read:
             self._check_clock_use(method, log, "local")
         return found
@@ -362,7 +364,7 @@ class ObjectMachine:
 
     def _has_work(self, method: Method, time: float) -> bool:
         self.state.log = _log(self._index, time)
-        return self.runner.has_work(method, self.state)
+        return isolated_context().run(self.runner.has_work, method, self.state)
 
     def _run_timed(self, command: Command, index: int) -> bytes:
         """Runs a timed command once per period, though several leaders may propose it."""
