@@ -66,11 +66,12 @@ async def functions_leave_nothing_behind(store, context):
         await note(store, USER.get(), await run(lambda db: USER.get()))
 
 
-@case(OK, [5, 5], oracle=(OK, [5, 3], "A read also has its own copy of the `decimal` settings."))
-async def read_keeps_its_precision_to_itself(store, context):
+@case(OK, [5, 5], oracle=(OK, [5, 3], "Each function also has its own copy of the `decimal` settings."))
+async def functions_keep_their_precision_to_themselves(store, context):
     with decimal.localcontext(prec=5):
         await note(store, await store.read(lambda db: decimal.getcontext().prec))
-        await store.read(lambda db: setattr(decimal.getcontext(), "prec", 3))
+        for run in store.read, store.transaction:
+            await run(lambda db: setattr(decimal.getcontext(), "prec", 3))
         await note(store, decimal.getcontext().prec)
 
 

@@ -3,11 +3,12 @@
 import sqlite3
 import threading
 from collections.abc import Callable
-from contextvars import Context, copy_context
+from contextvars import Context
 from typing import TypeVar, cast
 
 from pyraft_lite.core.arguments import to_bytes
 from pyraft_lite.core.entry import Entry, EntryType
+from pyraft_lite.program.contexts import isolated_context
 from pyraft_lite.sqlite.cluster.reads import in_callers_context, run_read
 from pyraft_lite.sqlite.db.connection import Handle
 from pyraft_lite.sqlite.machine import migrations
@@ -57,7 +58,7 @@ class LocalService:
 
     def transact(self, function: Callable[[sqlite3.Connection], T], request_id: bytes, is_schema: bool) -> T:
         """Tries a function, and applies its record, as a leader does."""
-        call = Call(lambda db: copy_context().run(function, db), request_id, is_schema)
+        call = Call(lambda db: isolated_context().run(function, db), request_id, is_schema)
         batch = Batch(TERM, self._clock(), is_schema, [])
         if not isinstance(batch.time, int):
             raise TypeError(f"LocalDatabase.time is {batch.time!r}: want nanoseconds, as from time.time_ns()")

@@ -66,6 +66,7 @@ class Observer(grpc.aio.ServerInterceptor):
         ("asyncio", ["Users"], UsersStub, False, NAME, None),
         ("asyncio", [USERS], BothStub, False, NAME, "orders"),
         ("asyncio", [NAME], BothStub, False, NAME, "orders"),
+        ("asyncio", [USERS, NAME], BothStub, False, NAME, "orders"),
         ("asyncio", [USERS], UsersStub, True, NAME, "orders"),
         ("asyncio", [USERS, NAME], UsersStub, True, USERS, "orders"),
     ],
@@ -88,3 +89,12 @@ async def test_a_forwarded_call_runs_the_method_that_its_client_called(
             assert set((await call(cluster.follower, method))["responses"]) == {"orders"}
             assert (await call(cluster.follower, method, "fail"))["status"] == (grpc.StatusCode.NOT_FOUND, "orders")
     assert observer.seen == [(f"/{on_leader}/Call", "orders"), (f"/{NAME}/Call", on_follower)]
+
+
+async def test_the_stub_of_a_different_service_gets_a_warning(tmp_path, caplog):
+    def add(node):
+        node.add_service(NAME, Servicer(node.raft, "orders"), register, forward=UsersStub)
+
+    async with two_nodes(tmp_path, add) as cluster:
+        await call(cluster.follower)
+    assert f"forwarding /{NAME}/Call to /{USERS}/Call, a different service" in caplog.text

@@ -25,6 +25,9 @@ DISCARDED = [
     "try: 1 / 0\nexcept Exception: abort()",
     "for _ in 'a': abort()",
     "(lambda: abort())()",
+    "def check():\n  for _ in 'a': return abort()\ncheck()",
+    "def check():\n  with nullcontext(): return abort()\ncheck()",
+    "def check():\n  try: 1 / 0\n  except Exception as error: return abort()\ncheck()",
     "partial(lambda: abort() if yes else None)()",
     "async def check(): return abort()\nawait check()",
     "def check(): abort()\nawait asyncio.to_thread(check)",
@@ -32,6 +35,7 @@ DISCARDED = [
 KEPT = [
     "await abort()",
     "kept = abort()",
+    "def check(kept): kept[0], kept[1] = 1, abort()\ncheck({})",
     "(kept := abort())",
     "[].append(abort())",
     "return abort()",

@@ -60,7 +60,7 @@ class CallScope:
         behaviour = behaviour_of(handler)
         guarded = _GuardedBehaviour(behaviour)
         update_wrapper(guarded, behaviour)
-        guarded._pyraft_call = lambda request, context: behaviour(request, self.guard_again(context))
+        guarded._pyraft_target = behaviour, self
         return handler_like(handler, guarded, handler.request_deserializer, handler.response_serializer)
 
     async def finish_abort(self) -> None:
@@ -95,10 +95,11 @@ def scope_of(context: object) -> CallScope:
 class _GuardedBehaviour(partial[Any]):
     """As a ``partial``, it counts as a coroutine or generator function if the original is one."""
 
-    _pyraft_call: Callable[[Any, Any], Any]
+    _pyraft_target: tuple[Callable[..., Any], CallScope]
 
-    def __call__(self, /, request: Any, context: Any) -> Any:
-        return self._pyraft_call(request, context)
+    def __call__(self, /, request: Any, context: Any, *arguments: Any, **keywords: Any) -> Any:
+        behaviour, scope = self._pyraft_target
+        return behaviour(request, scope.guard_again(context), *arguments, **keywords)
 
 
 class DeferredAbortError(grpc.aio.AbortError):

@@ -4,6 +4,7 @@ A stub's methods have no service in their names. If one ``add_service`` register
 the stub's ``Delete`` fits at most one of them. Calls of the other bypass the stub, and keep the client's path.
 """
 
+import logging
 from collections.abc import Callable, Collection, Sequence
 from typing import Any, NamedTuple
 
@@ -12,6 +13,8 @@ from grpc_lite.server.handlers import Behaviour, CallDetails, behaviour_of, find
 from grpc_lite.server.interface import GenericHandler
 
 Decode = Callable[[bytes], Any]
+
+logger = logging.getLogger("node")
 
 
 class Detour(NamedTuple):
@@ -35,11 +38,13 @@ class Detours:
         targets = [each for each in channel.decoders if each.endswith(f"/{name}")]
         if targets == [path]:
             return None
-        may_reach_other_service = any(self._method_at(each) for each in targets if not self._has_given_name(each))
-        if self._has_given_name(path) and not may_reach_other_service:
-            return None
         if path in targets:
             return Detour(channel.decoders[path])
+        may_reach_other_service = any(self._method_at(each) for each in targets if not self._has_given_name(each))
+        if self._has_given_name(path) and not may_reach_other_service:
+            if targets and not any(map(self._has_given_name, targets)):
+                logger.warning("forwarding %s to %s, a different service: check the stub in forward=", path, targets[0])
+            return None
         for target in targets:
             if (method := self._method_at(target)) and method == self._method_at(path):
                 return Detour(channel.decoders[target])

@@ -11,6 +11,8 @@ from types import CodeType, FrameType
 
 _JUMPS = {"JUMP_FORWARD", "JUMP_BACKWARD_NO_INTERRUPT"}
 _WITHOUT_EFFECT = {"EXTENDED_ARG", "NOP", "END_SEND"}
+_LEAVING_A_BLOCK = {"POP_EXCEPT", "POP_TOP", "POP_ITER", "LOAD_CONST", "LOAD_COMMON_CONSTANT"}
+"""After SWAP, these show a ``return`` within ``except``, ``for`` or ``with``."""
 
 
 def discards_result(frame: FrameType | None) -> bool:
@@ -41,4 +43,8 @@ def _instructions_at(code: CodeType, offset: int) -> tuple[str, str]:
         consumer = first_from(consumer.offset + 1)
     while consumer is not None and consumer.opname in _JUMPS:
         consumer = first_from(consumer.argval)
+    while consumer is not None and consumer.opname == "SWAP":
+        consumer = first_from(consumer.offset + 1)
+        if consumer is not None and consumer.opname in _LEAVING_A_BLOCK:
+            return producer.opname, "RETURN_VALUE"
     return producer.opname, "" if consumer is None else consumer.opname

@@ -13,6 +13,7 @@ from functools import partial
 from types import FunctionType, MethodType
 from typing import Any
 
+from grpc_lite.server.observing import current_call
 from pyraft_lite.node.services.call_scope import CallScope
 
 MAX_USED_IDS = 1000
@@ -27,13 +28,11 @@ class UsedIds:
     """The request ids of a call's interceptors, or of one run of its method. An interceptor may run it again.
 
     Args:
-        name: The name of the method.
         warned: The warnings that the service has logged.
     """
 
-    def __init__(self, scope: CallScope, name: str, warned: dict[str, None], *, is_method: bool) -> None:
+    def __init__(self, scope: CallScope, warned: dict[str, None], *, is_method: bool) -> None:
         self._scope = scope
-        self._name = name
         self._warned = warned
         self._is_method = is_method
         self._claims: dict[bytes, list[object] | None] = {}  # With the code that has only read, and may run again.
@@ -61,19 +60,20 @@ class UsedIds:
         scope = self._scope
         if scope.lacks_request_id:
             self._warn_once(
-                f"{self._name} got no request id, but its write has one. Unless that is a unique key, further such "
+                "got no request id, but its write has one. Unless that is a unique key, further such "
                 "writes are skipped: pass prefix= or suffix= to request_id, instead of adding to its result"
             )
         if scope.written_ids is None:
             scope.written_ids = {}
         if request_id in scope.written_ids:
             self._warn_once(
-                f"{self._name} used one request id for two writes, so the second was skipped. "
-                f"Unless it was a duplicate, {_ADVICE}"
+                f"used one request id for two writes, so the second was skipped. Unless it was a duplicate, {_ADVICE}"
             )
         _remember(scope.written_ids, request_id)
 
-    def _warn_once(self, message: str) -> None:
+    def _warn_once(self, mistake: str) -> None:
+        call = current_call.get()
+        message = f"{call.path if call else 'a call'} {mistake}"
         if message not in self._warned:
             _remember(self._warned, message)
             logger.warning("%s", message)
