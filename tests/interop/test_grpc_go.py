@@ -6,6 +6,7 @@ from asyncio.subprocess import PIPE
 
 import pytest
 
+from grpc_lite.http2.server_rules import BANDWIDTH_PING, ServerConnection
 from grpc_lite.server.engines import ENGINES, new_server
 from tests.grpc_lite.echo_service import echoing
 from tests.interop.mixed_cluster import ROOT
@@ -36,3 +37,13 @@ async def test_a_cancelled_call_ends_on_the_server(name: str) -> None:
     async with echoing(new_server(name)) as (service, address):
         assert await run(address, "cancel_after_first_response") == {"cancel_after_first_response": ""}
         assert await service.ended == "cancelled"
+
+
+async def test_the_server_recognizes_the_bandwidth_ping(monkeypatch) -> None:
+    pings, receive = [], ServerConnection._ping_received
+    monkeypatch.setattr(
+        ServerConnection, "_ping_received", lambda self, ping: (pings.append(ping), receive(self, ping))
+    )
+    async with echoing(new_server("asyncio")) as (_, address):
+        assert await run(address, "large_unary") == {"large_unary": ""}
+    assert BANDWIDTH_PING in pings

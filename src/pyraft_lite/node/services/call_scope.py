@@ -41,17 +41,15 @@ class CallScope:
 
     def guard(self, context: Any) -> Any:
         """Returns the context for the application."""
-        if type(context) is _Context and _state(context)[1] is self:
-            return context
         stand_in = _Context()
         _set_state(stand_in, (context, self))
         return stand_in
 
-    def guard_again(self, context: Any) -> Any:
-        """The same for the context that an interceptor passes on. It stays the same object unless it hides aborts."""
+    def guard_again(self, context: Any, *, always: bool = False) -> Any:
+        """The same for the context that an interceptor passes on. By default, only if it could hide an abort."""
         if type(context) is _Context:
             return context
-        if any(inspect.iscoroutinefunction(getattr(context, name, None)) for name in _ABORTS):
+        if always or any(inspect.iscoroutinefunction(getattr(context, name, None)) for name in _ABORTS):
             return self.guard(context)
         return context
 

@@ -1,0 +1,34 @@
+"""A grid of methods on a simulated event loop, with and without a job that yields."""
+
+from random import Random
+
+import pytest
+
+from grpc_lite.server.gathering import GatheringPacer
+from grpc_lite.server.pacing import Pacer
+from tests.grpc_lite.server.paced_loads import GRID, Load, simulate
+from tests.support.sizes import size
+
+LOOKUP = Load(before=2, wait=2, after=8, steps=1, job=0, is_burst=True)
+LOADS = [LOOKUP, *Random(1).sample(GRID, size(100, len(GRID)))]
+
+
+def with_fixed_slices():
+    pacer = Pacer()
+    pacer.slice_length.note_full_slice = lambda *_: None
+    return pacer
+
+
+@pytest.mark.parametrize("load", LOADS, ids=lambda load: "-".join(map(str, load)))
+def test_growing_slices_keep_up_and_cause_no_election(load):
+    outcome, fixed = simulate(Pacer, load), simulate(with_fixed_slices, load)
+    # A slice that ends exactly with a call may start one more.
+    assert outcome.cycle < max(1.2 * fixed.cycle + 0.02, 1 if load.job else 0)
+    if not load.is_burst:
+        assert outcome.queued < (4 if load.job == 100 else 2)
+
+
+@pytest.mark.parametrize("kind", [Pacer, GatheringPacer])
+def test_a_burst_does_not_inherit_the_slices_of_a_finished_job(kind):
+    beside_job = Load(before=5, wait=0, after=0, steps=1, job=50, is_burst=True)
+    assert simulate(kind, beside_job, LOOKUP).cycle < 0.6
