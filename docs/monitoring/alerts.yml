@@ -198,6 +198,16 @@ groups:
           next_step: Replace the certificate and its key. The node loads them without a restart, or logs why it cannot.
           runbook: runbooks.md#expired-certificate
 
+      - alert: RaftCaExpires
+        expr: |
+          tls_ca_expiry_timestamp_seconds - time()
+          < clamp_max((tls_ca_expiry_timestamp_seconds - tls_ca_start_timestamp_seconds) / 6, 14 * 86400)
+        labels: {severity: warning}
+        annotations:
+          summary: "The CA {{ $labels.ca }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          next_step: Renew or rotate that CA. Once it has expired, no client connects, and no node starts.
+          runbook: runbooks.md#expired-certificate
+
       - alert: RaftCallsRefused
         expr: sum by (job, instance, code) (rate(grpc_calls_total{code=~"PERMISSION_DENIED|RESOURCE_EXHAUSTED"}[5m])) > 0.1
         for: 5m

@@ -31,6 +31,8 @@ CONSTANT = {
     "raft_state_differences_total",
     "raft_state_rewritten",
     "raft_task_failing",
+    "tls_ca_expiry_timestamp_seconds",
+    "tls_ca_start_timestamp_seconds",
     "tls_certificate_start_timestamp_seconds",
     "tls_certificate_expiry_timestamp_seconds",
 }

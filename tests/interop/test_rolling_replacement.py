@@ -74,3 +74,20 @@ def test_three_nodes_are_replaced_one_at_a_time(tmp_path: Path, old: str, new: s
         words = cluster.wait_for_words(*after)
         writer.check(words)
         hammer.check(words)
+
+
+def test_a_follower_forwards_while_a_cluster_from_go_gets_its_id(tmp_path: Path) -> None:
+    with MixedCluster(tmp_path, ["go1"]) as cluster:
+        cluster.form()
+        for name in "py1", "py2":
+            cluster.plan(name)
+            cluster.start(name, "--forward_to_leader")
+            cluster.wait_until_at(name, cluster.add_voter(name))
+        assert cluster.add_word("py2", "to Go")
+        cluster.transfer("py1")
+        cluster.wait_until_at("py2", cluster.add_word("py1", "direct"))
+        assert cluster.add_word("py2", "without an id")
+        assert not cluster.cluster_id("py2")
+        cluster.remove("go1")
+        cluster.wait_for(lambda: cluster.add_word("py2", "meanwhile") and cluster.cluster_id("py2"), "it has an id")
+        assert cluster.add_word("py2", "with an id")

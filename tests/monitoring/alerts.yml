@@ -31,6 +31,8 @@ tests:
       - {series: 'tls_certificate_start_timestamp_seconds{job="raft", instance="a"}', values: -30000000x30}
       - {series: 'tls_certificate_expiry_timestamp_seconds{job="raft", instance="short"}', values: 86400x30}  # A day.
       - {series: 'tls_certificate_start_timestamp_seconds{job="raft", instance="short"}', values: 0x30}
+      - {series: 'tls_ca_expiry_timestamp_seconds{job="raft", instance="a", ca="root"}', values: 1210200x30}
+      - {series: 'tls_ca_start_timestamp_seconds{job="raft", instance="a", ca="root"}', values: -30000000x30}
       - {series: 'grpc_calls_total{job="raft", instance="a", code="RESOURCE_EXHAUSTED"}', values: 0+5x10 50+7x20}
       - {series: 'tls_failed_handshakes_total{job="raft", instance="a"}', values: 0+5x10 50+7x20}
     promql_expr_test:
@@ -55,6 +57,7 @@ tests:
           - {labels: '{alertname="RaftSnapshotsFail"}', value: 1}
           - {labels: '{alertname="RaftSnapshotTransfersFail"}', value: 1}
           - {labels: '{alertname="RaftCertificateExpires"}', value: 1}
+          - {labels: '{alertname="RaftCaExpires"}', value: 1}
           - {labels: '{alertname="RaftCallsRefused"}', value: 1}
           - {labels: '{alertname="RaftHandshakesFail"}', value: 1}
 

@@ -55,6 +55,11 @@ class Channel(StubChannel):
             self._changed.set()
         return self._current
 
+    def doubt(self) -> None:
+        """Leaves each connection whose server the name no longer stands for. Call it after a suspicious answer."""
+        for connection in self._connections.open:
+            connection.doubt()
+
     def get_state(self, try_to_connect: bool = False) -> ChannelConnectivity:
         """Returns the state of the connection. With ``try_to_connect``, it then connects if necessary."""
         if self._closed:

@@ -456,6 +456,51 @@ class NodeResponse(_message.Message):
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
     @_typing.final
+    class Tls(_message.Message):
+        """The settings for the node's next connection."""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        ACCEPTS_PLAINTEXT_FIELD_NUMBER: _builtins.int
+        FINGERPRINT_FIELD_NUMBER: _builtins.int
+        NAMES_FIELD_NUMBER: _builtins.int
+        PEER_NAMES_FIELD_NUMBER: _builtins.int
+        CA_NAME_FIELD_NUMBER: _builtins.int
+        CA_START_FIELD_NUMBER: _builtins.int
+        CA_EXPIRY_FIELD_NUMBER: _builtins.int
+        accepts_plaintext: _builtins.bool
+        fingerprint: _builtins.str
+        """The SHA-256 of the node's certificate; empty without TLS."""
+        ca_name: _builtins.str
+        """The CA above the certificate that expires first, and the Unix times between which it is valid; 0 if unknown."""
+        ca_start: _builtins.float
+        ca_expiry: _builtins.float
+        @_builtins.property
+        def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+            """The DNS names and URIs in that certificate."""
+
+        @_builtins.property
+        def peer_names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+            """A peer's certificate needs one of these names, unless it is the same certificate. Empty unless TLS is required."""
+
+        def __init__(
+            self,
+            *,
+            accepts_plaintext: _builtins.bool = ...,
+            fingerprint: _builtins.str = ...,
+            names: _abc.Iterable[_builtins.str] | None = ...,
+            peer_names: _abc.Iterable[_builtins.str] | None = ...,
+            ca_name: _builtins.str = ...,
+            ca_start: _builtins.float = ...,
+            ca_expiry: _builtins.float = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["accepts_plaintext", b"accepts_plaintext", "ca_expiry", b"ca_expiry", "ca_name", b"ca_name", "ca_start", b"ca_start", "fingerprint", b"fingerprint", "names", b"names", "peer_names", b"peer_names"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
     class History(_message.Message):
         """How far back the node's history of calls reaches."""
 
@@ -666,6 +711,7 @@ class NodeResponse(_message.Message):
     TIME_FIELD_NUMBER: _builtins.int
     LOG_TIME_AHEAD_FIELD_NUMBER: _builtins.int
     LEADER_LACKS_ENTRIES_FIELD_NUMBER: _builtins.int
+    TLS_FIELD_NUMBER: _builtins.int
     role: _builtins.str
     """Follower, Candidate, Leader or Shutdown; Foreign if another member, or a node of another cluster, runs at the
     address; Separated if both clusters were one before a recovery with peers.json; New for a member that has lost its
@@ -760,6 +806,10 @@ class NodeResponse(_message.Message):
     def pending_migrations(self) -> _containers.ScalarMap[_builtins.int, _builtins.str]:
         """A fingerprint of each migration that the program has, but the database has not had, by its number."""
 
+    @_builtins.property
+    def tls(self) -> Global___NodeResponse.Tls:
+        """Absent before release 0.21."""
+
     def __init__(
         self,
         *,
@@ -801,10 +851,11 @@ class NodeResponse(_message.Message):
         time: _builtins.float = ...,
         log_time_ahead: _builtins.float = ...,
         leader_lacks_entries: _builtins.bool = ...,
+        tls: Global___NodeResponse.Tls | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["busy", b"busy", "findings", b"findings", "history", b"history", "trouble", b"trouble"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["busy", b"busy", "findings", b"findings", "history", b"history", "tls", b"tls", "trouble", b"trouble"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["application", b"application", "application_version", b"application_version", "applied_index", b"applied_index", "busy", b"busy", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "commit_latency", b"commit_latency", "disk_full", b"disk_full", "disk_hangs", b"disk_hangs", "disk_id", b"disk_id", "disk_latency", b"disk_latency", "findings", b"findings", "follows", b"follows", "history", b"history", "http_address", b"http_address", "id", b"id", "last_index", b"last_index", "leader_error", b"leader_error", "leader_lacks_entries", b"leader_lacks_entries", "level", b"level", "log_time_ahead", b"log_time_ahead", "migrations", b"migrations", "milestones", b"milestones", "notice", b"notice", "pending_migrations", b"pending_migrations", "probes", b"probes", "refused_clients", b"refused_clients", "role", b"role", "silences", b"silences", "snapshot_error", b"snapshot_error", "snapshot_time", b"snapshot_time", "snapshot_transfer_errors", b"snapshot_transfer_errors", "sqlite_format", b"sqlite_format", "stalls", b"stalls", "term", b"term", "time", b"time", "trouble", b"trouble", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["application", b"application", "application_version", b"application_version", "applied_index", b"applied_index", "busy", b"busy", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "commit_latency", b"commit_latency", "disk_full", b"disk_full", "disk_hangs", b"disk_hangs", "disk_id", b"disk_id", "disk_latency", b"disk_latency", "findings", b"findings", "follows", b"follows", "history", b"history", "http_address", b"http_address", "id", b"id", "last_index", b"last_index", "leader_error", b"leader_error", "leader_lacks_entries", b"leader_lacks_entries", "level", b"level", "log_time_ahead", b"log_time_ahead", "migrations", b"migrations", "milestones", b"milestones", "notice", b"notice", "pending_migrations", b"pending_migrations", "probes", b"probes", "refused_clients", b"refused_clients", "role", b"role", "silences", b"silences", "snapshot_error", b"snapshot_error", "snapshot_time", b"snapshot_time", "snapshot_transfer_errors", b"snapshot_transfer_errors", "sqlite_format", b"sqlite_format", "stalls", b"stalls", "term", b"term", "time", b"time", "tls", b"tls", "trouble", b"trouble", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,0 +1,81 @@
+"""The expiry of the CAs above a certificate, and a revocation list beside them."""
+
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+
+from grpc_lite.tls import Tls
+from grpc_lite.tls_chain import first_to_expire
+
+NOW = datetime.now(UTC).replace(microsecond=0)
+
+
+class Identity:
+    def __init__(self, name, days, issuer=None, key=None, age=365):
+        self.key = key or ec.generate_private_key(ec.SECP256R1())
+        self.name = x509.Name.from_rfc4514_string(f"CN={name}")
+        self.expiry, issuer = NOW + timedelta(days), issuer or self
+        public, serial = self.key.public_key(), x509.random_serial_number()
+        builder = x509.CertificateBuilder(issuer.name, self.name, public, serial, NOW - timedelta(age), self.expiry)
+        builder = builder.add_extension(x509.BasicConstraints(name != "node", None), critical=True)
+        builder = builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(public), critical=False)
+        signer = x509.AuthorityKeyIdentifier.from_issuer_public_key(issuer.key.public_key())
+        self.pem = (
+            builder.add_extension(signer, critical=False).sign(issuer.key, hashes.SHA256()).public_bytes(Encoding.PEM)
+        )
+
+
+@pytest.fixture
+def load(tmp_path):
+    def load(issuer, trusted, days=90):
+        node, files = Identity("node", days, issuer), [tmp_path / name for name in ("node.pem", "node.key", "ca.pem")]
+        key = node.key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+        for file, content in zip(files, [node.pem + issuer.pem, key, trusted], strict=True):
+            file.write_bytes(content)
+        tls = Tls(*files)
+        assert tls.expires_at == node.expiry.timestamp()
+        ca = tls.first_expiring_ca
+        return ca and (ca.name, (ca.expires_at - NOW.timestamp()) / 86_400)
+
+    return load
+
+
+def test_the_first_ca_to_expire_is_named(load):
+    root = Identity("root", 10)
+    assert load(root, Identity("unused", 1).pem + root.pem) == ("root", 10)
+    assert load(root, root.pem, days=1) == ("root", 10)
+    assert load(Identity("intermediate", 5, root), root.pem) == ("intermediate", 5)
+    assert load(intermediate := Identity("intermediate", 50, root), root.pem) == ("root", 10)
+    assert load(intermediate, intermediate.pem + root.pem) == ("root", 10)
+    assert load(intermediate, intermediate.pem) == ("intermediate", 50)
+
+
+def test_a_renewal_needs_the_same_key(load):
+    old = Identity("root", 1)
+    assert load(old, old.pem + Identity("root", 900, key=old.key).pem) == ("root", 900)
+    assert load(old, old.pem + Identity("root", 900).pem) == ("root", 1)
+
+
+def test_a_short_lived_ca_counts_only_if_it_cuts_the_certificate_short(load):
+    ca = Identity("rotated", 2, age=20)
+    assert load(ca, ca.pem, days=1) is None
+    assert load(ca, ca.pem, days=3) == ("rotated", 2)
+
+
+def test_tls_works_without_the_private_api(load, monkeypatch):
+    monkeypatch.setattr("grpc_lite.tls.first_to_expire", lambda _, expiry: first_to_expire(object(), expiry))
+    root = Identity("root", 1)
+    assert load(root, root.pem) is None
+
+
+def test_a_revocation_list_gets_a_warning(load, caplog):
+    root = Identity("root", 900)
+    load(root, root.pem)
+    assert not caplog.text
+    revoked = x509.CertificateRevocationListBuilder(root.name, NOW, root.expiry).sign(root.key, hashes.SHA256())
+    load(root, root.pem + revoked.public_bytes(Encoding.PEM))
+    assert "ignoring the revocation list" in caplog.text
