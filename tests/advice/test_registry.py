@@ -72,3 +72,16 @@ def test_each_advised_command_has_a_test():
     keys = {each: [key for key in TESTS if key[0] == each[0] and key[1] in each[1]] for each in advice}
     assert not [each for each in advice if not keys[each]], "write a test that runs this advice, and add it to TESTS"
     assert {key for found in keys.values() for key in found} == TESTS.keys(), "remove outdated entries from TESTS"
+
+
+def test_no_message_advises_emptying_a_node_without_saving_it():
+    discards = re.compile(r"empty (its|their|one of)|start [\w ]+ (empty\b(?! nodes)|with (an )?empty dir)")
+    advising = [
+        (file.name, ast.unparse(function))
+        for file in SOURCES.rglob("*.py")
+        if {"sim", "testing"}.isdisjoint(file.relative_to(SOURCES).parts) and discards.search(file.read_text())
+        for function in ast.walk(ast.parse(file.read_text()))
+        if isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef) and any(map(discards.search, texts(function)))
+    ]
+    assert len(advising) > 5
+    assert [name for name, code in advising if not re.search("SAVE_FIRST|_cannot_join", code)] == []

@@ -106,12 +106,12 @@ def with_certificate(name: str, lifetime: int, rest: int) -> Member:
         (
             [member("a", "Leader"), member("b"), member("c", "Separated")],
             "DEGRADED",
-            "c was separated from this cluster by a recovery or a restored backup; keep the cluster with the data",
+            "c was separated from this cluster by a recovery or a restored backup; if a recovery is half finished",
         ),
         (
             [member("a", "Candidate"), member("b", **DEAD), member("c", "Separated")],
             "UNAVAILABLE",
-            "or a restored backup; keep the cluster with the data that you need, and start the nodes of the other with",
+            "or a restored backup; if a recovery is half finished, give the same peers.json to each survivor",
         ),
         (
             [member("a", "Leader"), member("b"), member("c", "New")],
@@ -209,3 +209,10 @@ def test_only_lost_disks_without_a_leader_call_for_a_recovery(members, is_advise
 def test_only_a_member_with_its_disk_advises_a_recovery(source, is_advised):
     members = [candidate("a", 7), member("b", "New"), member("c", "New")]
     assert ("peers.json" in judge(members, source)[1]) == is_advised
+
+
+@pytest.mark.parametrize("role", ["Leader", "Candidate"])
+def test_a_separated_member_is_recovered_or_saved(role):
+    _, verdict = judge([member("a", role), member("b"), member("c", "Separated")][:: 1 if role == "Leader" else 2])
+    assert "give the same peers.json to each survivor" in verdict
+    assert "copy all of its volumes" in verdict

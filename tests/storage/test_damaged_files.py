@@ -141,6 +141,6 @@ def test_a_disk_that_fails_again_and_again_does_not_fill_up(tmp_path: Path) -> N
         JournaledStore(tmp_path, "a").close()
         set_aside(tmp_path)
     JournaledStore(tmp_path, "a").close()
-    with pytest.raises(StorageError, match=r"corrupt 3 times before: check the disk, then delete .*damaged-"):
+    with pytest.raises(StorageError, match=r"corrupt 3 times before: check the disk, then move .*damaged-"):
         set_aside(tmp_path)
     assert (tmp_path / "data.mdb").exists()

@@ -25,7 +25,7 @@ ENTER = ["nsenter", "--preserve-credentials", "--user", "--mount", "--net", "--p
 
 SET_UP = f"""
 set -e
-mkdir -p real etc/pyraft-lite lib/pyraft-lite opt/pyraft-lite
+mkdir -p real etc/pyraft-lite lib/pyraft-lite opt/pyraft-lite mnt/spare
 mount --rbind /etc real
 ln -s $PWD/real/* etc
 rm etc/hosts etc/passwd
@@ -42,6 +42,7 @@ done
 mount --bind etc /etc
 mount --bind lib /var/lib
 mount --bind opt /opt
+mount --bind mnt /mnt
 echo ready
 sleep {LIFETIME} &
 wait # Bash also waits for processes whose parents have ended.

@@ -184,3 +184,65 @@ def test_a_runbook_repairs_a_cluster(
     assert WORD in words
     assert LATER not in words
     clusters.append(cluster)
+
+
+def form_as_in_the_readme(cluster: Cluster) -> None:
+    """No node has a list of peers, and one that will be lost has the bootstrap flag."""
+    for name in NAMES:
+        settings = re.sub("RAFT_PEERS=.*\n", "", SETTINGS.format(name=name))
+        bootstrap = "RAFT_BOOTSTRAP=true\n" if name == "node3" else ""
+        (cluster.directory / name / f"etc/{name}.env").write_text(settings + bootstrap)
+    for name in "node3", "node1", "node2":
+        cluster.operate(f"on {name} 'systemctl start pyraft-lite@{name}'")
+        cluster.operate(f"until raftadmin --leader $NODES add_voter {name} {name}:50051 0; do sleep 0.1; done")
+
+
+@pytest.fixture(params=["peers", "readme"])
+def split(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Cluster]:
+    """A stopped cluster, in which only node2 and node3 have the word LATER."""
+    with Cluster(tmp_path) as cluster:
+        if request.param == "readme":
+            form_as_in_the_readme(cluster)
+        cluster.operate(FORM)
+        cluster.operate(
+            "on node1 'systemctl stop pyraft-lite@node1'", f"raftadmin --leader $NODES apply_log {LATER} ''"
+        )
+        cluster.operate("kill -9 $(cat node2/pid node3/pid)", "on node1 'systemctl start pyraft-lite@node1'")
+        yield cluster
+
+
+def words_of(cluster: Cluster, target: str = "$NODES") -> str:
+    return cluster.operate(f"hammer --target {target}").splitlines()[-1]
+
+
+def test_several_survivors_keep_a_write_that_only_one_of_them_has(split: Cluster) -> None:
+    # So that the two form no quorum, and node1 does not catch up.
+    split.operate("kill -STOP $(cat node1/pid)", "rm -r node3/disk/*", "on node2 'systemctl start pyraft-lite@node2'")
+    ask_node1, ask_node2, *rest = commands("Several survivors")
+    assert "last_log_index" in split.operate(ask_node2, "kill -9 $(cat node2/pid)")
+    assert "last_log_index" in split.operate("kill -CONT $(cat node1/pid)", ask_node1)
+    for command in rest:
+        split.operate(command)
+    assert LATER in words_of(split)
+
+
+def test_a_write_returns_with_a_machine_that_a_recovery_has_left_out(split: Cluster) -> None:
+    split.operate("rm -r node2/disk/*", "cp node3/etc/node3.env node3/disk", "mv node3/disk/* node4/disk")
+    for command in commands("Lost quorum"):
+        split.operate(command)
+    assert LATER not in words_of(split)
+
+    split.operate(
+        "on node3 'systemctl stop pyraft-lite@node3; rm -r /var/lib/pyraft-lite/*'",
+        "mv node4/disk/node3 node3/disk && mv node4/disk/node3.env node3/etc",
+        "mv node3/disk/node3/snapshots volume && ln -s $PWD/volume node3/disk/node3/snapshots",
+        "on node3 'systemctl start pyraft-lite@node3'",
+        "until raftadmin $NODES status | grep 'Lost writes'; do sleep 0.1; done",
+    )
+    for command in commands("Lost writes"):
+        split.operate(command)
+        if "node3:50059 status" in command:
+            [rescued] = re.findall(LATER, words_of(split, "node3:50059"))
+            split.operate(f"raftadmin --leader $NODES apply_log {rescued} ''")
+    assert LATER in words_of(split)
+    assert "is intact" in split.operate("rm -r volume", "raftadmin /var/lib/saved/node3 check")

@@ -63,11 +63,15 @@ def _check_node(directory: Path) -> Iterator[str]:
             raise damage
         with closing(JournaledStore(copy, "")) as store:
             first, last = store.log_start().index + 1, store.last_index()
+            if first - 1 > max((meta.index for meta in snapshots.list()), default=0):
+                problem = f"{directory} lacks the snapshot with the entries before {first}"
+                raise StorageError(f"{problem}: if snapshots/ is a link or a volume, mount it, or copy its content too")
             yield f"{directory} is intact: a node with the entries {first} to {last}, in term {store.hard_state().term}"
             for meta in snapshots.list():
                 yield f"  snapshot: {_describe(meta)}"
             configurations = [Configuration.decode(store.entries(at, at, 0)[0].data) for at in store.configurations()]
-            yield from _members([*(meta.configuration for meta in snapshots.list()[:1]), *configurations][-1])
+            if known := [*(meta.configuration for meta in snapshots.list()[:1]), *configurations]:
+                yield from _members(known[-1])
     if (directory / DISK_FSM).exists():
         yield f"  database: {directory / DISK_FSM} is not checked; the node rebuilds it if you move it away"
     try:

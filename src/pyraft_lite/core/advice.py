@@ -1,5 +1,16 @@
 """Advice for operators that the log, the status and errors share."""
 
+SAVE_FIRST = (
+    "before you empty a node's directory, stop the node and copy all of its volumes, following links, "
+    'as in the runbook "Lost writes"'
+)
+"""Belongs to any advice that discards a node's data, which may be the only copy of a write."""
+
+AFTER_RECOVERY = (
+    "if a recovery is half finished, give the same peers.json to each survivor that it lists; "
+    f"otherwise, either side may have the only copy of a write: {SAVE_FIRST}"
+)
+
 CORRECT_NAMES = 'correct the certificate or --tls_peer_names, as in the runbook "Denied certificate"'
 
 

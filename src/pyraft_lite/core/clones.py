@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from pyraft_lite.core.advice import SAVE_FIRST
 from pyraft_lite.core.configuration import Server
 from pyraft_lite.core.events import RpcFailed, RpcResponse
 from pyraft_lite.core.messages import IntroduceRequest, IntroduceResponse, Peer
@@ -53,5 +54,5 @@ class CloneCheck:
 
 def stop_as_copy(node: RawNode, original: str) -> None:
     """Stops a node whose disk also answers at the address ``original``."""
-    step = "to add a node, start it with an empty directory and an id of its own"
+    step = f"to add a node, start it with an empty directory and an id of its own; {SAVE_FIRST}"
     node.stop(f"this node's directory is a copy of that of {node.me.id}, which runs at {original}: {step}")

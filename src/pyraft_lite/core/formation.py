@@ -11,6 +11,7 @@ import shlex
 from math import inf
 from typing import TYPE_CHECKING
 
+from pyraft_lite.core.advice import SAVE_FIRST
 from pyraft_lite.core.configuration import Configuration, Server
 from pyraft_lite.core.effects import Join, Level, MembersChanged, RestoreBackup
 from pyraft_lite.core.events import MISSING, Form, JoinEnded, RpcFailed, RpcResponse
@@ -125,7 +126,7 @@ class Formation:
         elif self._earlier_versions:
             self._ask_to_join(self._earlier_versions[0], 0)
         elif self._is_copy():
-            text = "recover its data with a peers.json that lists only this node, or empty its directory"
+            text = f"recover its data with a peers.json that lists only this node, or start it empty; {SAVE_FIRST}"
             self._report(Level.WARNING, "only this node has data, and no cluster knows it", text)
         elif node.log.last_index or self._failures or any(answer.last_index for answer in self._answers.values()):
             self._report(Level.INFO, "waiting for the listed nodes", self._describe_nodes())
@@ -155,7 +156,8 @@ class Formation:
             node.stop(f"cannot read {self.backup.path}: it does not exist, and no listed node has a backup or data")
         elif not self._is_quiet():
             caller = node.own_membership.caller.address
-            reason = f"{caller} has called this node" if caller else ""
+            cure = "for a new cluster, remove the member with this address from the old one, or use a different address"
+            reason = f"{caller} has called this node; {cure}" if caller else ""
             self._report(Level.INFO, "no cluster yet: listening for members of an existing one", reason)
         elif node.me.address != (first := min(backups or staged or self.nodes)):
             self._report(Level.INFO, f"waiting until {first} bootstraps the cluster")
@@ -170,7 +172,7 @@ class Formation:
         """Stops the node. If it joined, its operator would believe that the backup was restored."""
         assert self.backup is not None
         step = "to replace its data, stop all nodes, and empty their directories; to join it, leave out --restore"
-        self._node.stop(f"cannot bootstrap a cluster with {self.backup.path}: {address} has one; {step}")
+        self._node.stop(f"cannot bootstrap a cluster with {self.backup.path}: {address} has one; {step}; {SAVE_FIRST}")
 
     def _join(self, member: IntroduceResponse) -> None:
         """Asks to become a member, unless the leader gives our vote to this disk by itself (R23)."""
@@ -180,14 +182,14 @@ class Formation:
             self._node.locator.search()  # The leader follows this node, unless it is a copy (R27).
         elif neighbour is not None and neighbour.id != me.id:
             text = f"{me.address} belongs to member {neighbour.id}: remove it, or start this node empty, with that id"
-            self._report(Level.ERROR, "cannot join the cluster", text)
+            self._cannot_join(text)
         elif known is not None and known.address != me.address:
             text = f"{me.id} is a member at {known.address}: start this node empty, with a different id"
             if known.address not in self._answers and me.id != me.address:  # Otherwise it was hardly meant.
                 add = "add_voter" if known.is_voter else "add_nonvoter"
                 command = f"raftadmin --leader {shlex.join([member.sender.address, add, me.id, me.address])} 0"
                 text += f"; or, if that member is lost, replace it: {command}"
-            self._report(Level.ERROR, "cannot join the cluster", text)
+            self._cannot_join(text)
         elif known is not None and not self.leader and (lost := self._find_lost_voters(configuration)):
             text = f"{', '.join(lost)} lost their disks: recover with peers.json on the others"
             self._report(Level.ERROR, "too few voters kept their disks", text)
@@ -199,6 +201,11 @@ class Formation:
             self._report(Level.INFO, f"waiting until {member.leader} has sent all data to this node")
         else:
             self._ask_to_join(member.leader, member.configuration_index)
+
+    def _cannot_join(self, advice: str) -> None:
+        if self._node.log.last_index:
+            advice += f"; {SAVE_FIRST}"
+        self._report(Level.ERROR, "cannot join the cluster", advice)
 
     def _ask_to_join(self, address: str, previous_index: int) -> None:
         if not self._is_joining:
@@ -244,7 +251,7 @@ class Formation:
         if len(set(ids)) < len(ids):
             return f"several nodes have the id {max(ids, key=ids.count)}"
         if len({peer.disk_id for peer in everybody}) < len(everybody):
-            return "two nodes have copies of the same directory: empty one of them"
+            return f"two nodes have copies of the same directory: empty one of them; {SAVE_FIRST}"
         return ""
 
     def _is_quiet(self) -> bool:

@@ -95,3 +95,8 @@ def restored_index(backup: SnapshotMeta, unix_time: float) -> int:
 def first_id(cluster_id: str) -> str:
     """Returns the id that the cluster had before all recoveries and backups."""
     return re.sub("(-[0-9a-f]{8})+$", "", cluster_id)
+
+
+def have_same_origin(one_id: str, other_id: str) -> bool:
+    """Returns whether two clusters were one before a recovery or a restore."""
+    return bool(one_id) and first_id(one_id) == first_id(other_id)

@@ -10,6 +10,7 @@ from collections.abc import Collection
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
+from pyraft_lite.core.advice import SAVE_FIRST
 from pyraft_lite.core.configuration import Configuration, Server
 from pyraft_lite.core.errors import ConfigurationError, DamagedError, RaftError, StorageError
 from pyraft_lite.core.events import MISSING, Form, StagedBackup
@@ -75,7 +76,7 @@ async def choose_start(
     if not has_data and (options.bootstrap or options.peers or options.restore) and (older := _older_nodes(options)):
         raft.supervise("reporting older data", _warn_of_older_nodes(options, raft, older))
     if options.restore and has_data:
-        step = "to replace it, stop all nodes, and empty their directories"
+        step = f"to replace it, stop all nodes, and empty their directories; {SAVE_FIRST}"
         logger.warning("--restore has no effect: %s already has data; %s", options.directory, step)
     elif options.restore:
         backup = await _stage(options.restore, raft, is_alone={*options.peers} <= {options.raft.local_address})

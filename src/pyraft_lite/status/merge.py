@@ -5,6 +5,8 @@ Released nodes send their verdict only as text, so this module parses and edits 
 
 from collections.abc import Sequence
 
+from pyraft_lite.core.advice import AFTER_RECOVERY
+from pyraft_lite.core.recovery import have_same_origin
 from pyraft_lite.pb.private.raft_status_pb2 import ClusterResponse
 from pyraft_lite.status.phrases import ASK_ANOTHER, CANNOT_JOIN, CHECK_FIREWALL, IDLE_STEPS, NO_CLUSTER
 
@@ -39,6 +41,8 @@ def _mention_outsider(found: ClusterResponse, answer: ClusterResponse) -> None:
     step = answer.verdict.partition("; ")[2] if answer.verdict.startswith(NO_CLUSTER) else ""
     if ours and theirs and ours.isdisjoint(theirs):
         remark, needs_attention = f"belongs to a different cluster, {min(theirs)}", True
+        if have_same_origin(min(ours), min(theirs)) and AFTER_RECOVERY not in found.verdict:
+            remark += f"; {AFTER_RECOVERY}"
     elif answer.source and (step.startswith(CANNOT_JOIN) or all(each.id != answer.source for each in found.members)):
         remark = f"is not a member: {step}" if step else "is not a member"
         needs_attention = bool(step) and not step.startswith(IDLE_STEPS)

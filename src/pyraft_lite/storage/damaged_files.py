@@ -44,7 +44,8 @@ def set_aside(directory: Path) -> Path:
     """
     with lock_directory(directory):
         if len(earlier := sorted(directory.glob("damaged-*"))) >= KEPT:
-            raise StorageError(f"the files were corrupt {KEPT} times before: check the disk, then delete {earlier[0]}")
+            step = f"check the disk, then move {earlier[0]} to a safe place"
+            raise StorageError(f"the files were corrupt {KEPT} times before: {step}")
         return _move(directory, directory / f"damaged-{datetime.now(UTC):%Y%m%dT%H%M%S.%fZ}.tmp")
 
 
