@@ -3,7 +3,7 @@
 A job that computes and yields takes its share of every turn of the event loop, so a backlog needs longer slices to keep
 up beside it. But the later steps of the calls fill turns too, and grow with each slice. So a slice has two limits:
 
-* The other work. A *probe* measures it: no call starts until the last ones have finished, and a few turns have passed.
+* The other work. A *probe* measures it: for a moment, no call starts, so that the last ones finish.
 * The time that is left in a heartbeat's cycle. A *trial* watches the turns until the calls of one slice have finished,
   so that their whole cost has shown before the slice grows.
 """
@@ -22,7 +22,7 @@ SLICE = 0.02
 BREAK = 0.001
 """Seconds between two full slices. A heartbeat takes several turns, and would otherwise meet a slice in each."""
 
-CYCLE_TURNS, CYCLE_SHARE = 5, 0.8
+CYCLE_TURNS, CYCLE_SHARE = 5, 0.85
 """The turns from one heartbeat to the next, and the part of the timeout that they may take together."""
 
 LONGEST_TIMEOUT = 1.0
@@ -34,23 +34,27 @@ STARTS_PER_CYCLE, LATER_STEPS_PER_CYCLE = 2, 3
 GROWTH, GROWTH_AFTER_PROBE = 1.25, 4.0
 """The largest ratios of a slice to the previous one."""
 
-BUSY_TURN = SLICE / 4
-"""If no turn takes so long for the length of a slice, the event loop is idle."""
+BUSY_TURN, IDLE_TIME = SLICE / 4, 2 * SLICE
+"""If no turn takes the first number of seconds for the second, the event loop is idle."""
 
-LONGEST_TRIAL = 2.0
-"""Seconds after which calls count as finished. They may be streams, or the job itself."""
+LONGEST_TRIAL, LONGEST_PROBE = 2.0, 0.4
+"""Seconds for which each waits for its calls, which may be long polls, streams, or the job itself."""
 
-PROBE_TURNS, PROBE_SHARE = 2, 0.03
-"""The turns of other work that a probe measures, and the part of the time for which probes may hold calls back."""
+FINISHED_SHARE = 0.75
+"""A trial does not wait for the slowest of its calls."""
+
+PROBE_TURNS, PROBE_SHARE = 2, 0.05
+"""The busy turns of other work that a probe measures, and the part of the time for which probes may hold calls back."""
 
 
 @dataclass
 class _Trial:
-    """``later_turns`` are the busy ones among ``turns`` after the calls have finished."""
+    """``later_turns`` are those among ``turns`` after the calls have finished."""
 
     calls: list[asyncio.Task[Any]]
     started_at: float
     is_probe: bool
+    holds_calls: bool
     has_finished: bool = False
     turns: list[float] = field(default_factory=list)
     later_turns: list[float] = field(default_factory=list)
@@ -67,23 +71,25 @@ class SliceLength:
     def __init__(self) -> None:
         self.seconds = SLICE
         self.timeout = LONGEST_TIMEOUT
-        self._other_work = 0.0  # Per turn.
+        self._other_step = self._other_work = 0.0  # In a turn, and in a cycle.
         self._recent_turns = deque[float](maxlen=CYCLE_TURNS - 1)
         self._trial: _Trial | None = None
         self._is_measuring = False
         self._probe_at = -inf
 
     @property
-    def is_probing(self) -> bool:
-        return self._trial is not None and self._trial.is_probe
+    def holds_calls(self) -> bool:
+        return self._trial is not None and self._trial.holds_calls
 
     def note_full_slice(self, calls: list[asyncio.Task[Any]], gap: float) -> None:
         """Takes the calls that a slice has started, and the seconds between it and the previous one."""
+        if self._trial is not None:
+            return
         now = system.monotonic()
-        if gap > SLICE and now > self._probe_at:
-            self._trial = _Trial(calls, now, is_probe=True)
-        elif self._trial is None and self._other_work:
-            self._trial = _Trial(calls, now, is_probe=False, turns=list(self._recent_turns))
+        if gap > max(SLICE, self._other_work) and now > self._probe_at:
+            self._trial = _Trial(calls, now, is_probe=True, holds_calls=True)
+        elif self._other_work:
+            self._trial = _Trial(calls, now, is_probe=False, holds_calls=False, turns=list(self._recent_turns))
         if self._trial is not None and not self._is_measuring:
             self._is_measuring = True
             asyncio.get_running_loop().call_soon(self._note_turn, now, now)
@@ -96,38 +102,48 @@ class SliceLength:
             self._continue_trial(self._trial, turn, now)
         if turn > BUSY_TURN:
             loop.call_soon(self._note_turn, now, now)
-        elif now < busy_at + SLICE:
+        elif now < busy_at + IDLE_TIME:
             loop.call_later(BREAK, self._note_turn, now, busy_at)
         else:
-            self._probe_at = min(self._probe_at, now + SLICE / PROBE_SHARE)  # A job may start at any time.
-            self.seconds, self._other_work = SLICE, 0.0
+            self._probe_at = min(self._probe_at, now + IDLE_TIME / PROBE_SHARE)  # A job may start at any time.
+            self.seconds, self._other_step, self._other_work = SLICE, 0.0, 0.0
             self._trial, self._is_measuring = None, False
 
     def _continue_trial(self, trial: _Trial, turn: float, now: float) -> None:
         trial.turns.append(turn)
-        if trial.has_finished and turn > BUSY_TURN:
+        if trial.has_finished:
             trial.later_turns.append(turn)
+        else:
+            trial.has_finished = sum(each.done() for each in trial.calls) >= FINISHED_SHARE * len(trial.calls)
         duration = now - trial.started_at
-        trial.has_finished = duration > LONGEST_TRIAL or all(each.done() for each in trial.calls)
-        if trial.is_probe:
+        if trial.holds_calls:
             self._probe_at = now + duration / PROBE_SHARE
-            if len(trial.later_turns) == PROBE_TURNS:
-                self._other_work = max(trial.later_turns)
-                self._adapt(trial)
-        elif trial.later_turns:
+            trial.holds_calls = trial.has_finished or duration < LONGEST_PROBE
+            is_over = sum(each > BUSY_TURN for each in trial.later_turns) == PROBE_TURNS
+        else:
+            is_over = bool(trial.later_turns) or duration > LONGEST_TRIAL
+        if is_over:
+            self._trial = None
+            if trial.is_probe:
+                self._note_other_work(trial)
             self._adapt(trial)
+
+    def _note_other_work(self, probe: _Trial) -> None:
+        """Without turns that were free of the calls, only the work that is in every turn counts."""
+        self._other_step = max(probe.later_turns) if probe.holds_calls else min(probe.turns)
+        does_pause = min(probe.turns) <= BUSY_TURN  # It then misses at least every other turn.
+        self._other_work = self._other_step * (CYCLE_TURNS / 2 if does_pause else CYCLE_TURNS)
 
     def _adapt(self, trial: _Trial) -> None:
         """Gives the calls as much of a cycle as the other work takes, if the timeout leaves that much."""
-        self._trial = None
-        other_work = CYCLE_TURNS * self._other_work
-        allowed = min(other_work, CYCLE_SHARE * self.timeout - other_work)
+        allowed = min(self._other_work, CYCLE_SHARE * self.timeout - self._other_work)
         starts = STARTS_PER_CYCLE * self.seconds
-        if trial.is_probe:  # It has seen no starts, and the later steps of one slice.
+        if trial.holds_calls:  # It has seen no starts, and the later steps of one slice.
             used = starts + LATER_STEPS_PER_CYCLE * _longest_cycle(trial.turns, beyond=min(trial.turns))
         else:
-            used = max(starts, _longest_cycle(trial.turns, beyond=self._other_work))
-        knows_cost = trial.is_probe and all(each.done() for each in trial.calls)
+            measured = _longest_cycle(trial.turns, beyond=self._other_step)
+            used = starts + LATER_STEPS_PER_CYCLE / STARTS_PER_CYCLE * max(measured - starts, 0)
+        knows_cost = trial.is_probe and trial.has_finished
         factor = min(allowed / used, GROWTH_AFTER_PROBE if knows_cost else GROWTH)
         self.seconds = max(SLICE, factor * self.seconds)
 

@@ -20,6 +20,7 @@ class Load(NamedTuple):
     is_burst: bool  # Otherwise, the calls need 30 % of the loop.
     job_pause: int = 0
     job_factors: tuple = (1,)
+    poll_every: int = 0  # Each such call is a long poll.
 
 
 class Outcome(NamedTuple):
@@ -67,6 +68,8 @@ def simulate(new_pacer, *loads):
             await pacer.wait()
         waits.append(clock.now - arrival)
         clock.now += load.before / 1000
+        if load.poll_every and len(waits) % load.poll_every == 0:
+            await asyncio.sleep(5)
         for _ in range(load.steps):
             await asyncio.sleep(load.wait / load.steps / 1000)
             clock.now += load.after / load.steps / 1000

@@ -32,3 +32,18 @@ def test_growing_slices_keep_up_and_cause_no_election(load):
 def test_a_burst_does_not_inherit_the_slices_of_a_finished_job(kind):
     beside_job = Load(before=5, wait=0, after=0, steps=1, job=50, is_burst=True)
     assert simulate(kind, beside_job, LOOKUP).cycle < 0.6
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"job": 15, "poll_every": 1},
+        {"job": 50, "poll_every": 10},
+        {"job": 25, "poll_every": 10, "job_factors": (1,) * 100 + (2,) * 1000},
+        {"job": 150, "job_pause": 25},
+    ],
+    ids=["only polls", "some polls", "a growing job", "a job that sleeps"],
+)
+def test_a_light_load_waits_less_than_a_second(changes):
+    light = Load(before=2, wait=0, after=0, steps=0, job=0, is_burst=False)
+    assert max(simulate(Pacer, light._replace(**changes))) < 1

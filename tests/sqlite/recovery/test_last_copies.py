@@ -91,6 +91,7 @@ async def test_the_history_resumes_once_its_space_returns(site, monkeypatch):
         for _ in range(2):
             await history.flush()
             assert history.reach is None
+    await history.flush()
     await site.export()
     assert len(site.log()) == 1
 
