@@ -134,6 +134,8 @@ class HistoryStore:
             path.unlink(missing_ok=True)
             return
         self.bases.remove(part)
+        if not self.bases:  # A history that starts over needs those entries.
+            self._deleted = 0
         with suppress(FileNotFoundError):
             shutil.rmtree(path)  # Unlike a rename, this needs no free space.
 
