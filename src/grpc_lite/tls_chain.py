@@ -21,7 +21,7 @@ class Issuer(NamedTuple):
 
 
 def first_to_expire(connection: Any, certificate_expiry: int) -> Issuer | None:
-    """Returns that CA in the verified chain of a connection's peer; None without one, or without the private API."""
+    """Returns the first CA to expire in the peer's verified chain; None without one, or without the private API."""
     try:
         chain = connection._sslobj.get_verified_chain()[1:]  # The public method of Python 3.13 returns only DER.
         described = [(each.get_info(), ssl.PEM_cert_to_DER_cert(each.public_bytes())) for each in chain]

@@ -52,3 +52,9 @@ def test_plaintext_gets_one_remark_once_any_member_has_tls():
         member.node.tls.CopyFrom(NodeResponse.Tls(accepts_plaintext=True))
     assert remark_on_plaintext(members).startswith("plaintext is still accepted by b, c:")
     assert remark_on_plaintext(members[1:]) == ""
+
+
+def test_a_leaders_certificate_without_its_host_is_not_blamed_on_a_firewall():
+    members = cluster()
+    members[1].node.leader_error = "TLS failed: Hostname mismatch, certificate is not valid for 'a.example.com'."
+    assert judge(members)[1].endswith(CORRECT_NAMES)

@@ -22,7 +22,7 @@ SLICE = 0.02
 BREAK = 0.001
 """Seconds between two full slices. A heartbeat takes several turns, and would otherwise meet a slice in each."""
 
-CYCLE_TURNS, CYCLE_SHARE = 5, 0.85
+CYCLE_TURNS, CYCLE_SHARE = 5, 0.82
 """The turns from one heartbeat to the next, and the part of the timeout that they may take together."""
 
 LONGEST_TIMEOUT = 1.0

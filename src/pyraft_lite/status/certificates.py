@@ -52,6 +52,13 @@ def describe_expiry(member: Member) -> str:
     return " and ".join(warnings)
 
 
+def advise_on_expiry(members: Sequence[Member]) -> str:
+    """Returns the next step for an expiring CA, after a semicolon, or ""."""
+    if any(_date_if_soon(member.node.tls.ca_start, member.node.tls.ca_expiry) for member in members):
+        return '; renew or rotate that CA, as in the runbook "Expired certificate"'
+    return ""
+
+
 def _date_if_soon(start: float, expiry: float) -> str:
     lifetime = expiry - start
     if lifetime and expiry - system.unix_time() < min(EXPIRES_SOON, lifetime * EXPIRING_PART):
@@ -65,4 +72,4 @@ def remark_on_plaintext(members: Sequence[Member]) -> str:
     names = [member.id for member in members if member.node.tls.accepts_plaintext]
     if not (has_tls and names):
         return ""
-    return f"plaintext is still accepted by {', '.join(names)}: only the TLS mode require keeps strangers out"
+    return f"plaintext is still accepted by {', '.join(names)}: finish the steps to --tls_mode=require"

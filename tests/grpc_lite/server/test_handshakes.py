@@ -9,7 +9,7 @@ from grpc_lite.server.listener import HANDSHAKES_PER_TURN, Listener
 from tests.support.certificates import Authority
 
 
-async def test_a_burst_takes_several_turns_and_its_last_connection_does_not_wait_for_it(tmp_path, monkeypatch):
+async def test_a_burst_takes_several_turns_and_holds_up_neither_of_its_ends(tmp_path, monkeypatch):
     tls, loop, started, most_per_turn = Authority(tmp_path).tls("localhost"), asyncio.get_running_loop(), [], 0
     start_handshake = loop.connect_accepted_socket
 
@@ -20,8 +20,10 @@ async def test_a_burst_takes_several_turns_and_its_last_connection_does_not_wait
     monkeypatch.setattr(loop, "connect_accepted_socket", note_start)
     with ExitStack() as stack:
         server = socket.create_server(("127.0.0.1", 0), backlog=128)
+        addresses = []
         for _ in range(100):
             plain = socket.create_connection(server.getsockname())
+            addresses.append(plain.getsockname())
             client = tls.client.wrap_socket(plain, server_hostname="localhost", do_handshake_on_connect=False)
             stack.enter_context(client).setblocking(False)
             with suppress(ssl.SSLWantReadError):
@@ -32,3 +34,4 @@ async def test_a_burst_takes_several_turns_and_its_last_connection_does_not_wait
             most_per_turn = max(most_per_turn, len(started) - before)
         assert most_per_turn <= 2 * HANDSHAKES_PER_TURN
         assert started.index(client.getsockname()) < 2 * HANDSHAKES_PER_TURN
+        assert started.index(addresses[10]) < 2 * HANDSHAKES_PER_TURN

@@ -8,17 +8,21 @@ import pytest
 from google.protobuf.wrappers_pb2 import StringValue
 
 from grpc_lite.client.channel import Channel
-from grpc_lite.server.engines import ENGINES
+from grpc_lite.server.engines import ENGINES, new_server
+from grpc_lite.server.server import AsyncioServer
 from pyraft_lite import CallError, Config, LeaderChannel, Node, NodeOptions, Settings, State
 from pyraft_lite.clients.targets import FORWARD_TO
+from pyraft_lite.node.services.relay import Stubs
 from pyraft_lite.pb.private.raft_status_pb2 import ClusterRequest, NodeRequest
 from pyraft_lite.pb.private.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.testing.processes import begin_cluster, free_ports
 from raftexample.application import WordTracker
 from tests.parity.servers import NAME, Stub, call, register
+from tests.support.certificates import Authority
 from tests.support.names import Name
 from tests.support.platforms import needs_loopback_range
 from tests.support.timing import WAIT_TIMEOUT, until
+from tests.transport.peers import listening
 
 
 class Servicer:
@@ -79,3 +83,36 @@ async def test_a_stranger_runs_no_forwarded_call_and_is_left(tmp_path, monkeypat
             await asyncio.sleep(0.1)
         assert (await Stub(client).Call(StringValue(), timeout=WAIT_TIMEOUT)).value == leader.me.cluster_id
         assert stranger.calls == 0
+
+
+@needs_loopback_range
+@pytest.mark.parametrize("stale_ip", ["127.0.0.2", "127.0.0.3"], ids=["a follower", "an unrelated server"])
+async def test_a_channel_finds_a_leader_whose_name_was_stale(tmp_path, monkeypatch, stale_ip):
+    (port,), name = free_ports(1), Name(monkeypatch, stale_ip)
+    named, follower = f"{Name.host}:{port}", f"127.0.0.2:{port}"
+    async with AsyncExitStack() as stack, asyncio.timeout(WAIT_TIMEOUT):
+        await stack.enter_async_context(listening(new_server(), f"127.0.0.3:{port}"))
+        leader = (await start(stack, tmp_path / "a", named, f"127.0.0.1:{port}")).raft
+        await start(stack, tmp_path / "b", follower, follower, forward=None)
+        await leader.add_nonvoter("b", follower)
+        client = Stub(await stack.enter_async_context(LeaderChannel([follower, named])))
+        with pytest.raises(CallError):
+            await client.Call(StringValue(), timeout=2)
+        name.ip = "127.0.0.1"
+        while await client.Call(StringValue(), timeout=WAIT_TIMEOUT).code() is not grpc.StatusCode.OK:  # noqa: ASYNC110
+            await asyncio.sleep(0.1)
+
+
+async def test_forwarding_presents_a_corrected_certificate_at_once(tmp_path):
+    class Names:
+        async def Call(self, request, context):
+            return StringValue(value=b"".join(context.peer_identities()))
+
+    authority = Authority(tmp_path)
+    server, stubs = AsyncioServer(tls=authority.tls("localhost")), Stubs(Stub, authority.tls("typo", file="node"))
+    register(Names(), server)
+    async with listening(server) as address:
+        assert (await stubs.method(address, "Call")(StringValue())).value == "typo"
+        authority.issue("node")
+        assert (await stubs.method(address, "Call")(StringValue())).value == "node"
+        await stubs.close()
