@@ -6,6 +6,7 @@ from typing import TypeVar
 
 import click
 from grpc.aio import ServicerContext
+from sqlalchemy.orm import Session
 
 import devices
 import registry_pb2 as pb
@@ -25,12 +26,18 @@ def in_session(db: OrmConnection, function: Callable[..., T], *args: object) -> 
         return function(session, *args)
 
 
+def in_plain_session(db: OrmConnection, function: Callable[..., T], *args: object) -> T:
+    with Session(db.engine) as session:
+        return function(session, *args)
+
+
 class Registry(RegistryServicer):
     def __init__(self, store: Store) -> None:
         self._store = store
 
     async def Register(self, request: pb.DeviceName, context: ServicerContext) -> pb.DeviceId:
-        key = await self._store.transaction(in_session, devices.register, request.name, request_id=request_id(context))
+        call_id = request_id(context)
+        key = await self._store.transaction(in_plain_session, devices.register, request.name, request_id=call_id)
         return pb.DeviceId(id=key)
 
     async def Find(self, request: pb.DeviceName, context: ServicerContext) -> pb.DeviceId:

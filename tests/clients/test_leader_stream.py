@@ -152,3 +152,32 @@ async def test_requests_in_flight_are_cancelled_at_the_end() -> None:
                 await service.held.wait()
         assert response.cancelled()
         await service.ended.wait()
+
+
+async def test_a_reused_message_is_sent_and_resent_as_it_was() -> None:
+    service, request, responses = Streams((1, grpc.StatusCode.UNAVAILABLE)), AddWordsRequest(), []
+    async with serving(service.raft, service) as address, following(address) as channel, streaming(channel) as stream:
+        for word in "abc":
+            request.words[:] = [word]
+            responses.append(stream.send(request))
+        await asyncio.gather(*responses)
+    assert service.log == ["a", "b", "c"]
+
+
+async def test_a_request_that_cannot_be_serialized_fails_alone() -> None:
+    service = Streams()
+    async with serving(service.raft, service) as address, following(address) as channel, streaming(channel) as stream:
+        sent = map(stream.send, [AddWordsRequest(words=["a"]), "no message", AddWordsRequest(words=["b"])])
+        first, error, last = await asyncio.wait_for(asyncio.gather(*sent, return_exceptions=True), WAIT_TIMEOUT)
+    assert isinstance(error, TypeError)
+    assert (first.commit_indexes, last.commit_indexes) == ([1], [2])
+
+
+async def test_an_error_of_begin_leaves_no_request_pending() -> None:
+    service = Streams()
+    async with serving(service.raft, service) as address, following(address) as channel:
+        async with LeaderStream(channel, lambda _: {}["token"]) as stream:
+            for _ in range(2):
+                with pytest.raises(KeyError):
+                    await asyncio.wait_for(send(stream, "a"), WAIT_TIMEOUT)
+        assert service.log == []

@@ -13,7 +13,7 @@ from tests.parity.servers import NAME, Stub, call, new_node, register
 from tests.support.timing import until
 
 GUIDE = "docs/services/writing.md"
-NOT_EXCERPTS = ("asyncio.run(main", "PagedTheatre", "Carts", "delete_old_orders")
+NOT_EXCERPTS = ("asyncio.run(main", "PagedTheatre", "Carts", "delete_old_orders", "reservations")
 
 
 @pytest.mark.parametrize(

@@ -136,12 +136,13 @@ def test_a_synchronous_servicer_writes_reads_and_aborts(copy, tmp_path):
 
 
 async def test_create_all_needs_a_schema_transaction():
-    store, names = OrmFSM(), {"Base": Base}
+    names = {"Base": Base, "OrmFSM": OrmFSM}
     exec(CREATE_ALL, names)
+    store = names["Store"]()
     with LocalDatabase(store):
         with pytest.raises(NotSupportedError):
             await store.transaction(lambda db: Base.metadata.create_all(db.engine))
-        await names["create_tables"](store)
+        await store.create_tables()
         assert await store.query("SELECT * FROM devices") == []
 
 

@@ -90,3 +90,12 @@ def test_a_request_survives_a_graceful_stop_and_its_retry_is_deduplicated(cluste
     assert retry("/login", "ada") == (200, {"id": 1})
     cluster.kill(cluster.leader())
     cluster.wait_for(lambda: post(proxy, "/login", "ada")[0] == 503, "HAProxy reports the lost quorum")
+
+
+def test_a_body_is_limited_by_the_bytes_that_arrive(cluster):
+    port, small = cluster.web_ports[cluster.leader()], credentials("ada")
+    large = small + b" " * 70_000
+    for body, status in (iter([small[:5], small[5:]]), 201), (large, 413), (iter([small, b" " * 70_000]), 413):
+        with closing(HTTPConnection("127.0.0.1", port, WAIT_TIMEOUT)) as connection:
+            connection.request("POST", "/accounts", body, HEADERS)
+            assert connection.getresponse().status == status

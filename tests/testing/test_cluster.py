@@ -65,3 +65,11 @@ async def work(app, token) -> None:
 def test_invalid_arguments_are_rejected_with_the_valid_form(kind, options, message, tmp_path) -> None:
     with pytest.raises((TypeError, ValueError), match=message), LocalCluster(kind, tmp_path, **options):
         pass
+
+
+def test_the_start_timeout_can_be_chosen(tmp_path):
+    hanging = [sys.executable, "-c", "import time; time.sleep(60)"]
+    with pytest.raises(LocalClusterError, match=r"after 0\.2 s waiting until a serves"):
+        LocalCluster(hanging, tmp_path, 1, start_timeout=0.2).__enter__()
+    with pytest.raises(ValueError, match="start_timeout is '60': want a positive number"):
+        LocalCluster(hanging, tmp_path, start_timeout="60")

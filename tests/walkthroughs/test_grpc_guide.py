@@ -47,3 +47,24 @@ def test_the_documented_test_of_a_program_passes(tmp_path: Path) -> None:
     guide: dict[str, Any] = {"__file__": str(ROOT / "examples/test_program.py")}
     exec(code, guide)
     guide["test_a_write_survives_the_leader"](tmp_path)
+
+
+@pytest.mark.xdist_group("documented ports")
+def test_the_readme_of_the_bank_works(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PATH", f"{ROOT}/.venv/bin", prepend=":")
+    copy = shutil.copytree(ROOT / "examples/memory_bank", tmp_path / "copy")
+    with kept_ports((50061, 50062, 50063)):
+        output, _ = run([*commands("examples/memory_bank/README.md"), *STOP], copy, timeout=110)
+    assert output.splitlines()[:3] == ["100 cents", "40 cents", "60 cents"]
+    assert "3 passed" in output
+
+
+@pytest.mark.xdist_group("documented ports")
+def test_the_readme_of_the_outbox_works(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PATH", f"{ROOT}/.venv/bin", prepend=":")
+    copy = shutil.copytree(ROOT / "examples/sqlite_outbox", tmp_path / "copy")
+    waits = [f"until grep -q '{end}: tea costs 350' printed; do sleep 0.1; done" for end in ("feed", "received")]
+    shown = commands("examples/sqlite_outbox/README.md")
+    with kept_ports((50061, 50062, 50063, 50064)):
+        run(["exec >>printed", *shown, *waits, "kill %4 %5", *STOP], copy, timeout=110)
+    assert (copy / "printed").read_text().count("received: tea costs 300") == 1

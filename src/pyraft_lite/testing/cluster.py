@@ -5,12 +5,14 @@ import os
 import pickle
 import sys
 from collections.abc import Mapping, Sequence
+from datetime import timedelta
 from pathlib import Path
 from string import ascii_lowercase
 from typing import Any, Self
 
 import grpc
 
+from grpc_lite.metadata import in_seconds
 from pyraft_lite.objects.keywords import Work, check_keywords
 from pyraft_lite.objects.replicated import Replicated
 from pyraft_lite.pb.private import raft_admin_pb2 as pb
@@ -39,6 +41,7 @@ class LocalCluster(ProcessCluster):
             one. Its output goes to the nodes' log files.
         flags: Extra command-line flags for every node.
         env: Environment variables for every node, in addition to those of the test.
+        start_timeout: The seconds to wait for each start of a node, and for the cluster to form. The default is 30.
 
     Attributes:
         kind: The class or program that nodes run from their next start. Change it and restart the nodes one by one to
@@ -46,7 +49,7 @@ class LocalCluster(ProcessCluster):
         on_leader: The ``on_leader`` function that nodes run from their next start.
 
     Raises:
-        LocalClusterError: On entering the block, if a node exits or the cluster does not form within 30 seconds.
+        LocalClusterError: On entering the block, if a node exits or the cluster does not form in time.
         TypeError: ``kind`` is neither a class nor a program, ``on_leader`` is not a suitable function, or the nodes
             cannot import it.
         ValueError: The script does not exist, or ``flags`` or ``env`` configure TLS. Set the ``RAFT_TLS_*`` variables
@@ -62,7 +65,12 @@ class LocalCluster(ProcessCluster):
         on_leader: Work[Any] | None = None,
         flags: Sequence[str] = (),
         env: Mapping[str, str] | None = None,
+        start_timeout: float | timedelta | None = None,
     ) -> None:
+        seconds = in_seconds(start_timeout)
+        if seconds is not None and not (isinstance(seconds, int | float) and seconds > 0):
+            raise ValueError(f"start_timeout is {start_timeout!r}: want a positive number of seconds")
+        self._start_timeout = seconds
         check_keywords(on_leader, None)
         if on_leader is not None and _is_program(kind):
             raise TypeError("on_leader needs a replicated class: a program starts its own work on the leader")
@@ -137,7 +145,7 @@ class LocalCluster(ProcessCluster):
     def _wait_until_formed(self) -> None:
         for name in self.nodes:
             self.wait_until_serving(name)
-        self.wait_for(self._is_formed, "all nodes have joined")
+        self._wait_for_start(self._is_formed, "all nodes have joined")
 
     def _is_formed(self) -> bool:
         """Returns whether every node knows all members. Until then, killing the leader could leave no quorum."""

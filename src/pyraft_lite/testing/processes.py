@@ -70,6 +70,8 @@ class ProcessCluster(ABC):
         flags: Command-line flags for every node.
     """
 
+    _start_timeout: float | None = None
+
     def __init__(self, directory: Path, names: Sequence[str], flags: Sequence[str] = ()) -> None:
         require_posix()
         self.directory = directory
@@ -106,7 +108,7 @@ class ProcessCluster(ABC):
             *flags: Extra command-line flags, for this start only.
 
         Raises:
-            LocalClusterError: The node exited, or did not answer within 30 seconds.
+            LocalClusterError: The node exited, or did not answer within the start timeout.
         """
         self.launch(name, *flags)
         self.wait_until_serving(name)
@@ -126,9 +128,9 @@ class ProcessCluster(ABC):
         """Waits until the node ``name``, started with :meth:`launch`, answers requests.
 
         Raises:
-            LocalClusterError: The node exited, or did not answer within 30 seconds.
+            LocalClusterError: The node exited, or did not answer within the start timeout.
         """
-        self.wait_for(lambda: self._serves(self.nodes[name]), f"{name} serves")
+        self._wait_for_start(lambda: self._serves(self.nodes[name]), f"{name} serves")
 
     def kill(self, name: str) -> None:
         """Kills the node ``name`` with SIGKILL, as in a crash.
@@ -284,11 +286,20 @@ class ProcessCluster(ABC):
         Raises:
             LocalClusterError: The condition did not hold within 30 seconds.
         """
-        give_up = system.monotonic() + WAIT_TIMEOUT
+        return self._wait_at_most(WAIT_TIMEOUT, condition, what)
+
+    def _wait_for_start(self, condition: Callable[[], bool], what: str) -> None:
+        if self._start_timeout is None:
+            self.wait_for(condition, what)  # A subclass may have overridden it to wait longer.
+        else:
+            self._wait_at_most(self._start_timeout, condition, what)
+
+    def _wait_at_most(self, timeout: float, condition: Callable[[], T | None], what: str) -> T:
+        give_up = system.monotonic() + timeout
         while not (value := condition()):
             if system.monotonic() > give_up:
                 logs = self.directory / "*.log"
-                raise LocalClusterError(f"timed out after {WAIT_TIMEOUT:g} s waiting until {what}; see {logs}")
+                raise LocalClusterError(f"timed out after {timeout:g} s waiting until {what}; see {logs}")
             time.sleep(POLL)
         return value
 

@@ -1,0 +1,55 @@
+"""Tests of the state machine without a node, and of three real nodes."""
+
+import io
+import uuid
+from pathlib import Path
+
+import grpc
+import pytest
+
+import bank_pb2 as pb
+from bank_pb2_grpc import BankStub
+from pyraft_lite import Entry, EntryType, grpcio_channel
+from pyraft_lite.testing import LocalCluster, check_fsm
+from server import REQUEST_ID_TTL, Accounts
+
+SERVER = Path(__file__).with_name("server.py")
+DEPOSIT = pb.DepositRequest(account="ada", cents=100)
+TRANSFER = pb.TransferRequest(payer="ada", payee="bob", cents=60)
+
+
+def new_request_id():
+    return [("raft-request-id", str(uuid.uuid4()))]
+
+
+def test_the_state_machine_is_deterministic_and_its_snapshots_restore():
+    commands = [pb.Command(deposit=DEPOSIT), pb.Command(transfer=TRANSFER), pb.Command(transfer=TRANSFER)]
+    with_ids = [(each.SerializeToString(), b"id %d" % number) for number, each in enumerate(commands)]
+    check_fsm(Accounts, [*with_ids, *with_ids, b"malformed"], state=vars)
+
+
+def test_a_request_id_survives_a_snapshot_until_it_expires():
+    def deposit(accounts, request_id, time):
+        data = pb.Command(deposit=DEPOSIT).SerializeToString()
+        return accounts.apply(Entry(1, 1, EntryType.COMMAND, data, request_id, time)).cents
+
+    original, restored, file = Accounts(), Accounts(), io.BytesIO()
+    assert deposit(original, b"first", time=0) == 100
+    original.snapshot().persist(file)
+    restored.restore(io.BytesIO(file.getvalue()))
+    assert deposit(restored, b"first", time=REQUEST_ID_TTL - 1) == 100
+    assert deposit(restored, b"first", time=REQUEST_ID_TTL) == 200
+    assert [deposit(restored, b"", time=REQUEST_ID_TTL) for _ in range(2)] == [300, 400]
+
+
+def test_a_retry_after_a_failover_transfers_once(tmp_path):
+    with LocalCluster(SERVER, tmp_path) as cluster, grpcio_channel(cluster.addresses) as channel:
+        stub = BankStub(channel)
+        stub.Deposit(DEPOSIT, metadata=new_request_id(), timeout=60)
+        metadata = new_request_id()
+        assert stub.Transfer(TRANSFER, metadata=metadata, timeout=60).cents == 40
+        cluster.kill(cluster.leader())
+        assert stub.Transfer(TRANSFER, metadata=metadata, timeout=60).cents == 40
+        assert stub.GetBalance(pb.BalanceRequest(account="bob"), timeout=60).cents == 60
+        with pytest.raises(grpc.RpcError, match="FAILED_PRECONDITION"):
+            stub.Transfer(TRANSFER, metadata=new_request_id(), timeout=60)
