@@ -16,7 +16,19 @@ from pyraft_lite.core.messages import (
     IntroduceResponse,
     Peer,
 )
-from tests.core.driver import Node, agreement, commands, elect, leader, log_of, members, peer, snapshot_of, with_disks
+from tests.core.driver import (
+    Node,
+    agreement,
+    commands,
+    elect,
+    leader,
+    log_of,
+    members,
+    peer,
+    server,
+    snapshot_of,
+    with_disks,
+)
 from tests.core.test_displaced import campaign
 from tests.sim.mutants import identity as bugs
 
@@ -65,6 +77,23 @@ def test_who_counts_at_the_address_of_a_voter(cluster_id, sender, counts):
     assert bool(node.core.commit_index) == counts
 
 
+@pytest.mark.parametrize("sender", [peer("X"), peer("C")], ids=["a mistyped id", "a swapped address"])
+def test_no_other_node_acknowledges_for_a_recorded_disk(sender):
+    elect(node := Node(log=log_of(Configuration((server("A"), Server("B", "b:1", disk_id="B"), server("C"))))))
+    node.durable()
+    [(send, _)] = node.appends("B")
+    node.answer(send, structs.replace(agreement(send), sender=sender))
+    assert not node.core.commit_index
+
+
+def test_a_voter_with_a_recorded_disk_acknowledges_only_for_itself():
+    elect(node := Node(log=log_of(Configuration((server("A"), server("B"), Server("C", "c:1", disk_id="C"))))))
+    node.durable()
+    [(send, _)] = node.appends("B")
+    node.answer(send, structs.replace(agreement(send), sender=Peer("C", "b:1", disk_id="C")))
+    assert not node.core.commit_index
+
+
 def test_an_empty_node_with_a_different_id_gets_no_entries():
     elect(node := node_of(""))
     [(send, request)] = node.appends("B")
@@ -72,13 +101,21 @@ def test_an_empty_node_with_a_different_id_gets_no_entries():
     assert not node.appends("B")
 
 
-def test_the_snapshot_of_a_stranger_does_not_count():
-    elect(node := Node(snapshot=snapshot_of(5, 1, replace(members("ABC"), cluster_id="ours"))))
+def match_after_a_strangers_snapshot(cluster_id):
+    elect(node := Node(snapshot=snapshot_of(5, 1, replace(members("ABC"), cluster_id=cluster_id))))
     [(send, request)] = node.appends("B")
     node.answer(send, AppendEntriesResponse(request.term, 0, False, True))
     [send] = node.of(SendSnapshot)
     node.answer(send, structs.replace(agreement(send), sender=STRANGER))
-    assert node.core.role.replication.peers["B"].match == 0
+    return node.core.role.replication.peers["B"].match
+
+
+def test_the_snapshot_of_a_stranger_does_not_count():
+    assert match_after_a_strangers_snapshot("ours") == 0
+
+
+def test_the_snapshot_of_a_mistyped_id_counts():
+    assert match_after_a_strangers_snapshot("") == 5
 
 
 def test_a_mistyped_id_votes_once():
@@ -150,8 +187,9 @@ def test_an_empty_node_in_place_of_a_go_node_has_acknowledged_nothing():
         ("ABC", OUR_LEADER, Peer(address="c:1"), True),
         ("ABC", Peer(address="c:1"), GO, True),
         ("ABC", None, GO, True),
+        ("ABC", OUR_LEADER, Peer("C", "moved:1", disk_id="C"), True),
     ],
-    ids=["follower", "sole voter", "rollback in place", "under a Go leader", "after an absence"],
+    ids=["follower", "sole voter", "rollback in place", "under a Go leader", "after an absence", "a known disk"],
 )
 def test_a_leader_without_a_cluster_id(voters, follows, sender, obeys):
     node = member_of(voters)
@@ -160,6 +198,15 @@ def test_a_leader_without_a_cluster_id(voters, follows, sender, obeys):
     assert node.ask(AppendEntriesRequest(0, sender)).last_log == 1
     node.receive(AppendEntriesRequest(9, sender))
     assert (node.core.leader == sender) == obeys
+
+
+@pytest.mark.parametrize(("disk_of_c", "named_disk"), [("", ""), ("C", "A")], ids=["a Go member", "our disk"])
+def test_a_leader_at_an_unknown_address_may_be_a_member(disk_of_c, named_disk):
+    configuration = Configuration((*with_disks("AB"), Server("C", "c:1", disk_id=disk_of_c)), "ours")
+    node = Node(log=log_of(configuration), disk_id="A")
+    node.ask(AppendEntriesRequest(2, OUR_LEADER))
+    node.receive(AppendEntriesRequest(9, GO), named_disk)
+    assert node.core.leader == GO
 
 
 @pytest.mark.parametrize(("seconds", "obeys"), [(2, True), (8, False)], ids=["a successor", "a second cluster"])
@@ -213,6 +260,14 @@ def test_only_a_clone_stops(configuration, answered_by):
         else:
             node.answer(send, IntroduceResponse(node.core.me if answered_by == "the original" else OUR_LEADER))
     assert node.stopped == (answered_by == "the original")
+
+
+def test_a_node_does_not_campaign_while_it_may_be_a_copy():
+    node = Node(log=log_of(with_disks("ABC")), disk_id="A")
+    for _ in range(3):
+        node.tick(after=3)
+    assert node.sent(IntroduceRequest)
+    assert not node.sent(messages.RequestPreVoteRequest)
 
 
 def test_a_clone_that_leads_stops_when_its_original_returns():

@@ -6,7 +6,16 @@ from random import Random
 from pyraft_lite.core.configuration import Configuration, Server, Suffrage
 from pyraft_lite.core.entry import Position
 from pyraft_lite.core.messages import SnapshotMeta
-from pyraft_lite.core.recovery import Recovery, begin_recovery, recovered_id, restored_id, restored_index
+from pyraft_lite.core.recovery import (
+    TERM_JUMP,
+    Recovery,
+    begin_recovery,
+    have_same_origin,
+    recovered_id,
+    recovered_term,
+    restored_id,
+    restored_index,
+)
 
 A, B, C = (Server(name, f"{name}:1") for name in "abc")
 
@@ -50,6 +59,18 @@ def test_a_recovery_continues_until_an_entry_is_appended() -> None:
     assert begin_recovery(first, Position(7, 2), "one-12345678") == first
     for end in (Position(8, 2), Position(7, 3)):
         assert begin_recovery(first, end, "one-12345678") == Recovery(end, "one-12345678")
+
+
+def test_the_term_jumps_once_in_each_recovery():
+    first = recovered_term(7, last_term=3, is_repeated=False)
+    assert first == 7 + TERM_JUMP
+    assert recovered_term(first, last_term=3, is_repeated=True) == first
+
+
+def test_only_clusters_with_one_first_id_have_the_same_origin():
+    assert have_same_origin("ours", "ours-0123abcd")
+    assert not have_same_origin("ours-0123abcd", "theirs-0123abcd")
+    assert not have_same_origin("", "")
 
 
 def test_a_restored_cluster_names_the_first_one_and_the_backup() -> None:

@@ -68,6 +68,17 @@ def test_the_reason_of_a_refusal_is_noted() -> None:
     ]
 
 
+@pytest.mark.parametrize(
+    ("sender", "commit", "removed_at"),
+    [(peer("X"), 1, 1), (peer("X"), 0, 0), (peer("B"), 1, 0), (Peer(address="x:1"), 1, 0)],
+    ids=["removed", "uncommitted", "a member", "without an id"],
+)
+def test_only_a_removed_candidate_is_told_so(sender, commit, removed_at):
+    node = voter()
+    node.ask(AppendEntriesRequest(3, peer("C"), 3, 3, leader_commit=commit))
+    assert node.ask(RequestPreVoteRequest(4, sender, 3, 3)).removed_at == removed_at
+
+
 def test_one_vote_in_a_term() -> None:
     node = voter()
     assert node.ask(vote(who="B")).granted
