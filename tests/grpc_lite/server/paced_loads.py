@@ -21,6 +21,7 @@ class Load(NamedTuple):
     job_pause: int = 0
     job_factors: tuple = (1,)
     poll_every: int = 0  # Each such call is a long poll.
+    burst_size: int = 400
 
 
 class Outcome(NamedTuple):
@@ -83,7 +84,7 @@ def simulate(new_pacer, *loads):
         background, start = asyncio.create_task(job(load)), clock.now
         interval = 0 if load.is_burst else (load.before + load.after) / 300
         async with asyncio.TaskGroup() as calls:
-            for number in range(400 if load.is_burst else min(round(10 / interval), 1000)):
+            for number in range(load.burst_size if load.is_burst else min(round(10 / interval), 1000)):
                 if (delay := start + number * interval - clock.now) > 0:
                     await asyncio.sleep(delay)
                 calls.create_task(call(load))

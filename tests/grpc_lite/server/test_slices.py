@@ -47,3 +47,13 @@ def test_a_burst_does_not_inherit_the_slices_of_a_finished_job(kind):
 def test_a_light_load_waits_less_than_a_second(changes):
     light = Load(before=2, wait=0, after=0, steps=0, job=0, is_burst=False)
     assert max(simulate(Pacer, light._replace(**changes))) < 1
+
+
+def test_slices_grow_quickly_for_long_polls_beside_a_job():
+    polls = Load(before=2, wait=0, after=0, steps=0, job=50, is_burst=False, poll_every=1)
+    assert simulate(Pacer, polls).queued < 2.5
+
+
+def test_no_probe_holds_up_a_short_backlog():
+    watches = Load(before=2, wait=0, after=0, steps=0, job=25, is_burst=True, poll_every=1, burst_size=40)
+    assert simulate(Pacer, watches).queued <= simulate(with_fixed_slices, watches).queued
