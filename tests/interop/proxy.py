@@ -1,4 +1,4 @@
-"""A TCP proxy that a test can block."""
+"""A TCP proxy that a test can block or slow down."""
 
 import asyncio
 import threading
@@ -8,13 +8,14 @@ class Proxy:
     """Forwards TCP connections to a port on the loopback interface, within its context.
 
     While it is blocked, it delays all data in both directions and refuses no connection, like a network that loses
-    packets.
+    packets. ``latency`` is the delay of all data in each direction, in seconds.
 
     Attributes:
         address: Its own address.
     """
 
-    def __init__(self, target: str) -> None:
+    def __init__(self, target: str, latency: float = 0) -> None:
+        self._latency = latency
         self.address = ""
         self._host, _, self._port = target.partition(":")
         self._loop = asyncio.new_event_loop()
@@ -81,5 +82,8 @@ class Proxy:
     async def _pump(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         while data := await reader.read(65536):
             await self._open.wait()
-            writer.write(data)
+            if self._latency:
+                self._loop.call_later(self._latency, writer.write, data)
+            else:
+                writer.write(data)
             await writer.drain()

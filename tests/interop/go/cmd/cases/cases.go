@@ -17,7 +17,7 @@ import (
 type testCase func(context.Context, *client) error
 
 // cases are those of gRPC's doc/interop-test-descriptions.md that need neither TLS nor a cloud, by their names there,
-// and at the end one that this project adds.
+// and at the end two that this project adds.
 var cases = map[string]testCase{
 	"empty_unary":                 emptyUnary,
 	"large_unary":                 largeUnary,
@@ -37,6 +37,7 @@ var cases = map[string]testCase{
 	"rpc_soak":                    rpcSoak,
 	"channel_soak":                channelSoak,
 	"several_authorities":         severalAuthorities,
+	"large_download":              largeDownload,
 }
 
 const soak = 100
@@ -77,16 +78,26 @@ func clientCompressedStreaming(ctx context.Context, c *client) error {
 	return expectCompressed(c.sizes.sent, true, true, true, true)
 }
 
-func serverStreaming(ctx context.Context, c *client) error {
+func serverStreaming(ctx context.Context, c *client) error { return downloads(ctx, c, responseSizes) }
+
+func largeDownload(ctx context.Context, c *client) error {
+	sizes := make([]int, 512)
+	for i := range sizes {
+		sizes[i] = 32 << 10
+	}
+	return downloads(ctx, c, sizes)
+}
+
+func downloads(ctx context.Context, c *client, sizes []int) error {
 	var wanted []string
-	for _, size := range responseSizes {
+	for _, size := range sizes {
 		wanted = append(wanted, strconv.Itoa(size))
 	}
 	responses, err := chat(ctx, c, "Send", [][]byte{[]byte(strings.Join(wanted, " "))})
 	if err != nil {
 		return err
 	}
-	return expectSizes(responses, responseSizes)
+	return expectSizes(responses, sizes)
 }
 
 func pingPong(ctx context.Context, c *client) error {
