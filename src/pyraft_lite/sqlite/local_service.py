@@ -28,7 +28,7 @@ class LocalService:
         self._machine = machine
         self._clock = clock
         self._index = 0
-        self._apply_context = Context()  # As on a node, execute sees no caller's variables.
+        self._apply_context = Context()
         self._lock = threading.RLock()
         self._is_in_trial = False
 
@@ -44,7 +44,12 @@ class LocalService:
         return self.run_read(job)
 
     def run_read(self, job: Callable[[Handle], T]) -> T:
-        return run_read(self._machine.database, in_callers_context(job))
+        return Context().run(run_read, self._machine.database, in_callers_context(job))  # It may call configure.
+
+    def as_node(self, function: Callable[..., T], *arguments: object) -> T:
+        """Calls a function as on a node's apply thread, which has the variables of ``configure``, but no caller's."""
+        with self._lock:
+            return self._apply_context.run(function, *arguments)
 
     def apply(self, command: bytes, extensions: bytes) -> object:
         """Applies an entry, and returns its outcome."""
@@ -54,7 +59,7 @@ class LocalService:
             self._index += 1
             data = to_bytes("a command", command)
             entry = Entry(self._index, TERM, EntryType.COMMAND, data, extensions, self._clock())
-            return self._apply_context.run(self._machine.apply_batch, [entry], str(self._index))[0]
+            return self.as_node(self._machine.apply_batch, [entry], str(self._index))[0]
 
     def transact(self, function: Callable[[sqlite3.Connection], T], request_id: bytes, is_schema: bool) -> T:
         """Tries a function, and applies its record, as a leader does."""

@@ -48,6 +48,15 @@ def passing(kind):
     return Wrap(decorate)
 
 
+class Cached(grpc.aio.ServerInterceptor):
+    def __init__(self, interceptor):
+        self._interceptor, self._handler = interceptor, None
+
+    async def intercept_service(self, continuation, details):
+        self._handler = self._handler or await self._interceptor.intercept_service(continuation, details)
+        return self._handler
+
+
 def checked(method):
     async def run(request, context):
         if request.value == "interceptor":
@@ -93,6 +102,16 @@ async def test_a_discarded_abort_works_behind_an_interceptor_that_replaces_the_c
             statuses = [(await call(address, text=each))["status"] for each in ("interceptor", "method", "neither")]
             assert statuses == [DENIED, DENIED, OK]
     assert admitted == ["neither"] * 2
+
+
+async def test_a_cached_handler_does_not_carry_an_abort_into_the_next_call(tmp_path):
+    class Servicer:
+        async def Call(self, request, context):
+            return request
+
+    async with serve(tmp_path, Servicer(), "asyncio", [Cached(passing(WithAbort)), Wrap(checked)]) as cluster:
+        statuses = [(await call(cluster.leader, text=each))["status"] for each in ("first", "interceptor", "next")]
+    assert statuses == [OK, DENIED, OK]
 
 
 @pytest.mark.parametrize("engine", ENGINES)

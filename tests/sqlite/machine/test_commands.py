@@ -1,11 +1,13 @@
 """Neither a false report of corruption nor a change of the schema affects other commands (G25)."""
 
+import decimal
 import sqlite3
 from contextlib import suppress
 
 import pytest
 
 from pyraft_lite.core.errors import StorageError
+from pyraft_lite.sqlite import SqliteFSM
 from pyraft_lite.sqlite.db.errors import Failure
 from pyraft_lite.sqlite.machine import commands
 from pyraft_lite.sqlite.testing import LocalDatabase
@@ -135,3 +137,16 @@ def test_batches_and_restarts_change_no_result_after_a_schema_change(tmp_path, c
             expected += machine.apply_batch([entry], "mark")
     with opened(store, tmp_path / "batched") as machine:
         assert machine.apply_batch(log, "mark") == expected
+
+
+def test_local_commands_get_the_decimal_settings_of_configure_and_reads_those_of_their_caller():
+    class Rounding(SqliteFSM):
+        def configure(self, db):
+            decimal.getcontext().prec = 5
+
+        def execute(self, db, entry):
+            return b"%d" % decimal.getcontext().prec
+
+    with decimal.localcontext(prec=9), LocalDatabase(Rounding()) as database:
+        assert database.submit(b"") == b"5"
+        assert [database.read(lambda db: decimal.getcontext().prec) for _ in range(2)] == [9, 9]

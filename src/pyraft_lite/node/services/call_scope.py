@@ -84,10 +84,10 @@ class CallScope:
         raise grpc.aio.AbortError("the function has aborted its call")
 
 
-def scope_of(context: object) -> CallScope:
-    """Returns the scope of a context that has passed through interceptors; a new one if they hide it."""
+def scope_of(context: object, default: CallScope) -> CallScope:
+    """Returns the scope of a context that has passed through interceptors, or the default if they hide it."""
     scope = getattr(context, SCOPE_ATTRIBUTE, None)
-    return scope if isinstance(scope, CallScope) else CallScope()
+    return scope if isinstance(scope, CallScope) else default
 
 
 class _GuardedBehaviour(partial[Any]):
@@ -96,7 +96,8 @@ class _GuardedBehaviour(partial[Any]):
     _pyraft_target: tuple[Callable[..., Any], CallScope]
 
     def __call__(self, /, request: Any, context: Any, *arguments: Any, **keywords: Any) -> Any:
-        behaviour, scope = self._pyraft_target
+        behaviour, first_scope = self._pyraft_target
+        scope = scope_of(context, first_scope)  # An outer interceptor may keep this handler for later calls.
         return behaviour(request, scope.guard_again(context), *arguments, **keywords)
 
 
