@@ -10,7 +10,7 @@ from google.protobuf.wrappers_pb2 import StringValue
 from grpc_lite.client.channel import Channel
 from grpc_lite.server.engines import ENGINES, new_server
 from grpc_lite.server.server import AsyncioServer
-from pyraft_lite import CallError, Config, LeaderChannel, Node, NodeOptions, Settings, State
+from pyraft_lite import CallError, Config, LeaderChannel, Node, NodeOptions, Security, Settings, State
 from pyraft_lite.clients.targets import FORWARD_TO
 from pyraft_lite.node.services.relay import Stubs
 from pyraft_lite.pb.private.raft_status_pb2 import ClusterRequest, NodeRequest
@@ -103,16 +103,19 @@ async def test_a_channel_finds_a_leader_whose_name_was_stale(tmp_path, monkeypat
             await asyncio.sleep(0.1)
 
 
-async def test_forwarding_presents_a_corrected_certificate_at_once(tmp_path):
+async def test_forwarding_presents_a_corrected_certificate_at_once_but_not_a_wrong_one(tmp_path):
     class Names:
         async def Call(self, request, context):
             return StringValue(value=b"".join(context.peer_identities()))
 
     authority = Authority(tmp_path)
-    server, stubs = AsyncioServer(tls=authority.tls("localhost")), Stubs(Stub, authority.tls("typo", file="node"))
+    security = Security(tls=authority.tls("typo", file="node"), mode="require", peer_names={"node"})
+    server, stubs = AsyncioServer(tls=authority.tls("localhost")), Stubs(Stub, security)
     register(Names(), server)
     async with listening(server) as address:
         assert (await stubs.method(address, "Call")(StringValue())).value == "typo"
         authority.issue("node")
+        assert (await stubs.method(address, "Call")(StringValue())).value == "node"
+        authority.issue("typo", file="node")
         assert (await stubs.method(address, "Call")(StringValue())).value == "node"
         await stubs.close()
