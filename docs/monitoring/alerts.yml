@@ -123,7 +123,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} is full, so the node rejects writes"
-          next_step: Free space, or enlarge the disk. In the node's directory, delete only damaged-* and old backups in diverged/. The node resumes by itself.
+          next_step: Free space, or enlarge the disk. Delete nothing in the node's directory, but you can move damaged-* and diverged/ to a different volume. The node resumes by itself.
           runbook: runbooks.md#full-disk
 
       - alert: RaftIdempotencyKeysNearLimit
@@ -140,7 +140,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} is hung, so the node cannot store anything"
-          next_step: Check the disk and the kernel log. If the disk does not recover, replace the node.
+          next_step: Check the disk and the kernel log. If the disk does not recover, save what is readable, and replace the node.
           runbook: runbooks.md#hung-disk
 
       - alert: RaftDiskSlow

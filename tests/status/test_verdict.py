@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from pyraft_lite.core.advice import SAVE_FIRST
 from pyraft_lite.pb.private.raft_status_pb2 import ClusterResponse, Member, NodeResponse
 from pyraft_lite.status.verdict import judge
 
@@ -96,7 +97,7 @@ def with_certificate(name: str, lifetime: int, rest: int) -> Member:
         (
             [member("a", "Leader"), member("b"), member("c", "Foreign")],
             "DEGRADED",
-            "quorum at risk, tolerates no more failures: c belongs to another cluster; replace it",
+            f"quorum at risk, tolerates no more failures: c belongs to another cluster; replace it; {SAVE_FIRST}",
         ),
         (
             [member("a", "Leader"), member("b"), other("c", "d")],

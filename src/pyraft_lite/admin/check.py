@@ -9,7 +9,7 @@ from datetime import datetime
 from pathlib import Path
 
 from pyraft_lite.core.configuration import Configuration
-from pyraft_lite.core.errors import StorageError
+from pyraft_lite.core.errors import START_OVER_WITH_DATABASE, DamagedError, StorageError
 from pyraft_lite.core.messages import SnapshotMeta
 from pyraft_lite.history.reader import open_history
 from pyraft_lite.history.versions import LeadingVersions
@@ -56,28 +56,38 @@ def _check_node(directory: Path) -> Iterator[str]:
                 (copy / "snapshots" / snapshot.name).symlink_to(snapshot.resolve())
         except OSError as error:
             raise StorageError(f"cannot copy {directory} to check it: {error}") from error
-        snapshots = FileSnapshotStore(copy)
-        for meta in snapshots.list():
-            snapshots.open(meta.id).close()
-        for damage in snapshots.unreadable():
-            raise damage
-        with closing(JournaledStore(copy, "")) as store:
-            first, last = store.log_start().index + 1, store.last_index()
-            if first - 1 > max((meta.index for meta in snapshots.list()), default=0):
-                problem = f"{directory} lacks the snapshot with the entries before {first}"
-                raise StorageError(f"{problem}: if snapshots/ is a link or a volume, mount it, or copy its content too")
-            yield f"{directory} is intact: a node with the entries {first} to {last}, in term {store.hard_state().term}"
-            for meta in snapshots.list():
-                yield f"  snapshot: {_describe(meta)}"
-            configurations = [Configuration.decode(store.entries(at, at, 0)[0].data) for at in store.configurations()]
-            if known := [*(meta.configuration for meta in snapshots.list()[:1]), *configurations]:
-                yield from _members(known[-1])
+        try:
+            yield from _check_copy(copy, directory)
+        except StorageError as error:
+            problem = str(error)
+            if isinstance(error, DamagedError) and (directory / DISK_FSM / "state.db").exists():
+                problem = f"{error.reason}; {START_OVER_WITH_DATABASE}"
+            raise StorageError(problem.replace(str(copy), str(directory))) from error
     if (directory / DISK_FSM).exists():
         yield f"  database: {directory / DISK_FSM} is not checked; the node rebuilds it if you move it away"
     try:
         yield from _check_history(directory)
     except StorageError as error:
         yield f"  warning: {error}; the node does not need its history"
+
+
+def _check_copy(copy: Path, directory: Path) -> Iterator[str]:
+    snapshots = FileSnapshotStore(copy)
+    for meta in snapshots.list():
+        snapshots.open(meta.id).close()
+    for damage in snapshots.unreadable():
+        raise damage
+    with closing(JournaledStore(copy, "")) as store:
+        first, last = store.log_start().index + 1, store.last_index()
+        if first - 1 > max((meta.index for meta in snapshots.list()), default=0):
+            problem = f"{directory} lacks the snapshot with the entries before {first}"
+            raise StorageError(f"{problem}: if snapshots/ is a link or a volume, mount it, or copy its content too")
+        yield f"{directory} is intact: a node with the entries {first} to {last}, in term {store.hard_state().term}"
+        for meta in snapshots.list():
+            yield f"  snapshot: {_describe(meta)}"
+        configurations = [Configuration.decode(store.entries(at, at, 0)[0].data) for at in store.configurations()]
+        if known := [*(meta.configuration for meta in snapshots.list()[:1]), *configurations]:
+            yield from _members(known[-1])
 
 
 def _check_history(path: Path) -> Iterator[str]:

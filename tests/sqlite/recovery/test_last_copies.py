@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pyraft_lite.core.errors import DamagedError
+from pyraft_lite.core.errors import DamagedError, StorageError
 from pyraft_lite.sqlite import CommandFailedError
 from tests.sqlite.recovery.sites import INSERT
 from tests.sqlite.stores import Scripts
@@ -50,6 +50,26 @@ async def test_an_archive_of_a_node_restores_with_a_warning(stopped, caplog):
         assert "without later writes; to keep those, extract this data directory" in text
 
 
+def test_check_of_a_corrupt_log_names_it_and_points_to_the_database(stopped):
+    os.truncate(stopped.data / "journal", 0)
+    stopped.file = stopped.data
+    outcome = stopped.admin("check")
+    assert outcome.exit_code == 1
+    assert f"{stopped.data}/journal" in outcome.output
+    assert "check whether its disk-fsm/state.db has your latest rows" in outcome.output
+
+
+async def test_an_archive_of_a_node_without_a_snapshot_is_not_called_corrupt(stopped):
+    shutil.rmtree(stopped.data / "snapshots")
+    with tarfile.open(stopped.file, "w") as archive:
+        archive.add(stopped.data, "a")
+    shutil.rmtree(stopped.data)
+    advice = "has a data directory, but no usable snapshot: extract this data directory"
+    assert advice in stopped.admin("check").output
+    with pytest.raises(StorageError, match=advice):
+        await stopped.start(restore=stopped.file)
+
+
 def test_check_reports_a_missing_snapshot(stopped):
     shutil.rmtree(stopped.data / "snapshots")
     stopped.file = stopped.data
@@ -76,7 +96,9 @@ async def test_a_replay_warns_only_of_commands_that_had_succeeded(site, cluster,
     assert "KeyError was raised by 1 of the replayed commands" in outcome.output.partition("verified: ")[2]
 
 
-async def test_the_history_resumes_once_its_space_returns(site, monkeypatch):
+@pytest.mark.parametrize("budgets", [(1.1, 1.1), (2.5, 0)], ids=["outgrown", "a volume that fills"])
+async def test_the_history_resumes_once_its_space_returns(site, monkeypatch, budgets):
+    """The budgets are multiples of the snapshot's size, and leave no room for the entries after it."""
     await site.start(history=0)
     await site.write(INSERT)
     await site.node.raft.snapshot()
@@ -85,10 +107,9 @@ async def test_the_history_resumes_once_its_space_returns(site, monkeypatch):
     await site.write("INSERT INTO parent (name) VALUES ('" + os.urandom(100_000).hex() + "')")
     history = site.node.history
     await history.flush()
-    budget = history.reach.size - 50_000  # Only the base fits.
     with monkeypatch.context() as patch:
-        patch.setattr(history, "_budget", lambda *_: budget)
-        for _ in range(2):
+        for budget in budgets:
+            patch.setattr(history, "_budget", lambda _, snapshot, budget=budget: budget * snapshot.size)
             await history.flush()
             assert history.reach is None
     await history.flush()
