@@ -103,6 +103,19 @@ async def test_only_the_instant_unary_calls_of_clients_are_gathered(crowd):
     assert len(crowd.gathered) == len(crowd.clients[3:])
 
 
+async def test_the_instant_calls_of_one_read_leave_together(crowd):
+    crowd.clients[0].send(call(3, b"/App/Instant"), call(5, b"/App/Instant"), call(7, b"/App/Instant", b"last"))
+    await crowd.clients[0].until(b"last")
+    assert len(crowd.gathered) == 1
+
+
+async def test_a_message_does_not_wait_with_a_gathered_response(crowd):
+    crowd.server.gather = crowd.gathered.append  # As if a method blocked the rest of the turn.
+    calls = call(3, b"/App/Instant"), call(5, b"/App/Stream"), call(7, b"/App/Stream", b"last")
+    crowd.clients[0].send(*calls, call(9, b"/App/Instant"))
+    await crowd.clients[0].until(b"last")
+
+
 async def test_a_keepalive_does_not_wait_for_the_end_of_the_turn(crowd):
     crowd.server.gather = crowd.gathered.append  # As if a method blocked the rest of the turn.
     crowd.clients[0].send(KEEPALIVE, call(3, b"/App/Instant"))
