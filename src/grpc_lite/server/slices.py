@@ -31,17 +31,14 @@ LONGEST_TIMEOUT = 1.0
 STARTS_PER_CYCLE, LATER_STEPS_PER_CYCLE = 2, 3
 """A cycle meets two slices. It may meet the later steps of more, since timers and commits release calls together."""
 
-GROWTH, FAST_GROWTH = 1.25, 4.0
-"""The largest ratios of a slice to the previous one: in general, and once the cost of the calls is known."""
+GROWTH, GROWTH_AFTER_PROBE = 1.25, 4.0
+"""The largest ratios of a slice to the previous one."""
 
 BUSY_TURN, IDLE_TIME = SLICE / 4, 2 * SLICE
 """If no turn takes the first number of seconds for the second, the event loop is idle."""
 
 LONGEST_TRIAL, LONGEST_PROBE = 2.0, 0.4
 """Seconds for which each waits for its calls, which may be long polls, streams, or the job itself."""
-
-CHEAP = 1.5
-"""Calls are cheap if a cycle's turns, beyond the shortest one, take at most so many times as long as their starts."""
 
 FINISHED_SHARE = 0.75
 """A trial does not wait for the slowest of its calls."""
@@ -142,15 +139,13 @@ class SliceLength:
         """Gives the calls as much of a cycle as the other work takes, if the timeout leaves that much."""
         allowed = min(self._other_work, CYCLE_SHARE * self.timeout - self._other_work)
         starts = STARTS_PER_CYCLE * self.seconds
-        uneven_work = _longest_cycle(trial.turns, beyond=min(trial.turns))
         if trial.holds_calls:  # It has seen no starts, and the later steps of one slice.
-            used = starts + LATER_STEPS_PER_CYCLE * uneven_work
+            used = starts + LATER_STEPS_PER_CYCLE * _longest_cycle(trial.turns, beyond=min(trial.turns))
         else:
             measured = _longest_cycle(trial.turns, beyond=self._other_step)
             used = starts + LATER_STEPS_PER_CYCLE / STARTS_PER_CYCLE * max(measured - starts, 0)
-        has_cheap_calls = uneven_work < CHEAP * starts  # Long polls never finish, but cost nothing either.
-        knows_cost = has_cheap_calls or (trial.is_probe and trial.has_finished)
-        factor = min(allowed / used, FAST_GROWTH if knows_cost else GROWTH)
+        knows_cost = trial.is_probe and trial.has_finished
+        factor = min(allowed / used, GROWTH_AFTER_PROBE if knows_cost else GROWTH)
         self.seconds = max(SLICE, factor * self.seconds)
 
 

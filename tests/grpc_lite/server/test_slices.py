@@ -49,9 +49,10 @@ def test_a_light_load_waits_less_than_a_second(changes):
     assert max(simulate(Pacer, light._replace(**changes))) < 1
 
 
-def test_slices_grow_quickly_for_long_polls_beside_a_job():
-    polls = Load(before=2, wait=0, after=0, steps=0, job=50, is_burst=False, poll_every=1)
-    assert simulate(Pacer, polls).queued < 2.5
+@pytest.mark.parametrize("wait", [2500, 4000])
+def test_calls_that_outlast_a_trial_do_not_count_as_cheap(wait):
+    slow_lookups = Load(before=2, wait=wait, after=8, steps=1, job=50, is_burst=True)
+    assert simulate(Pacer, slow_lookups).cycle < 1
 
 
 def test_no_probe_holds_up_a_short_backlog():
