@@ -63,7 +63,8 @@ class LocalService:
 
     def transact(self, function: Callable[[sqlite3.Connection], T], request_id: bytes, is_schema: bool) -> T:
         """Tries a function, and applies its record, as a leader does."""
-        call = Call(lambda db: isolated_context().run(function, db), request_id, is_schema)
+        context = isolated_context()
+        call = Call(lambda db: context.run(function, db), request_id, is_schema)
         batch = Batch(TERM, self._clock(), is_schema, [])
         if not isinstance(batch.time, int):
             raise TypeError(f"LocalDatabase.time is {batch.time!r}: want nanoseconds, as from time.time_ns()")
@@ -71,7 +72,7 @@ class LocalService:
             self._reject_nesting()
             self._is_in_trial = True
             try:
-                self._machine.try_calls([call], batch)
+                self.as_node(self._machine.try_calls, [call], batch)
             finally:
                 self._is_in_trial = False
             if batch.records:

@@ -139,14 +139,19 @@ def test_batches_and_restarts_change_no_result_after_a_schema_change(tmp_path, c
         assert machine.apply_batch(log, "mark") == expected
 
 
-def test_local_commands_get_the_decimal_settings_of_configure_and_reads_those_of_their_caller():
+def test_local_commands_and_migrations_get_the_decimal_settings_of_configure():
     class Rounding(SqliteFSM):
+        migrations = ("CREATE TABLE migrated (digits); INSERT INTO migrated VALUES (digits())",)
+
         def configure(self, db):
             decimal.getcontext().prec = 5
+            db.create_function("digits", 0, lambda: decimal.getcontext().prec, deterministic=True)
 
         def execute(self, db, entry):
             return b"%d" % decimal.getcontext().prec
 
     with decimal.localcontext(prec=9), LocalDatabase(Rounding()) as database:
         assert database.submit(b"") == b"5"
-        assert [database.read(lambda db: decimal.getcontext().prec) for _ in range(2)] == [9, 9]
+        assert database.query("SELECT digits FROM migrated") == [(5,)]
+        for call in 2 * [database.read, database.transaction]:
+            assert call(lambda db: decimal.getcontext().prec) == 9
