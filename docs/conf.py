@@ -23,6 +23,8 @@ include_patterns = [
     "docs/*.md",
     "docs/*/*.md",
     "bench/results/reference/README.md",
+    "examples/memory_bank/README.md",
+    "examples/sqlite_outbox/README.md",
 ]
 exclude_patterns = [".*", "build", "data"]  # Sphinx would otherwise walk through the virtual environments.
 
