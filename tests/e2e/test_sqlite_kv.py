@@ -34,11 +34,12 @@ def kill_during_restores(cluster, name):
         assert cluster.nodes[name].process.wait(60) == -signal.SIGKILL
 
     die_at("check")
-    assert stored_items(cluster, name) == before
+    kept = stored_items(cluster, name)  # The node may have replayed its own last entries.
+    assert kept | {"n": before["n"]} == before
     die_at("rename")
     assert {each.name for each in directory.iterdir() if not each.name.endswith("-version")} == {"copy-new"}
     die_at("open")
-    assert int(stored_items(cluster, name)["n"]) > int(before["n"])
+    assert int(stored_items(cluster, name)["n"]) > int(kept["n"]) >= int(before["n"])
     cluster.kind = SERVER
     cluster.start(name)
     assert not list(directory.glob("copy-*"))

@@ -85,7 +85,7 @@ EXPIRED = {"not_before": datetime.now(UTC) - timedelta(days=2), "not_after": dat
 async def test_both_sides_prove_who_they_are(
     authority: Authority, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("grpc_lite.tls._verify", lambda *_: (0, 0, frozenset(), b""))  # An attacker skips this check.
+    monkeypatch.setattr("grpc_lite.tls._verify", lambda *_: (0, 0, frozenset(), b"", None))  # An attacker skips it.
     client = authority.tls("client")
     stranger = Authority(tmp_path)
     async with serving(authority.tls("localhost")) as address:
@@ -119,7 +119,7 @@ async def test_only_certain_names_may_call_a_service(authority: Authority, caplo
         with pytest.raises(CallError, match="PERMISSION_DENIED: mallory may not call /Echo/Echo"):
             await call(address, authority.tls("mallory"))
     assert [*server.outcomes()] == [(ECHO, "OK", 1), (ECHO, "PERMISSION_DENIED", 1)]
-    assert caplog.messages == ["mallory may not call /Echo/Echo"]
+    assert caplog.messages == ["mallory may not call /Echo/Echo: its certificate needs the name nodea or nodeb"]
 
 
 @pytest.mark.parametrize(
@@ -149,7 +149,9 @@ async def test_future_refusals_are_logged_while_a_cluster_migrates(
     async with serving(authority.tls("localhost"), plaintext=True, clients=frozenset({"nodea"})) as address:
         for tls in (None, authority.tls("nodeA"), authority.tls("mallory")):
             assert await call(address, tls) == b"hello"
-    assert caplog.messages == ["mallory may not call /Echo/Echo once TLS is required"]
+    assert caplog.messages == [
+        "mallory may not call /Echo/Echo once TLS is required: its certificate needs the name nodea"
+    ]
 
 
 def test_only_well_formed_dns_names_and_uris_identify_a_client() -> None:

@@ -10,7 +10,6 @@ import pytest
 from grpc_lite.client.channel import Channel
 from grpc_lite.http2.connection import MAX_STREAMS
 from grpc_lite.server.engines import ENGINES
-from tests.parity import servers
 from tests.parity.servers import NAME, Stub, call, new_node, register, start, two_nodes
 from tests.support.lmdb_fsm import LmdbFSM
 from tests.support.timing import WAIT_TIMEOUT, until
@@ -88,14 +87,13 @@ async def test_a_rejection_names_its_setting(tmp_path, caplog, engine):
             assert 1 <= caplog.text.count(f"{setting} of add_service: service={NAME}") < 10
 
 
-async def test_a_database_names_its_slow_batch_and_gets_no_calls_once_closed(tmp_path, monkeypatch, caplog):
+async def test_a_database_names_its_slow_batch_and_gets_no_calls_once_closed(tmp_path, caplog):
     class Slow(LmdbFSM):
         def apply_batch(self, entries, mark):
             time.sleep(0.6 * len(entries))
             return super().apply_batch(entries, mark)
 
-    monkeypatch.setattr(servers, "WordTracker", Slow)
-    async with two_nodes(tmp_path, serving(), slow_call_time=0.5) as nodes:
+    async with two_nodes(tmp_path, serving(), new_fsm=Slow, slow_call_time=0.5) as nodes:
         raft = nodes.nodes[0].raft
         index = (await raft.apply(b"k=v")).index
         await until(lambda: f"slow batch of the state machine: first={index} last={index}" in caplog.text)
@@ -104,12 +102,11 @@ async def test_a_database_names_its_slow_batch_and_gets_no_calls_once_closed(tmp
             assert (await call(nodes.leader, method, timeout=WAIT_TIMEOUT))["raised"] is UNAVAILABLE
 
 
-async def test_no_interceptor_runs_on_a_closed_database(tmp_path, monkeypatch):
+async def test_no_interceptor_runs_on_a_closed_database(tmp_path):
     class Failing(grpc.aio.ServerInterceptor):
         async def intercept_service(self, continuation, details):
             raise OSError("the database is closed")
 
-    monkeypatch.setattr(servers, "WordTracker", LmdbFSM)
-    async with two_nodes(tmp_path, serving(interceptors=[Failing()])) as nodes:
+    async with two_nodes(tmp_path, serving(interceptors=[Failing()]), new_fsm=LmdbFSM) as nodes:
         await nodes.nodes[0].raft.shutdown()
         assert (await call(nodes.leader, timeout=WAIT_TIMEOUT))["raised"] is UNAVAILABLE
