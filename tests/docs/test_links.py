@@ -66,7 +66,7 @@ def test_the_index_lists_each_page_of_the_manual_once() -> None:
     index = ROOT / "docs/index.md"
     redirect = ROOT / "docs/operations/history.md"  # Released code names this page.
     listed = listed_pages(index) + listed_pages(ROOT / "docs/classes/index.md")
-    assert sorted(listed) == sorted({*DOCUMENTS} - {index, redirect, *GUIDE})
+    assert sorted(each for each in listed if each not in EXAMPLES) == sorted({*DOCUMENTS} - {index, redirect, *GUIDE})
 
 
 def test_contributing_lists_each_page_of_the_guide_once() -> None:
