@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import AsyncExitStack
+from math import inf
 from types import SimpleNamespace
 
 import grpc
@@ -111,8 +112,9 @@ async def test_the_instant_calls_of_one_read_leave_together(crowd):
 
 async def test_a_message_does_not_wait_with_a_gathered_response(crowd):
     crowd.server.gather = crowd.gathered.append  # As if a method blocked the rest of the turn.
-    calls = call(3, b"/App/Instant"), call(5, b"/App/Stream"), call(7, b"/App/Stream", b"last")
-    crowd.clients[0].send(*calls, call(9, b"/App/Instant"))
+    for connection in crowd.server.connections.all:
+        connection._flushed_at = inf  # As right after a write, so that the message is not written at once.
+    crowd.clients[0].send(call(3, b"/App/Instant"), call(5, b"/App/Stream", b"last"), call(7, b"/App/Instant"))
     await crowd.clients[0].until(b"last")
 
 

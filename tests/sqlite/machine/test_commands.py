@@ -141,7 +141,7 @@ def test_batches_and_restarts_change_no_result_after_a_schema_change(tmp_path, c
 
 def test_local_commands_and_migrations_get_the_decimal_settings_of_configure():
     class Rounding(SqliteFSM):
-        migrations = ("CREATE TABLE migrated (digits); INSERT INTO migrated VALUES (digits())",)
+        migrations = ("CREATE TABLE migrated (digits)", "INSERT INTO migrated VALUES (digits())")
 
         def configure(self, db):
             decimal.getcontext().prec = 5
