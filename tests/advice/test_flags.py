@@ -130,7 +130,7 @@ def test_the_last_voter_recovers(caplog, return_empty, pattern):
         (last.directory / "peers.json").write_text(json.dumps([{"id": last.address, "address": last.address}]))
         last.start()
         if any(machine.raft and machine.raft.last_index for machine in lost):  # The old leader has just reached it.
-            await printed(world, caplog, "start the other nodes with empty directories")
+            await printed(world, caplog, "before you empty a node's directory")
             for machine in lost:
                 wipe(machine)
                 machine.start()
