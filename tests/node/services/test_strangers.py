@@ -116,6 +116,11 @@ async def test_forwarding_presents_a_corrected_certificate_at_once_but_not_a_wro
         assert (await stubs.method(address, "Call")(StringValue())).value == "typo"
         authority.issue("node")
         assert (await stubs.method(address, "Call")(StringValue())).value == "node"
-        authority.issue("typo", file="node")
+        for wrong in ("typo", "slip"):
+            authority.issue(wrong, file="node")
+            assert (await stubs.method(address, "Call")(StringValue())).value == "node"
+        stubs.channel(address).connection().retire()
+        assert (await stubs.method(address, "Call")(StringValue())).value == "slip"
+        authority.issue("node")
         assert (await stubs.method(address, "Call")(StringValue())).value == "node"
         await stubs.close()
