@@ -4,7 +4,6 @@ import re
 import shutil
 from pathlib import Path
 
-import lmdb
 import pytest
 
 from pyraft_lite.core import HardState
@@ -101,5 +100,5 @@ def test_the_records_of_later_versions_are_kept(tmp_path: Path) -> None:
     store = JournaledStore(tmp_path, "A")
     store.write(StoreWrite(truncate_from=1))
     store.close()
-    with lmdb.open(str(tmp_path), max_dbs=2) as env, env.begin(env.open_db(b"conf")) as txn:
+    with database(tmp_path, b"conf") as txn:
         assert txn.get(b"pyraft_lite.later") == later

@@ -41,6 +41,13 @@ def test_the_default_of_the_application_does_not_change_the_format(tmp_path):
         assert major_version(tmp_path) == 0, start
 
 
+def test_a_start_touches_no_freed_memory(tmp_path):
+    """Only an older lmdb fails this test: run .ci/run lowest."""
+    environment = os.environ | {"PYTHONMALLOC": "malloc_debug"}
+    for start in ("first", "second"):
+        assert subprocess.run([sys.executable, "-c", START, tmp_path], env=environment).returncode == 0, start
+
+
 @needs_both_formats
 def test_a_start_converts_the_newer_format_back(tmp_path, monkeypatch):
     entries = commands(1, 2000)
