@@ -5,19 +5,25 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from pyraft_lite import Config, Node, NodeOptions, Settings, State
+from pyraft_lite import Config, Node, NodeOptions, State
 from pyraft_lite.admin.backup import save
 from pyraft_lite.admin.entrance import Target
+from pyraft_lite.core import formation
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.testing.processes import free_ports
 from tests.support.lmdb_fsm import LmdbFSM
 from tests.support.timing import WAIT_TIMEOUT, until
 
 
+@pytest.fixture(autouse=True)
+def no_wait_before_bootstrap(monkeypatch):
+    monkeypatch.setattr(formation, "QUIET", 0)
+
+
 @asynccontextmanager
 async def running(directory, fsm, **options):
-    address, settings = f"127.0.0.1:{free_ports(1)[0]}", Settings(heartbeat_timeout=0.1, election_timeout=0.1)
-    config = Config(local_id="a", local_address=address, settings=settings)
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    config = Config(local_id="a", local_address=address)
     options = NodeOptions(raft=config, directory=directory, listen=address, owns_process=False, **options)
     async with Node(options, fsm) as node:
         task = asyncio.create_task(node.run())

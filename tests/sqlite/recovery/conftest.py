@@ -3,6 +3,7 @@ import sys
 
 import pytest
 
+from pyraft_lite.core import formation
 from pyraft_lite.history import recorder
 from tests.sqlite.recovery.sites import Site
 from tests.support.timing import WAIT_TIMEOUT
@@ -14,5 +15,5 @@ def site(cluster, monkeypatch):
     monkeypatch.setattr("pyraft_lite.sqlite.machine.recording.trial.FULL_BATCH_SECONDS", WAIT_TIMEOUT)
     monkeypatch.setattr(sys, "path", [*sys.path])  # A replay changes this and the logger.
     monkeypatch.setattr(logging.getLogger("node"), "disabled", False)
-    cluster.timeout = 0.05  # A new node waits for three of these. A sole voter cannot lose its quorum.
+    monkeypatch.setattr(formation, "QUIET", 0)  # No other cluster can call this node.
     return Site(cluster)

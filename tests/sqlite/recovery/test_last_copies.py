@@ -132,7 +132,6 @@ async def test_a_folder_that_the_node_cannot_enter_does_not_stop_the_history(sit
 
 
 async def test_a_follower_exports_no_history_that_a_snapshot_has_just_replaced(site, cluster):
-    cluster.timeout = 2
     await site.start()
     await site.write(INSERT)
     await site.snapshot()
