@@ -11,6 +11,7 @@ from grpc_lite.server.engines import ENGINES
 from pyraft_lite import CallError, LeaderChannel
 from pyraft_lite.pb.private.raft_admin_pb2 import StatsRequest, StatsResponse
 from pyraft_lite.testing import LocalCluster
+from pyraft_lite.testing.processes import WAIT_TIMEOUT
 from tests.e2e.sqlite_kv import FLAGS, SERVER, call
 from tests.support.sizes import size
 from tests.support.timing import until
@@ -19,7 +20,7 @@ WATCHES, KEYS = size(100, 1000), 10
 
 
 def term(cluster, name):
-    return cluster.ask(name, "/RaftAdmin/Stats", StatsRequest(), StatsResponse).stats["term"]
+    return cluster.ask(name, "/RaftAdmin/Stats", StatsRequest(), StatsResponse, WAIT_TIMEOUT).stats["term"]
 
 
 @pytest.mark.parametrize("engine", ENGINES)
@@ -46,7 +47,7 @@ async def test_watches_see_their_last_values_after_a_transfer_and_a_crash(tmp_pa
         return leader
 
     async with AsyncExitStack() as stack:
-        flags = [*FLAGS, "--grpc_engine", engine, *size(["--heartbeat_timeout=2s", "--election_timeout=2s"], [])]
+        flags = [*FLAGS, "--grpc_engine", engine, "--heartbeat_timeout=2s", "--election_timeout=2s"]
         cluster = stack.enter_context(LocalCluster(SERVER, tmp_path, flags=flags))
         channels = {name: await stack.enter_async_context(Channel(x.address)) for name, x in cluster.nodes.items()}
         writer = await stack.enter_async_context(LeaderChannel(cluster.addresses))
