@@ -103,7 +103,7 @@ async def test_a_channel_finds_a_leader_whose_name_was_stale(tmp_path, monkeypat
             await asyncio.sleep(0.1)
 
 
-async def test_forwarding_presents_a_corrected_certificate_at_once_but_not_a_wrong_one(tmp_path):
+async def test_forwarding_presents_a_corrected_certificate_at_once_but_not_a_wrong_one(tmp_path, monkeypatch):
     class Names:
         async def Call(self, request, context):
             return StringValue(value=b"".join(context.peer_identities()))
@@ -119,8 +119,9 @@ async def test_forwarding_presents_a_corrected_certificate_at_once_but_not_a_wro
         for wrong in ("typo", "slip"):
             authority.issue(wrong, file="node")
             assert (await stubs.method(address, "Call")(StringValue())).value == "node"
-        stubs.channel(address).connection().retire()
-        assert (await stubs.method(address, "Call")(StringValue())).value == "slip"
+        with monkeypatch.context() as patch:  # The working connection is full, so the channel adds a second one.
+            patch.setattr("pyraft_lite.node.services.relay.MAX_STREAMS", 0)
+            assert (await stubs.method(address, "Call")(StringValue())).value == "slip"
         authority.issue("node")
         assert (await stubs.method(address, "Call")(StringValue())).value == "node"
         await stubs.close()
