@@ -7,8 +7,11 @@ from tests.support.sim.histories.history import History
 from tests.support.sim.histories.limits import GO_STRANGER
 from tests.support.sizes import size
 
+SILENT_SURVIVOR = 1591177148
+"""Faults outlast the wait of a first election, and the most recent survivor is down when it ends."""
 
-@pytest.mark.parametrize("seed", range(size(8, 100)))
+
+@pytest.mark.parametrize("seed", [*range(size(8, 100)), SILENT_SURVIVOR])
 def test_a_history_keeps_the_promises(seed):
     report = History(seed).run()
     assert report.acknowledged or report.exemptions
