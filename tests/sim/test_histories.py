@@ -7,11 +7,11 @@ from tests.support.sim.histories.history import History
 from tests.support.sim.histories.limits import GO_STRANGER
 from tests.support.sizes import size
 
-SILENT_SURVIVOR = 1591177148
-"""Faults outlast the wait of a first election, and the most recent survivor is down when it ends."""
+SILENT_SURVIVORS = 1591177148, 2100310193
+"""Faults outlast the wait of a first election. The most recent survivor leads briefly, but is down when it ends."""
 
 
-@pytest.mark.parametrize("seed", [*range(size(8, 100)), SILENT_SURVIVOR])
+@pytest.mark.parametrize("seed", [*range(size(8, 100)), *SILENT_SURVIVORS])
 def test_a_history_keeps_the_promises(seed):
     report = History(seed).run()
     assert report.acknowledged or report.exemptions
