@@ -37,6 +37,7 @@ SERVICES = {
     "3f58b43": "v0_18_0",
     "db52c3f": "v0_19_0",
     "6c2a5eb": "v0_20_0",
+    "df5ad7c": "v0_21_0",
 }
 """The folder with each release's copy of the SQLite example. That of 0.15.0 has its own ``database.py``."""
 
