@@ -77,9 +77,10 @@ class Host(SimulatedNode):
 
     def _refuses_as_former_leader(self, message):
         """A late survivor that has briefly led does not stop (R25). Its error leads to the same runbook."""
-        if "contradicts the committed one" not in str(message.fields):
+        leader_term = self.core.contradicted_term
+        if leader_term is None or "contradicts the committed one" not in str(message.fields):
             return False
-        has_led = not spans_recovery(self.core.log.last_term, self.core.contradicted_term)
+        has_led = not spans_recovery(self.core.log.last_term, leader_term)
         return has_led and self.simulation.has_lost_entries(self)
 
     def _restore(self, members):
