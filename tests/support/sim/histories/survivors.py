@@ -20,13 +20,14 @@ class Survivors:
         self.last_held = last_held
         self._clock = clock
         self._punctual = punctual
-        self._may_miss_from = 0 if may_miss else clock.now + 0.9 * first_election.WAIT
+        self._may_miss = may_miss
+        self._wait_ends = clock.now + 0.9 * first_election.WAIT
         self._last_asked = {}  # By receiver and candidate.
 
     @property
     def must_keep(self):
         """The last index that no limit excuses by now."""
-        if self._clock.now < self._may_miss_from:
+        if self._clock.now < self._wait_ends and not self._may_miss:
             return self.last_held
         return max(self._punctual.values(), default=0)
 
@@ -35,7 +36,7 @@ class Survivors:
             case Receive(request=RequestPreVoteRequest() as request):
                 self._last_asked[step.node.name, request.sender.id] = self._clock.now
         starts_election = any(isinstance(send.request, RequestVoteRequest) for send in step.effects_of(Send))
-        if starts_election and self._clock.now >= self._may_miss_from:
+        if starts_election and self._clock.now >= self._wait_ends:
             self._give_up_on_silent_voters(step.node)
 
     def _give_up_on_silent_voters(self, candidate):
