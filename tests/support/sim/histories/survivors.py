@@ -36,7 +36,7 @@ class Survivors:
             case Receive(request=RequestPreVoteRequest() as request):
                 self._last_asked[step.node.name, request.sender.id] = self._clock.now
         starts_election = any(isinstance(send.request, RequestVoteRequest) for send in step.effects_of(Send))
-        if starts_election and self._clock.now >= self._wait_ends:
+        if starts_election and _has_waited(step.node):
             self._give_up_on_silent_voters(step.node)
 
     def _give_up_on_silent_voters(self, candidate):
@@ -45,3 +45,9 @@ class Survivors:
             last_asked = self._last_asked.get((candidate.name, voter), inf)
             if self._clock.now >= last_asked + first_election.SILENCE:
                 del self._punctual[voter]
+
+
+def _has_waited(candidate):
+    """The wait counts from the candidate's first majority, which may come long after the recovery."""
+    first_majority = candidate.core.first_election._waiting_since
+    return candidate.local_time() >= first_majority + 0.9 * first_election.WAIT
