@@ -4,7 +4,7 @@ import pytest
 
 from pyraft_lite.sim import Violation
 from tests.support.sim.histories.history import History
-from tests.support.sim.histories.limits import GO_STRANGER
+from tests.support.sim.histories.limits import FOLLOWED_ROLLBACK, GO_STRANGER
 from tests.support.sizes import size
 
 SILENT_SURVIVORS = 1591177148, 2100310193
@@ -15,6 +15,10 @@ SILENT_SURVIVORS = 1591177148, 2100310193
 def test_a_history_keeps_the_promises(seed):
     report = History(seed).run()
     assert report.acknowledged or report.exemptions
+
+
+def test_a_go_node_at_a_followed_address_hides_a_replacement():
+    assert History(4280822693).run().exemptions == {FOLLOWED_ROLLBACK: 1}
 
 
 def test_a_seed_determines_its_recoveries():
