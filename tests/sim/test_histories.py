@@ -4,7 +4,7 @@ import pytest
 
 from pyraft_lite.sim import Violation
 from tests.support.sim.histories.history import History
-from tests.support.sim.histories.limits import FOLLOWED_ROLLBACK, GO_STRANGER
+from tests.support.sim.histories.limits import FOLLOWED_MEMBER, GO_STRANGER
 from tests.support.sizes import size
 
 SILENT_SURVIVORS = 1591177148, 2100310193
@@ -17,8 +17,21 @@ def test_a_history_keeps_the_promises(seed):
     assert report.acknowledged or report.exemptions
 
 
+def test_a_candidate_that_has_not_waited_excuses_no_loss():
+    """In this seed, the most recent survivor is silent at an election, long after the recovery."""
+    excused = set()
+
+    def note_excused_entries(step):
+        survivors = step.node.simulation._survivors
+        if survivors:
+            excused.add(survivors.last_held - survivors.must_keep)
+
+    History(98, observer=note_excused_entries).run()
+    assert excused == {0}
+
+
 def test_a_go_node_at_a_followed_address_hides_a_replacement():
-    assert History(4280822693).run().exemptions == {FOLLOWED_ROLLBACK: 1}
+    assert History(4280822693).run().exemptions == {FOLLOWED_MEMBER: 1}
 
 
 def test_a_seed_determines_its_recoveries():

@@ -7,6 +7,9 @@ from pyraft_lite.core.effects import Send
 from pyraft_lite.core.events import Receive
 from pyraft_lite.core.messages import RequestPreVoteRequest, RequestVoteRequest
 
+SHORTEST_WAIT = 0.9 * first_election.WAIT
+"""Leaves a margin for clocks that run fast."""
+
 
 class Survivors:
     """Follows the survivors from a recovery to its first commit.
@@ -21,7 +24,7 @@ class Survivors:
         self._clock = clock
         self._punctual = punctual
         self._may_miss = may_miss
-        self._wait_ends = clock.now + 0.9 * first_election.WAIT
+        self._wait_ends = clock.now + SHORTEST_WAIT
         self._last_asked = {}  # By receiver and candidate.
 
     @property
@@ -50,4 +53,4 @@ class Survivors:
 def _has_waited(candidate):
     """The wait counts from the candidate's first majority, which may come long after the recovery."""
     first_majority = candidate.core.first_election._waiting_since
-    return candidate.local_time() >= first_majority + 0.9 * first_election.WAIT
+    return candidate.local_time() >= first_majority + SHORTEST_WAIT
