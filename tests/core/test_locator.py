@@ -188,6 +188,30 @@ def a_node_moves_without_its_disk(seed):
     assert cluster.has_logged(moved, "cannot join the cluster")
 
 
+def restart_at(cluster, node, address):
+    cluster.stop(node)
+    by_address = cluster.simulation.network.nodes
+    del by_address[node.address]
+    node.address, by_address[address] = address, node
+    cluster.start(node)
+
+
+@trace(moves.a_replaced_disk_is_still_followed)
+def a_member_returns_empty_from_a_borrowed_address(seed):
+    cluster = Cluster(seed, voters=5, listed=5)
+    cluster.wait(lambda: all(map(cluster.has_vote, cluster.nodes)))
+    leader, borrower, absent, *_ = cluster.wait_for_leader()
+    home = borrower.address
+    cluster.stop(absent)
+    restart_at(cluster, borrower, absent.address)
+    cluster.wait(lambda: cluster.has_logged(leader, "member has moved"))
+    cluster.stop(borrower)
+    borrower.disk.wipe()
+    restart_at(cluster, borrower, home)
+    cluster.must("the new disk gets the vote", lambda: cluster.has_vote(borrower))
+    assert cluster.leader is leader
+
+
 @pytest.mark.parametrize("trace", dict(TRACES), ids=lambda trace: trace.__name__)
 def test_the_rule_holds(trace):
     trace(0)

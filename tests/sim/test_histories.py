@@ -4,34 +4,21 @@ import pytest
 
 from pyraft_lite.sim import Violation
 from tests.support.sim.histories.history import History
-from tests.support.sim.histories.limits import FOLLOWED_MEMBER, GO_STRANGER
+from tests.support.sim.histories.limits import GO_STRANGER
 from tests.support.sizes import size
 
-SILENT_SURVIVORS = 1591177148, 2100310193
-"""Faults outlast the wait of a first election. The most recent survivor leads briefly, but is down when it ends."""
 
-
-@pytest.mark.parametrize("seed", [*range(size(8, 100)), *SILENT_SURVIVORS])
+@pytest.mark.parametrize("seed", range(size(8, 100)))
 def test_a_history_keeps_the_promises(seed):
     report = History(seed).run()
     assert report.acknowledged or report.exemptions
 
 
-def test_a_candidate_that_has_not_waited_excuses_no_loss():
-    """In this seed, the most recent survivor is silent at an election, long after the recovery."""
-    excused = set()
-
-    def note_excused_entries(step):
-        survivors = step.node.simulation._survivors
-        if survivors:
-            excused.add(survivors.last_held - survivors.must_keep)
-
-    History(98, observer=note_excused_entries).run()
-    assert excused == {0}
-
-
-def test_a_go_node_at_a_followed_address_hides_a_replacement():
-    assert History(4280822693).run().exemptions == {FOLLOWED_MEMBER: 1}
+@pytest.mark.parametrize(
+    "seed", [1591177148, 2100310193, 4280822693], ids=["restarting survivor", "brief leader", "borrowed address"]
+)
+def test_a_rare_history_needs_no_exemption(seed):
+    assert History(seed).run().exemptions == {}
 
 
 def test_a_seed_determines_its_recoveries():

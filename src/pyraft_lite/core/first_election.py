@@ -13,13 +13,8 @@ if TYPE_CHECKING:
     from pyraft_lite.core.raw_node import RawNode
 
 WAIT = 30
-"""Election timeouts for which a candidate with a majority of the pre-votes waits for all of them."""
-
-LONGEST_YIELD = 2 * WAIT
-"""Election timeouts for which it yields to a better candidate, whose own wait may have just started."""
-
-SILENCE = 5
-"""Election timeouts after which a voter no longer counts as a candidate. Candidates try again every two."""
+"""How long a candidate with a majority of the pre-votes waits for all of them: in seconds or in election timeouts,
+whichever is longer. An operator who starts the survivors by hand is no faster if the timeouts are short."""
 
 
 class FirstElection:
@@ -28,8 +23,7 @@ class FirstElection:
     def __init__(self, node: RawNode) -> None:
         self._node = node
         self._waiting_since = inf
-        # When each voter with a more recent log first and last asked.
-        self._better: dict[str, tuple[float, float]] = {}
+        self._better: dict[str, float] = {}  # When each voter with a more recent log first asked.
 
     @property
     def is_pending(self) -> bool:
@@ -41,19 +35,21 @@ class FirstElection:
         node, voter = self._node, request.sender.id
         is_better = (request.last_term, request.last_index) > (node.log.last_term, node.log.last_index)
         if self.is_pending and is_better and node.configurations.latest.is_voter(voter):
-            first, _ = self._better.get(voter, (node.now, node.now))
-            self._better[voter] = first, node.now
+            self._better.setdefault(voter, node.now)
 
     def await_voters(self, granted: Container[str]) -> list[str]:
         """Returns the voters for which a candidate with this majority waits. The first call starts that wait."""
-        node, timeout = self._node, self._node.settings.election_timeout
+        node = self._node
         if not self.is_pending:
             return []
         self._waiting_since = min(self._waiting_since, node.now)
-        if node.now < self._waiting_since + WAIT * timeout:
-            return [voter.id for voter in node.configurations.latest.voters if voter.id not in granted]
-        return [
-            voter
-            for voter, (first, last) in self._better.items()
-            if node.now < min(max(first, self._waiting_since) + LONGEST_YIELD * timeout, last + SILENCE * timeout)
-        ]
+        missing = [voter.id for voter in node.configurations.latest.voters if voter.id not in granted]
+        return [voter for voter in missing if node.now < self._gives_up_at(voter)]
+
+    def _gives_up_at(self, voter: str) -> float:
+        """A better candidate gets twice the time, since its own wait may have just started. It keeps that time if it
+        falls silent: it may only be restarting, and its writes exist nowhere else."""
+        wait = WAIT * max(1.0, self._node.settings.election_timeout)
+        if voter in self._better:
+            return max(self._better[voter], self._waiting_since) + 2 * wait
+        return self._waiting_since + wait

@@ -161,7 +161,11 @@ class MembershipChanges:
 
     def _complete(self, latest: Configuration) -> Configuration:
         """Returns ``latest`` with the disks of all members that have every committed entry, and with a cluster id once
-        all disks are known, and with the new addresses of members."""
+        all disks are known, and with the new addresses of members.
+
+        A recorded disk excludes all others (R22). So a member that has started without its volume must not displace
+        the intact disk until it has caught up, as in R23: the next election may need that disk.
+        """
         node, replication, moves = self._node, self._leader.replication, self._moves(latest)
         servers = []
         for server in latest:

@@ -77,6 +77,18 @@ def a_member_is_followed_by_its_id(patch: pytest.MonkeyPatch) -> None:
 
 
 @mutant("R27", budget=0)
+def a_replaced_disk_is_still_followed(patch: pytest.MonkeyPatch) -> None:
+    """The search ignores a member that answers at its recorded address with a new disk."""
+    original = Locator._follow_members
+
+    def follow(self: Locator, senders: dict[str, Peer]) -> None:
+        disks = {server.disk_id for server in self._node.configurations.latest}
+        original(self, {at: sender for at, sender in senders.items() if sender.disk_id in disks})
+
+    patch.setattr(Locator, "_follow_members", follow)
+
+
+@mutant("R27", budget=0)
 def only_a_moved_node_checks_itself(patch: pytest.MonkeyPatch) -> None:
     """A node at the address in its own configuration campaigns without a search."""
     original = Locator.start

@@ -6,7 +6,6 @@ from pyraft_lite.core import effects, events
 from pyraft_lite.core.configuration import Configuration
 from pyraft_lite.core.entry import Entry, EntryType
 from pyraft_lite.core.messages import Peer, SnapshotMeta
-from pyraft_lite.core.recovery import spans_recovery
 from pyraft_lite.sim.earlier_version import EarlierVersion
 from pyraft_lite.sim.machine import frozen
 from pyraft_lite.sim.node import SimulatedNode
@@ -70,18 +69,8 @@ class Host(SimulatedNode):
                 self.step(events.SnapshotReceived(effect.rpc, stored))
             case effects.Stopped() if "Lost writes" in effect.reason:
                 self.simulation.operator.replace_late_survivor(self)
-            case effects.LogMessage() if self._refuses_as_former_leader(effect):
-                self._call_soon(0.1, self.simulation.operator.replace_late_survivor, self)
             case _:
                 super()._carry_out(effect)
-
-    def _refuses_as_former_leader(self, message):
-        """A late survivor that has briefly led does not stop (R25). Its error leads to the same runbook."""
-        leader_term = self.core.contradicted_term
-        if leader_term is None or "contradicts the committed one" not in str(message.fields):
-            return False
-        has_led = not spans_recovery(self.core.log.last_term, leader_term)
-        return has_led and self.simulation.has_lost_entries(self)
 
     def _restore(self, members):
         self.simulation.committed[1] = Entry(1, 7, EntryType.CONFIGURATION, members.encode())
