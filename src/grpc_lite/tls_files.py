@@ -44,6 +44,15 @@ def find_defect(certificate: Path, key: Path, authority: Path, reason: str) -> s
     return f"a certificate is corrupt, or the certificate in {certificate} does not belong to {key}"
 
 
+def is_missing(path: Path) -> bool:
+    """Returns whether a file does not exist. A file in a directory that the process cannot search may exist."""
+    try:
+        path.stat()
+    except OSError as error:
+        return isinstance(error, FileNotFoundError)
+    return False
+
+
 def _belongs(certificate: bytes, key: Path) -> bool:
     """Returns whether a certificate has the public half of a key; False if no temporary file can be written."""
     try:

@@ -468,6 +468,8 @@ class NodeResponse(_message.Message):
         CA_NAME_FIELD_NUMBER: _builtins.int
         CA_START_FIELD_NUMBER: _builtins.int
         CA_EXPIRY_FIELD_NUMBER: _builtins.int
+        FILE_ERROR_FIELD_NUMBER: _builtins.int
+        FILES_REMOVED_FIELD_NUMBER: _builtins.int
         accepts_plaintext: _builtins.bool
         fingerprint: _builtins.str
         """The SHA-256 of the node's certificate; empty without TLS."""
@@ -475,6 +477,12 @@ class NodeResponse(_message.Message):
         """The CA above the certificate that expires first, and the Unix times between which it is valid; 0 if unknown."""
         ca_start: _builtins.float
         ca_expiry: _builtins.float
+        file_error: _builtins.str
+        """Why the node could not start with its current files, once that has lasted for 10 s; otherwise empty. The fields
+        above then describe the previous certificate, which the node still uses.
+        """
+        files_removed: _builtins.bool
+        """The cause of file_error is that both the certificate and the key are missing. Some launchers delete them."""
         @_builtins.property
         def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
             """The DNS names and URIs in that certificate."""
@@ -493,10 +501,12 @@ class NodeResponse(_message.Message):
             ca_name: _builtins.str = ...,
             ca_start: _builtins.float = ...,
             ca_expiry: _builtins.float = ...,
+            file_error: _builtins.str = ...,
+            files_removed: _builtins.bool = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["accepts_plaintext", b"accepts_plaintext", "ca_expiry", b"ca_expiry", "ca_name", b"ca_name", "ca_start", b"ca_start", "fingerprint", b"fingerprint", "names", b"names", "peer_names", b"peer_names"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["accepts_plaintext", b"accepts_plaintext", "ca_expiry", b"ca_expiry", "ca_name", b"ca_name", "ca_start", b"ca_start", "file_error", b"file_error", "files_removed", b"files_removed", "fingerprint", b"fingerprint", "names", b"names", "peer_names", b"peer_names"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 

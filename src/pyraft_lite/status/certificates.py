@@ -66,6 +66,25 @@ def _date_if_soon(start: float, expiry: float) -> str:
     return ""
 
 
+def describe_unusable_files(members: Sequence[Member]) -> str:
+    """Returns the members that would exit at their next start, with the causes and the next step, or ""."""
+    names: dict[str, list[str]] = {}
+    for member in members:
+        if member.node.tls.file_error and not member.node.tls.files_removed:
+            names.setdefault(member.node.tls.file_error, []).append(member.id)
+    if not names:
+        return ""
+    problem = ", ".join(f"the TLS files of {' and '.join(ids)} are unusable ({error})" for error, ids in names.items())
+    return f'{problem}; a node cannot start with them, so correct them first, as in the runbook "Rejected certificate"'
+
+
+def remark_on_removed_files(members: Sequence[Member]) -> str:
+    """Returns a remark on members without a certificate and key on disk, or "". A launcher may write them again."""
+    if names := ", ".join(member.id for member in members if member.node.tls.files_removed):
+        return f"the TLS certificate and key have been removed on {names}: the next start needs them"
+    return ""
+
+
 def remark_on_plaintext(members: Sequence[Member]) -> str:
     """Returns a remark for the verdict of a cluster that has started to use TLS, or ""."""
     has_tls = any(member.node.tls.fingerprint for member in members)

@@ -57,7 +57,7 @@ def add_trouble(status: ClusterResponse) -> None:
         lacks_revision = any(revision_problems(status.members))  # A deploy that ignored it would stop all calls.
         if status.health == ClusterResponse.HEALTHY and not has_difference and not lacks_revision:
             status.only_application_trouble = True
-        _add_problem(status, problems)
+        add_problem(status, problems)
     remarks = describe_pending(status.members), describe_refusal(status.members), *revision_remarks(status.members)
     for remark in filter(None, remarks):
         status.verdict += f"; {remark}"
@@ -79,7 +79,7 @@ def _add_floor(status: ClusterResponse) -> None:
     if any(member.node.trouble.rejects_writes for member in status.members):
         _add_outage(status, "unavailable for writes", problem)
     else:
-        _add_problem(status, problem)
+        add_problem(status, problem)
 
 
 def _add_outage(status: ClusterResponse, headline: str, problem: str) -> None:
@@ -87,10 +87,11 @@ def _add_outage(status: ClusterResponse, headline: str, problem: str) -> None:
         others = f"; also {status.verdict}" if status.health == ClusterResponse.DEGRADED else ""
         status.health, status.verdict = ClusterResponse.UNAVAILABLE, f"{headline}: {problem}{others}"
     else:
-        _add_problem(status, problem)
+        add_problem(status, problem)
 
 
-def _add_problem(status: ClusterResponse, problem: str) -> None:
+def add_problem(status: ClusterResponse, problem: str) -> None:
+    """Adds a problem to the verdict, and degrades a healthy status."""
     if status.health == ClusterResponse.HEALTHY:
         tolerated = status.verdict.removeprefix("healthy, ").partition(":")[0]
         status.health, status.verdict = ClusterResponse.DEGRADED, f"degraded, {tolerated}: {problem}"
