@@ -1,6 +1,7 @@
 """The bytecode behind an abort without ``await``, which differs between versions of Python."""
 
 import asyncio
+import dis
 import subprocess
 import sys
 from contextlib import nullcontext
@@ -9,7 +10,8 @@ from textwrap import indent
 
 import pytest
 
-from pyraft_lite.node.services.discarded import discards_result
+from pyraft_lite.node.services.discarded import _instructions_at, discards_result
+from tests.parity.servers import new_node
 
 DISCARDED = [
     "abort()",
@@ -79,3 +81,17 @@ def test_coverage_does_not_hide_a_discarded_result(core, tmp_path, monkeypatch):
     result = subprocess.run([*coverage, *tests], capture_output=True, text=True, check=False)
     assert result.returncode == 0, result.stdout + result.stderr
     assert "No data was collected" not in result.stderr
+
+
+@pytest.mark.parametrize("renamed", [None, "POP_TOP", "RETURN_VALUE", "SEND"])
+async def test_a_node_warns_at_its_start_if_the_bytecode_is_unknown(renamed, tmp_path, monkeypatch, caplog, request):
+    get_instructions = dis.get_instructions
+
+    def of_a_future_python(code):
+        return [each._replace(opname="NEW") if each.opname == renamed else each for each in get_instructions(code)]
+
+    monkeypatch.setattr(dis, "get_instructions", of_a_future_python)
+    _instructions_at.cache_clear()
+    request.addfinalizer(_instructions_at.cache_clear)
+    async with new_node(tmp_path / "a", bootstrap=True):
+        assert caplog.text.count("cannot detect a context.abort without await") == (renamed is not None)

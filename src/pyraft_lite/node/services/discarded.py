@@ -6,6 +6,9 @@ them apart in time: a finalizer notices a discarded coroutine too, but cannot st
 
 import dis
 import inspect
+import logging
+import sys
+from contextlib import suppress
 from functools import lru_cache
 from types import CodeType, FrameType
 
@@ -13,6 +16,34 @@ _JUMPS = {"JUMP_FORWARD", "JUMP_BACKWARD_NO_INTERRUPT"}
 _WITHOUT_EFFECT = {"EXTENDED_ARG", "NOP", "END_SEND"}
 _LEAVING_A_BLOCK = {"POP_EXCEPT", "POP_TOP", "POP_ITER", "LOAD_CONST", "LOAD_COMMON_CONSTANT"}
 """After SWAP, these show a ``return`` within ``except``, ``for`` or ``with``."""
+
+logger = logging.getLogger("node")
+
+
+async def warn_if_unrecognized() -> None:
+    """Warns if this interpreter's bytecode hides a discarded call, since an unknown instruction counts as keeping."""
+    verdicts = []
+
+    def abort() -> object:
+        verdicts.append(discards_result(sys._getframe(1)))
+        return None
+
+    def check() -> object:
+        return abort()
+
+    async def check_async() -> object:
+        return abort()
+
+    with suppress(Exception):  # Unknown bytecode must not prevent a node's start.
+        abort()
+        check()
+        await check_async()
+    if verdicts != [True, True, True]:
+        logger.warning(
+            "on Python %s, this node cannot detect a context.abort without await, so such a check lets its call "
+            "through: await every abort, or use a version of Python that this release supports",
+            sys.version.split()[0],
+        )
 
 
 def discards_result(frame: FrameType | None) -> bool:
