@@ -26,6 +26,7 @@ from pyraft_lite.objects.keywords import Duration, to_seconds
 from pyraft_lite.objects.methods import METHOD, Method
 from pyraft_lite.objects.replicated import Replicated, command, idempotency_key, query
 from pyraft_lite.objects.start import serve
+from pyraft_lite.program.shielding import shielded
 
 if TYPE_CHECKING:
     _Seconds = float | timedelta
@@ -193,7 +194,7 @@ class Hold:
         self._until = clock() + self._seconds
         self._attempt = asyncio.ensure_future(self._enter())
         try:
-            token: int | None = await asyncio.shield(self._attempt)
+            token: int | None = await shielded(self._attempt)
         except (OutcomeUnknownError, TimeoutError):
             if not self._is_taken:  # The nodes have never answered, so their addresses may be wrong.
                 raise

@@ -13,6 +13,7 @@ from pyraft_lite.objects.client.interface import Client
 from pyraft_lite.objects.client.proxy import make_proxy
 from pyraft_lite.objects.client.threads import AwaitedCalls, BlockingCalls, ClientThread, LoopThread, shared_thread
 from pyraft_lite.objects.keywords import Duration, to_seconds
+from pyraft_lite.program.shielding import shielded
 
 if TYPE_CHECKING:
     from pyraft_lite.objects.replay.report import ReplayReport
@@ -233,7 +234,7 @@ async def _enter_on(thread: LoopThread, client: Client) -> None:
             await client.__aexit__()
 
     try:
-        await asyncio.shield(asyncio.wrap_future(thread.submit(enter())))
+        await shielded(asyncio.wrap_future(thread.submit(enter())))
     except asyncio.CancelledError:
         await thread.wait(undo())
         raise

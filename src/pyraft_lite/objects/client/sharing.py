@@ -5,6 +5,8 @@ from collections.abc import AsyncGenerator, Callable
 from contextlib import AbstractAsyncContextManager
 from typing import Generic, TypeVar
 
+from pyraft_lite.program.shielding import shielded
+
 T = TypeVar("T")
 
 
@@ -25,7 +27,7 @@ class SharedContext(Generic[T]):
             self._opening = asyncio.ensure_future(self._context.__aenter__())
         self._users += 1
         try:
-            return await asyncio.shield(self._opening)
+            return await shielded(self._opening)
         except BaseException:
             await self.__aexit__()
             raise
