@@ -1,9 +1,11 @@
 """A peer's connections recover from stale DNS and from a denied certificate."""
 
 import asyncio
+from contextlib import AsyncExitStack
 
 import pytest
 
+from grpc_lite.client.channel import Channel
 from grpc_lite.server.admission import ServiceLimits
 from grpc_lite.server.server import AsyncioServer
 from pyraft_lite.core.configuration import Server
@@ -57,6 +59,27 @@ async def test_a_connection_moves_only_if_the_answer_and_the_lookup_disagree(mon
         name.ip, name.lookups = "127.0.0.2", 0
         assert [(await ask(transport, bob, way)).sender for _ in range(20)] == [BOB] * 20
         assert name.lookups == 0
+
+
+@needs_loopback_range
+@pytest.mark.parametrize("new_server", ["none", "untrusted", "trusted"])
+async def test_a_connection_moves_only_if_the_new_address_accepts_one(tmp_path, monkeypatch, caplog, new_server):
+    set_doubt_interval(monkeypatch, 0)
+    (port,), name, authority = free_ports(1), Name(monkeypatch, "127.0.0.1"), Authority(tmp_path)
+    issuers = {"127.0.0.1": authority}
+    if new_server != "none":
+        issuers["127.0.0.2"] = authority if new_server == "trusted" else Authority(tmp_path)
+    async with AsyncExitStack() as stack, asyncio.timeout(WAIT_TIMEOUT):
+        for ip, issuer in issuers.items():
+            server = AsyncioServer(tls=issuer.tls(Name.host, file=ip), plaintext=False)
+            await stack.enter_async_context(listening(server, f"{ip}:{port}"))
+        channel = await stack.enter_async_context(Channel(f"{Name.host}:{port}", authority.tls("client")))
+        await channel.channel_ready()
+        connection, name.ip = channel.connection(), "127.0.0.2"
+        channel.doubt()
+        await asyncio.wait([connection._lookup])
+        assert connection.accepts_calls == (new_server != "trusted")
+    assert new_server == "untrusted" or "no TLS connection" not in caplog.text
 
 
 @each_way

@@ -56,7 +56,7 @@ class Channel(StubChannel):
         return self._current
 
     def doubt(self) -> None:
-        """Leaves each connection to whose server the name no longer resolves. Call it after a suspicious answer."""
+        """Leaves each connection whose name now leads to a different server. Call it after a suspicious answer."""
         for connection in self._connections.open:
             connection.doubt()
 
