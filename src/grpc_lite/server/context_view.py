@@ -5,7 +5,10 @@ from typing import Any, Self
 
 
 class ContextView:
-    """Passes everything that a subclass does not define to the underlying context."""
+    """Passes everything that a subclass does not define to the underlying context.
+
+    A subclass that defines ``abort`` must also define ``abort_with_status``.
+    """
 
     def __init__(self, context: Any) -> None:
         self._context = context
@@ -16,9 +19,6 @@ class ContextView:
     # Assigning to these two sets the status, as on the underlying context.
     code = property(lambda self: self._context.code, lambda self, code: self.set_code(code))
     details = property(lambda self: self._context.details, lambda self, details: self.set_details(details))
-
-    def abort_with_status(self, status: Any) -> Any:
-        return self.abort(status.code, status.details, status.trailing_metadata)
 
     def add_done_callback(self, callback: Callable[[Self], object]) -> None:
         self._context.add_done_callback(lambda _: callback(self))

@@ -129,6 +129,9 @@ class _PlainContext(ContextView):
             return self._context.abort(*arguments, **keywords)
         raise _Aborted(self._context.abort(*arguments, **keywords))
 
+    def abort_with_status(self, status: Any) -> Any:
+        return self.abort(status.code, status.details, status.trailing_metadata)
+
 
 class _Messages(ContextView):
     """Reads and writes messages through a context that has only their bytes."""

@@ -1,25 +1,26 @@
 """Aborts without ``await`` among interceptors. ``tests/parity/test_methods.py`` has those of methods."""
 
+import asyncio
 import inspect
+import warnings
 from contextlib import suppress
+from functools import partial
+from types import SimpleNamespace
 
 import grpc
 import pytest
 from opentelemetry.instrumentation.grpc import aio_server_interceptor
 
 from grpc_lite.server.engines import ENGINES
+from pyraft_lite.sqlite import SqliteFSM
+from tests.node.services.intercepting import Wrap, passing, serve
 from tests.parity.methods import DENIED, OK
-from tests.parity.servers import NAME, Stub, call, register, two_nodes
+from tests.parity.servers import NAME, Stub, call, plain_server, register, two_nodes
 from tests.support.timing import until
 
 
-class Wrap(grpc.aio.ServerInterceptor):
-    def __init__(self, decorate):
-        self._decorate = decorate
-
-    async def intercept_service(self, continuation, details):
-        handler = await continuation(details)
-        return handler._replace(unary_unary=self._decorate(handler.unary_unary))
+class Empty(SqliteFSM):
+    pass
 
 
 class WithUser(dict):
@@ -34,18 +35,6 @@ class WithUser(dict):
 class WithAbort(WithUser):
     async def abort(self, *arguments):
         await self.context.abort(*arguments)
-
-
-def passing(kind):
-    def decorate(method):
-        assert inspect.iscoroutinefunction(method)
-
-        async def run(request, context):
-            return await method(request, kind(context))
-
-        return run
-
-    return Wrap(decorate)
 
 
 class Cached(grpc.aio.ServerInterceptor):
@@ -72,13 +61,6 @@ OUTER = {
     "wrapper": lambda: passing(WithUser),
     "own abort": lambda: passing(WithAbort),
 }
-
-
-def serve(tmp_path, servicer, engine, interceptors=()):
-    def add(node):
-        node.add_service(NAME, servicer, register, forward=Stub, interceptors=interceptors)
-
-    return two_nodes(tmp_path, add, grpc_engine=engine)
 
 
 @pytest.mark.parametrize("engine", ENGINES)
@@ -136,3 +118,63 @@ async def test_a_stream_sends_nothing_after_a_caught_abort(tmp_path, engine):
             seen = await call(cluster.leader, method)
             assert (seen["status"], seen["responses"]) == (DENIED, [])
         await until(lambda: has_same_context == [True])
+
+
+def recognition(function):
+    with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+        return inspect.iscoroutinefunction(function), asyncio.iscoroutinefunction(function), function.__name__
+
+
+class Inspecting:
+    """Records what ``inspect`` and ``asyncio`` make of its aborts, and then discards one."""
+
+    def __init__(self, raft=None):
+        self._raft, self.seen = raft, set()
+
+    async def Call(self, request, context):
+        self.seen.add((recognition(context.abort), recognition(context.abort_with_status)))
+        if self._raft is not None:
+            await self._raft.barrier()  # A follower forwards the call.
+            status = SimpleNamespace(code=DENIED[0], details=DENIED[1], trailing_metadata=())
+            partial(context.abort_with_status, status)()
+        return request
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+@pytest.mark.parametrize("options", [{}, {"new_fsm": Empty}], ids=["plain", "sqlite"])
+@pytest.mark.parametrize("kinds", [[], [WithUser], [WithAbort]], ids=["node's", "wrapper", "own abort"])
+async def test_aborts_are_coroutine_functions_as_under_grpc_aio(tmp_path, engine, options, kinds):
+    oracle, servicers = Inspecting(), []
+    async with plain_server(oracle) as address:
+        await call(address)
+
+    def add(node):
+        servicers.append(Inspecting(node.raft))
+        node.add_service(NAME, servicers[-1], register, forward=Stub, interceptors=[*map(passing, kinds)])
+
+    async with two_nodes(tmp_path, add, grpc_engine=engine, **options) as cluster:
+        for address in cluster.leader, cluster.follower:
+            assert (await call(address))["status"] == DENIED
+    assert oracle.seen == {((True, True, "abort"), (True, True, "abort_with_status"))}
+    assert [each.seen for each in servicers] == [oracle.seen] * 2
+
+
+async def test_an_abort_that_raises_at_once_is_no_coroutine_function(tmp_path):
+    seen = []
+
+    def look(context):
+        seen.extend(map(inspect.iscoroutinefunction, (context.abort, context.abort_with_status)))
+
+    def plain(method):
+        return lambda request, context: look(context) or method(request, context)
+
+    class Servicer:
+        async def Call(self, request, context):
+            await fsms[0].read(lambda _: look(context))
+            return request
+
+    for name, interceptors in ("read", []), ("handler", [Wrap(plain)]):
+        fsms = [Empty(), Empty()]
+        async with serve(tmp_path / name, Servicer(), "asyncio", interceptors, new_fsm=iter(fsms).__next__) as cluster:
+            assert (await call(cluster.leader))["status"] == OK
+    assert seen == [False] * 6

@@ -11,7 +11,7 @@ import inspect
 import sys
 import threading
 from collections.abc import Awaitable, Callable
-from functools import partial, update_wrapper
+from functools import lru_cache, partial, update_wrapper
 from typing import Any, TypeVar
 
 import grpc
@@ -20,6 +20,7 @@ from grpc_lite.server.handlers import behaviour_of, handler_like
 from grpc_lite.server.interface import MethodHandler
 from pyraft_lite.clients.request_ids import SCOPE_ATTRIBUTE
 from pyraft_lite.node.services.discarded import discards_result
+from pyraft_lite.node.services.special_methods import special_methods
 
 T = TypeVar("T")
 
@@ -40,18 +41,19 @@ class CallScope:
     written_ids: dict[bytes, None] | None = None
 
     def guard(self, context: Any) -> Any:
-        """Returns the context for the application."""
+        """Returns the proxy that the application gets for one of the node's own contexts."""
         stand_in = _Context()
         _set_state(stand_in, (context, self))
         return stand_in
 
     def guard_again(self, context: Any, *, always: bool = False) -> Any:
         """The same for the context that an interceptor passes on. By default, only if it could hide an abort."""
-        if type(context) is _Context:
+        kind: Any = type(context)
+        if issubclass(kind, _Context) or not (always or _has_own_abort(context)):
             return context
-        if always or any(inspect.iscoroutinefunction(getattr(context, name, None)) for name in _ABORTS):
-            return self.guard(context)
-        return context
+        stand_in = _stand_in_class(kind)()
+        _set_state(stand_in, (context, self))
+        return stand_in
 
     def guard_handler(self, handler: MethodHandler) -> MethodHandler:
         """Returns the handler of an inner interceptor for an outer one, which may replace the context."""
@@ -88,6 +90,39 @@ def scope_of(context: object, default: CallScope) -> CallScope:
     """Returns the scope of a context that has passed through interceptors, or the default if they hide it."""
     scope = getattr(context, SCOPE_ATTRIBUTE, None)
     return scope if isinstance(scope, CallScope) else default
+
+
+def _has_own_abort(context: object) -> bool:
+    """Returns whether a context has an abort that needs ``await``, other than that of a proxy within it."""
+    for name in _ABORTS:
+        abort = getattr(context, name, None)
+        if type(abort) is not _GuardedAbort and inspect.iscoroutinefunction(abort):
+            return True
+    return False
+
+
+class _GuardedAbort(partial[Any]):
+    """As a ``partial``, it counts as a coroutine function if the original is one. Helpers await only those."""
+
+    __slots__ = ("_pyraft_target",)
+    _pyraft_target: tuple[Callable[..., Any], CallScope]
+
+    def __call__(self, /, *arguments: Any, **keywords: Any) -> Any:
+        method, scope = self._pyraft_target
+        return scope._abort(method, *arguments, **keywords)
+
+    def __getattr__(self, name: str) -> Any:
+        if name not in ("__name__", "__qualname__", "_is_coroutine"):  # asyncio recognizes compiled ones by the last.
+            raise AttributeError(name)
+        return getattr(self.func, name)
+
+
+def _guard_abort(method: Callable[..., Any], scope: CallScope) -> Callable[..., Any]:
+    if _thread.aborts is not None:  # It raises at once here, so it is no coroutine function.
+        return partial(scope._abort, method)
+    abort = _GuardedAbort(method)
+    abort._pyraft_target = method, scope
+    return abort
 
 
 class _GuardedBehaviour(partial[Any]):
@@ -141,7 +176,7 @@ class _Context:
             return scope
         value = getattr(original, name)
         if name in _ABORTS:
-            return partial(scope._abort, value)
+            return _guard_abort(value, scope)
         if name == "add_done_callback":
             return partial(_add_done_callback, self)
         if scope.discarded_abort is not None and name == "write":
@@ -154,14 +189,8 @@ class _Context:
     def __delattr__(self, name: str) -> None:
         delattr(_original(self), name)
 
-    def __getitem__(self, key: object) -> Any:
-        return _original(self)[key]
-
-    def __setitem__(self, key: object, value: object) -> None:
-        _original(self)[key] = value
-
-    def __contains__(self, key: object) -> bool:
-        return key in _original(self)
+    def __repr__(self) -> str:
+        return repr(_original(self))
 
     def __eq__(self, other: object) -> bool:
         return other is self or bool(_original(self) == other)
@@ -176,6 +205,12 @@ _set_state = vars(_Context)["_pyraft_state"].__set__
 
 def _original(stand_in: _Context) -> Any:
     return _state(stand_in)[0]
+
+
+@lru_cache(128)
+def _stand_in_class(kind: type) -> type[_Context]:
+    """Returns the class of the proxies for an interceptor's class of contexts."""
+    return type(_Context.__name__, (_Context,), {"__slots__": (), **special_methods(kind, _original)})
 
 
 def _add_done_callback(stand_in: _Context, callback: Callable[[Any], object]) -> None:
