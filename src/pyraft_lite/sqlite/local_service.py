@@ -8,7 +8,6 @@ from typing import TypeVar, cast
 
 from pyraft_lite.core.arguments import to_bytes
 from pyraft_lite.core.entry import Entry, EntryType
-from pyraft_lite.program.contexts import isolated_context
 from pyraft_lite.sqlite.cluster.reads import in_callers_context, run_read
 from pyraft_lite.sqlite.db.connection import Handle
 from pyraft_lite.sqlite.machine import migrations
@@ -44,7 +43,7 @@ class LocalService:
         return self.run_read(job)
 
     def run_read(self, job: Callable[[Handle], T]) -> T:
-        return Context().run(run_read, self._machine.database, in_callers_context(job))  # It may call configure.
+        return run_read(self._machine.database, in_callers_context(job))
 
     def as_node(self, function: Callable[..., T], *arguments: object) -> T:
         """Calls a function as on a node's apply thread, which has the variables of ``configure``, but no caller's."""
@@ -63,8 +62,7 @@ class LocalService:
 
     def transact(self, function: Callable[[sqlite3.Connection], T], request_id: bytes, is_schema: bool) -> T:
         """Tries a function, and applies its record, as a leader does."""
-        context = isolated_context()
-        call = Call(lambda db: context.run(function, db), request_id, is_schema)
+        call = Call(function, request_id, is_schema)
         batch = Batch(TERM, self._clock(), is_schema, [])
         if not isinstance(batch.time, int):
             raise TypeError(f"LocalDatabase.time is {batch.time!r}: want nanoseconds, as from time.time_ns()")

@@ -5,12 +5,14 @@ import sqlite3
 import threading
 import weakref
 from collections.abc import Callable
+from contextvars import Context
 from math import inf
 from pathlib import Path
 from time import perf_counter
 from typing import Any, Literal, NoReturn, Self, TypeVar
 
 from pyraft_lite.core.errors import ShutdownError
+from pyraft_lite.program.contexts import Presets
 from pyraft_lite.sqlite.db import authorizer
 from pyraft_lite.sqlite.db.errors import code_of, is_local
 from pyraft_lite.sqlite.db.functions import Functions
@@ -60,8 +62,12 @@ class Handle:
         configure: The application's hook for a new connection.
         is_writer: Whether the connection runs commands. Otherwise it is read-only, and may use the clock.
         is_copy: Whether the file no longer changes. It then gets no WAL, whatever its header says.
+        is_trial: Whether a writer runs the functions of transactions instead of commands.
 
     Attributes:
+        context: Where ``configure`` has run, so that it neither sees nor changes the variables of the opening thread.
+            For commands, it runs in their thread's context instead, and this one is empty.
+        presets: The part of that context which reads and transactions get.
         functions: The replaced functions of a writer.
         local_error: The first local failure of the last call, even if the application has caught it.
         should_stop: Interrupts the statement of a reader or a trial if it returns a true value, or raises an exception.
@@ -78,7 +84,13 @@ class Handle:
     """
 
     def __init__(
-        self, file: Path, configure: Callable[[sqlite3.Connection], object], *, is_writer: bool, is_copy: bool = False
+        self,
+        file: Path,
+        configure: Callable[[sqlite3.Connection], object],
+        *,
+        is_writer: bool,
+        is_copy: bool = False,
+        is_trial: bool = False,
     ) -> None:
         self.db = sqlite3.connect(
             f"{file.absolute().as_uri()}?immutable=1" if is_copy else file,
@@ -106,11 +118,16 @@ class Handle:
         self._objection = ""
         self._cursors: list[weakref.ref[Cursor]] = []
         self.functions = Functions(self.db, self._reject) if is_writer else None
+        self.context = Context()
         try:
-            self._configure(configure)
+            if is_writer and not is_trial:
+                self._configure(configure)
+            else:
+                self.context.run(self._configure, configure)
         except BaseException:
             self.close()
             raise
+        self.presets = Presets(self.context)
 
     def _configure(self, configure: Callable[[sqlite3.Connection], object]) -> None:
         self.sql("PRAGMA query_only = ON")  # A write would bypass the log.

@@ -68,7 +68,7 @@ class View(ManagedView):
     def _verify(self, reader: Handle, write: Callable[[bytes], object]) -> None:
         reader.should_stop = lambda: write(b"")  # Raises an exception if the node has given up.
         try:
-            problem = check_integrity(reader)
+            problem = reader.context.run(check_integrity, reader)  # An index may call a function of configure.
         except sqlite3.OperationalError as error:
             if code_of(error) == sqlite3.SQLITE_INTERRUPT:
                 write(b"")

@@ -149,7 +149,7 @@ class Recorder(Handle):
         self._thread: int | None = None  # That of the running function.
         self._failed_writes, self._needs_replay = 0, False
         self._rowid_at_savepoint: int | None = None  # Set while a write has its own savepoint.
-        super().__init__(file, configure, is_writer=True)
+        super().__init__(file, configure, is_writer=True, is_trial=True)
         self.classifier = Classifier(self.python_functions, self.python_collations)
         self._steps: list[Step] = []
         self._kinds: set[Kind] = set()
