@@ -13,6 +13,8 @@ AFTER_RECOVERY = (
 
 CORRECT_NAMES = 'correct the certificate or --tls_peer_names, as in the runbook "Denied certificate"'
 
+NO_INODES = "the volume has no free inodes"
+
 
 def advise_on_stall(error: str) -> str:
     """Returns the operator's next step if heartbeats arrive, but entries fail with this error (R28)."""

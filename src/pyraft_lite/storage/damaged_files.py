@@ -15,7 +15,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from pyraft_lite.core.errors import StorageError
-from pyraft_lite.storage.files import lock_directory, make_directory, rename, sync_directory
+from pyraft_lite.storage.files import lock_directory, make_directory, reason_for, rename, sync_directory
 from pyraft_lite.storage.marks import DISK_FSM
 from pyraft_lite.storage.snapshots import snapshot_names
 
@@ -74,7 +74,7 @@ def _move(directory: Path, unfinished: Path) -> Path:
         with suppress(OSError):
             if not any((directory / name / finished.name).exists() for name in VOLUMES):
                 unfinished.rmdir()  # Fails if it holds files already.
-        raise StorageError(f"cannot move the files in {directory} to {unfinished}: {error.strerror}") from error
+        raise StorageError(f"cannot move the files in {directory} to {unfinished}: {reason_for(error)}") from error
     logger.warning("moved the corrupt files of this node to %s: the cluster replaces them", finished)
     return finished
 

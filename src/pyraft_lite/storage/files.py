@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import BinaryIO
 
+from pyraft_lite.core.advice import NO_INODES
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.program.portable import CAN_SYNC_DIRECTORIES, fcntl, require_posix
 
@@ -16,6 +17,9 @@ CHUNK_BYTES = 1024 * 1024
 DISK_FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 """The errors of a write that may succeed when there is more room."""
 
+FEW_INODES = 16
+"""A failed attempt deletes its files, so a volume without inodes then has a few again."""
+
 
 @contextlib.contextmanager
 def trying_to(action: str) -> Iterator[None]:
@@ -23,7 +27,42 @@ def trying_to(action: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise StorageError(f"cannot {action}: {error.strerror}") from error
+        raise StorageError(f"cannot {action}: {reason_for(error)}") from error
+
+
+def reason_for(error: OSError) -> str:
+    """Returns the system's text for an error, and adds whether the missing "space" is a lack of inodes."""
+    if error.errno == errno.ENOSPC and error.filename:
+        parents = filter(os.path.exists, Path(error.filename).parents)  # The caller may have deleted the nearest.
+        if lacks_inodes(next(parents, Path())):
+            return f"{error.strerror} ({NO_INODES})"
+    return str(error.strerror)
+
+
+def lacks_inodes(directory: Path) -> bool:
+    """Returns whether a volume has free space, but no inodes for new files. Use it only to explain a failure."""
+    try:
+        volume = os.statvfs(directory)
+    except (AttributeError, OSError):  # Windows lacks it.
+        return False
+    has_limit = volume.f_files > 0  # btrfs reports no inodes at all.
+    has_space = volume.f_bavail * volume.f_frsize >= CHUNK_BYTES  # XFS and ZFS derive free inodes from free space.
+    return has_limit and has_space and volume.f_favail < FEW_INODES
+
+
+def exists(path: Path) -> bool:
+    """Returns whether a path exists. Raises StorageError if that is unknown, as without permission."""
+    with trying_to(f"read {path}"), contextlib.suppress(FileNotFoundError, NotADirectoryError):
+        path.stat()
+        return True
+    return False
+
+
+def list_directory(path: Path) -> list[Path]:
+    """Returns the sorted contents of a directory, if there is one. Unlike a glob, raises StorageError if it cannot."""
+    with trying_to(f"read {path}"), contextlib.suppress(FileNotFoundError, NotADirectoryError):
+        return sorted(path.iterdir())
+    return []
 
 
 def write_file(path: Path, parts: Iterable[bytes]) -> None:
@@ -126,7 +165,7 @@ def lock_directory(directory: Path) -> Iterator[BinaryIO]:
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     except OSError as error:
         step = f": make user {os.geteuid()} its owner" if isinstance(error, PermissionError) else ""
-        raise StorageError(f"cannot use {directory} as data directory: {error.strerror}{step}") from error
+        raise StorageError(f"cannot use {directory} as data directory: {reason_for(error)}{step}") from error
     with open(descriptor, "rb") as lock:
         with trying_to(f"lock {path}"):
             try:
