@@ -4,7 +4,7 @@ import os
 import shutil
 import tempfile
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from datetime import datetime
 from pathlib import Path
 
@@ -13,11 +13,11 @@ from pyraft_lite.core.errors import START_OVER_WITH_DATABASE, DamagedError, Stor
 from pyraft_lite.core.messages import SnapshotMeta
 from pyraft_lite.history.reader import open_history
 from pyraft_lite.history.versions import LeadingVersions
-from pyraft_lite.program.flags import nodes_in
 from pyraft_lite.program.output import format_time
 from pyraft_lite.program.portable import fcntl, require_posix
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore
 from pyraft_lite.storage.backups import open_backup
+from pyraft_lite.storage.files import exists, list_directory, trying_to
 from pyraft_lite.storage.marks import DISK_FSM
 
 
@@ -25,13 +25,16 @@ def check(path: Path) -> Iterator[str]:
     """Yields lines for the user.
 
     Raises:
-        StorageError: Something is damaged, in use, or no data of this program.
+        StorageError: Something is corrupt, unreadable, in use, or no data of this program.
     """
-    if (path / "data.mdb").exists():
-        yield from _check_node(path)
-    elif nodes := sorted(nodes_in(path)):
+    nodes, unreadable = _find_nodes(path)
+    if nodes:
         for node in nodes:
-            yield from _check_node(path / node)
+            yield from _check_node(node)
+        for error in unreadable:
+            yield f"warning: {error}; if that directory has the data of a node, it is not checked"
+    elif unreadable:
+        raise unreadable[0]
     else:
         warnings: list[str] = []
         with open_backup(path, warnings.append) as (meta, _):
@@ -40,6 +43,20 @@ def check(path: Path) -> Iterator[str]:
             yield from warnings
             yield from _members(meta.configuration)
             yield from history
+
+
+def _find_nodes(path: Path) -> tuple[list[Path], list[StorageError]]:
+    """Returns the data directories at or directly below a path, and the errors of those that might be one."""
+    if exists(path / "data.mdb"):
+        return [path], []
+    nodes, errors = [], []
+    for each in list_directory(path):
+        try:
+            if each.name != "lost+found" and exists(each / "data.mdb"):
+                nodes.append(each)
+        except StorageError as error:
+            errors.append(error)
+    return nodes, errors
 
 
 def _check_node(directory: Path) -> Iterator[str]:
@@ -51,16 +68,15 @@ def _check_node(directory: Path) -> Iterator[str]:
         try:
             (copy / "snapshots").mkdir(parents=True)
             for log in {"data.mdb", "journal", "commit"} & {*os.listdir(directory)}:
-                shutil.copy2(directory / log, copy)
-            for snapshot in (directory / "snapshots").glob("*-*-*[0-9]"):
-                (copy / "snapshots" / snapshot.name).symlink_to(snapshot.resolve())
+                shutil.copyfile(directory / log, copy / log)  # Without its mode, which may be read-only.
+            _link_snapshots(directory / "snapshots", copy / "snapshots")
         except OSError as error:
             raise StorageError(f"cannot copy {directory} to check it: {error}") from error
         try:
             yield from _check_copy(copy, directory)
         except StorageError as error:
             problem = str(error)
-            if isinstance(error, DamagedError) and (directory / DISK_FSM / "state.db").exists():
+            if isinstance(error, DamagedError) and exists(directory / DISK_FSM / "state.db"):
                 problem = f"{error.reason}; {START_OVER_WITH_DATABASE}"
             raise StorageError(problem.replace(str(copy), str(directory))) from error
     if (directory / DISK_FSM).exists():
@@ -69,6 +85,15 @@ def _check_node(directory: Path) -> Iterator[str]:
         yield from _check_history(directory)
     except StorageError as error:
         yield f"  warning: {error}; the node does not need its history"
+
+
+def _link_snapshots(source: Path, target: Path) -> None:
+    for snapshot in list_directory(source):
+        if snapshot.match("*-*-*[0-9]"):
+            description = snapshot / "meta.json"
+            with trying_to(f"read {description}"), suppress(FileNotFoundError, NotADirectoryError):
+                description.read_bytes()  # The store would skip an older snapshot that it cannot read.
+            (target / snapshot.name).symlink_to(snapshot.resolve())
 
 
 def _check_copy(copy: Path, directory: Path) -> Iterator[str]:
