@@ -23,7 +23,7 @@ from pyraft_lite.program.own_threads import in_own_thread
 from pyraft_lite.runtime import Raft, read_peers_json, recover_cluster
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore
 from pyraft_lite.storage.backups import open_restore_source
-from pyraft_lite.storage.files import DISK_FULL, sync_directory, write_file
+from pyraft_lite.storage.files import DISK_FULL, exists, reason_for, sync_directory, write_file
 from pyraft_lite.transport.grpc_transport import GrpcTransport
 
 logger = logging.getLogger("node")
@@ -57,7 +57,7 @@ def recover(options: NodeOptions, store: JournaledStore, snapshots: FileSnapshot
     except OSError as error:
         copy.unlink(missing_ok=True)
         if error.errno in (*DISK_FULL, errno.EIO):
-            raise StorageError(f"cannot recover from {peers_json}: {error.strerror}") from error
+            raise StorageError(f"cannot recover from {peers_json}: {reason_for(error)}") from error
         reason = f"{error.strerror}, and the recovery would run again at every start"
         raise StorageError(f"cannot remove {peers_json}: {reason}; put a plain file there, not a mount") from error
     except RaftError as error:
@@ -148,8 +148,8 @@ async def _stage(backup: Path, raft: Raft, *, is_alone: bool) -> StagedBackup:
     Args:
         is_alone: No listed node can have newer data. So the file must exist, and local queries see it at once.
     """
-    if not is_alone and not os.path.exists(backup):  # noqa: ASYNC240  # The node does not serve yet.
-        logger.warning("--restore: %s is missing, so this node waits for a peer that has a backup or data", backup)
+    if not is_alone and (problem := _why_absent(backup)):
+        logger.warning("--restore: %s, so this node waits for a peer that has a backup or data", problem)
         return StagedBackup(str(backup), MISSING)
     with ExitStack() as opened:
         source = open_restore_source(backup, accepts_database=raft.managed is not None)
@@ -159,11 +159,18 @@ async def _stage(backup: Path, raft: Raft, *, is_alone: bool) -> StagedBackup:
     return StagedBackup(str(backup), restored_id(meta))
 
 
+def _why_absent(backup: Path) -> str:
+    try:
+        return "" if exists(backup) else f"{backup} is missing"
+    except StorageError as error:
+        return str(error)
+
+
 async def find_id(options: NodeOptions) -> str:
     """Returns the id for a node without data. If its address is its id, a moved member may have run there (R27)."""
     config = options.raft
     nodes = {*options.peers, *options.join} - {config.local_address}
-    if config.local_id != config.local_address or (options.directory / "data.mdb").exists():
+    if config.local_id != config.local_address or exists(options.directory / "data.mdb"):
         return config.local_id
     transport = GrpcTransport(tls=options.security.outgoing)
     try:

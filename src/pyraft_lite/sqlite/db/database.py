@@ -4,7 +4,7 @@ import os
 import sqlite3
 import threading
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -95,6 +95,7 @@ class Database:
     def __init__(self, directory: Path, configure: Callable[[sqlite3.Connection], object]) -> None:
         self.file = directory / FILE_NAME
         self.configure = configure
+        self._companions = [Path(f"{self.file}{suffix}") for suffix in ("-wal", "-shm")]
         # SQLite finds and deletes the WAL by its name, so no connection may open or close while the file is replaced.
         self._lock = threading.Lock()
         self._current: OpenFile | None = None
@@ -103,6 +104,13 @@ class Database:
     def is_corrupt(self) -> bool:
         current = self._current
         return current is not None and current.is_corrupt
+
+    def check_access(self) -> None:
+        """Raises OSError if a file cannot be written. SQLite would open it read-only, and fail at the next entry."""
+        with suppress(FileNotFoundError):
+            _open_for_writing(self.file)  # If it is missing, its replacement deletes the companions.
+            for file in filter(os.path.exists, self._companions):
+                _open_for_writing(file)
 
     def open(self, replacement: Path | None = None) -> Handle:
         """Opens the file, and returns its writer. First moves a complete ``replacement`` into its place."""
@@ -176,10 +184,15 @@ class Database:
 
     def _replace(self, replacement: Path) -> None:
         """Never leaves a file with the WAL of another, or without its own. The node rebuilds a missing file."""
-        companions = [Path(f"{self.file}{suffix}") for suffix in ("-wal", "-shm")]
-        if any(map(os.path.exists, companions)):
-            for files in ([self.file], companions):
+        if any(map(os.path.exists, self._companions)):
+            for files in ([self.file], self._companions):
                 for each in files:
                     each.unlink(missing_ok=True)
                 sync_directory(self.file.parent)
         rename(replacement, self.file)
+
+
+def _open_for_writing(file: Path) -> None:
+    """Opens only a doubtful file, since closing a descriptor releases all of SQLite's locks on that file."""
+    if not (os.path.isfile(file) and os.access(file, os.R_OK | os.W_OK)):
+        os.close(os.open(file, os.O_RDWR))

@@ -1,6 +1,7 @@
 """The ``DiskFSM`` that a node runs for a ``SqliteFSM``."""
 
 import logging
+import os
 import shutil
 import sqlite3
 import threading
@@ -30,6 +31,7 @@ from pyraft_lite.sqlite.machine.snapshots import View
 from pyraft_lite.sqlite.machine.writer import Writer
 from pyraft_lite.status.migrations import TRANSACTIONS_FORMAT
 from pyraft_lite.storage.backups import HOW_TO_COPY, is_sqlite_file
+from pyraft_lite.storage.files import reason_for
 
 T = TypeVar("T")
 
@@ -138,7 +140,8 @@ class SqliteMachine(ManagedFSM):
         provide_temporary_directory(directory)
         self.database = Database(directory, self.program.configure)
         self._trials = Trials(self.database, self.program.max_transaction_time, self.stopping, self)
-        with self._closing_on_error(f"open {self.database.file}"):
+        with self._closing_on_error(f"open {self.database.file}"), _explaining_files(directory):
+            self.database.check_access()
             for leftover in directory.glob("copy-*"):  # From a crash during a restore.
                 shutil.rmtree(leftover)
             with preparation.scratch_directory(directory) as scratch:
@@ -275,6 +278,20 @@ class SqliteMachine(ManagedFSM):
             if is_corruption(error):
                 raise StorageError(f'cannot {action}: {error}; see the runbook "Corrupt database"') from error
             raise
+
+
+@contextmanager
+def _explaining_files(directory: Path) -> Iterator[None]:
+    """Turns the OSError of a file in the database's directory into a StorageError."""
+    try:
+        yield
+    except OSError as error:
+        if not Path(str(error.filename)).is_relative_to(directory):  # It may come from configure.
+            raise
+        problem = f"cannot use {error.filename}: {reason_for(error)}"
+        if isinstance(error, PermissionError):
+            problem += f"; make user {os.geteuid()} the owner of {directory} and its files, with write permission"
+        raise StorageError(problem) from error
 
 
 def _measure(database: Database, previous: Space, entries: int) -> Space:
