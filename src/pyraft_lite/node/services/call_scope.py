@@ -104,7 +104,7 @@ def _has_own_abort(context: object) -> bool:
 class _GuardedAbort(partial[Any]):
     """As a ``partial``, it counts as a coroutine function if the original is one. Helpers await only those."""
 
-    __slots__ = ("_pyraft_target",)
+    # Not a slot: Python 3.14 flattens a nested partial with an empty ``__dict__``, which would bypass ``__call__``.
     _pyraft_target: tuple[Callable[..., Any], CallScope]
 
     def __call__(self, /, *arguments: Any, **keywords: Any) -> Any:
