@@ -3,13 +3,16 @@
 import errno
 import os
 import shutil
+import sqlite3
 import subprocess
 import sys
+from contextlib import closing
 
 import pytest
 
 from pyraft_lite.core.advice import NO_INODES
 from pyraft_lite.core.errors import StorageError
+from pyraft_lite.node.replicas import record
 from pyraft_lite.storage import JournaledStore
 from pyraft_lite.storage.files import lacks_inodes
 from pyraft_lite.testing import LocalCluster
@@ -38,6 +41,14 @@ def failure_of(*command):
     return done.stderr.splitlines()[-1]
 
 
+def first_line_with(text, *command):
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as node:
+        try:
+            return next(line for line in node.stderr if text in line)
+        finally:
+            node.kill()
+
+
 @pytest.mark.parametrize(
     ("name", "mode"),
     [("state.db", 0o400), ("state.db-wal", 0o400), ("state.db-shm", 0o400), ("sqlite-version", 0), ("", 0o500)],
@@ -52,22 +63,36 @@ def test_an_unwritable_database_names_the_permission(crashed_node, tmp_path, wit
     assert f"Permission denied; make user {os.geteuid()} the owner of {tmp_path}/a/disk-fsm" in line
 
 
+def test_empty_read_only_companions_do_not_prevent_a_start(crashed_node, tmp_path, without_capabilities):
+    original, address = crashed_node
+    directory = shutil.copytree(original, tmp_path / "a") / "disk-fsm"
+    with closing(sqlite3.connect(directory / "state.db")) as db:
+        db.execute("PRAGMA wal_checkpoint")
+    for name in ("state.db-wal", "state.db-shm"):
+        (directory / name).touch(0o400)
+    with subprocess.Popen([*without_capabilities, *node_command(tmp_path, address)]) as node:
+        try:
+            with_items(address)
+        finally:
+            node.kill()
+
+
 def test_an_unreadable_parent_of_the_data_directory_gives_one_line(tmp_path, without_capabilities):
     (tmp_path / "denied").mkdir(mode=0)
     line = failure_of(*without_capabilities, *node_command(tmp_path / "denied/data", "localhost:1"))
     assert "as data directory: Permission denied" in line
 
 
+def test_an_unreadable_difference_is_not_called_corrupt(tmp_path):
+    (tmp_path / "difference.json").mkdir()
+    assert record._read(tmp_path / "difference.json").text.endswith("cannot be read: Is a directory")
+
+
 def test_an_unreadable_backup_is_not_called_missing(tmp_path, without_capabilities, crashed_node):
     (tmp_path / "denied").mkdir(mode=0)
     backup, address = tmp_path / "denied/x.backup", crashed_node[1]
     flags = f"--restore={backup}", f"--peers={address},localhost:1"
-    command = [*without_capabilities, *node_command(tmp_path, address), *flags]
-    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as node:
-        try:
-            warning = next(line for line in node.stderr if "--restore: " in line)
-        finally:
-            node.kill()
+    warning = first_line_with("--restore: ", *without_capabilities, *node_command(tmp_path, address), *flags)
     assert f"cannot read {backup}: Permission denied, so this node waits" in warning
 
 
@@ -103,6 +128,13 @@ def test_a_database_that_sqlite_cannot_create_names_missing_inodes(tmp_path, vol
     use_up_inodes(volume, spare=1)
     done = subprocess.run(node_command(tmp_path, address), capture_output=True, text=True, timeout=TIMEOUT)
     assert "on a volume without free inodes" in done.stderr.splitlines()[-1]
+
+
+def test_a_history_names_missing_inodes(tmp_path, volume, crashed_node):
+    original, address = crashed_node
+    shutil.copytree(original, volume, dirs_exist_ok=True, ignore=shutil.ignore_patterns("history"))
+    use_up_inodes(volume, spare=1)
+    assert NO_INODES in first_line_with("keeps no history", *node_command(tmp_path, address))
 
 
 @pytest.mark.parametrize("spare", [0, 1, 2])

@@ -110,7 +110,9 @@ class Database:
         with suppress(FileNotFoundError):
             _open_for_writing(self.file)  # If it is missing, its replacement deletes the companions.
             for file in filter(os.path.exists, self._companions):
-                _open_for_writing(file)
+                found = file.stat()
+                if found.st_size or found.st_uid != os.geteuid():  # Otherwise SQLite corrects its mode.
+                    _open_for_writing(file)
 
     def open(self, replacement: Path | None = None) -> Handle:
         """Opens the file, and returns its writer. First moves a complete ``replacement`` into its place."""
