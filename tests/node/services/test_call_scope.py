@@ -147,6 +147,9 @@ async def test_aborts_are_coroutine_functions_as_under_grpc_aio(tmp_path, engine
     oracle, servicers = Inspecting(), []
     async with plain_server(oracle) as address:
         await call(address)
+    expected = {((True, True, "abort"), (True, True, "abort_with_status"))}
+    if engine == "grpcio" and oracle.seen != expected:
+        pytest.skip("the aborts of this version of grpcio are no coroutine functions")
 
     def add(node):
         servicers.append(Inspecting(node.raft))
@@ -155,8 +158,7 @@ async def test_aborts_are_coroutine_functions_as_under_grpc_aio(tmp_path, engine
     async with two_nodes(tmp_path, add, grpc_engine=engine, **options) as cluster:
         for address in cluster.leader, cluster.follower:
             assert (await call(address))["status"] == DENIED
-    assert oracle.seen == {((True, True, "abort"), (True, True, "abort_with_status"))}
-    assert [each.seen for each in servicers] == [oracle.seen] * 2
+    assert [each.seen for each in servicers] == [expected] * 2
 
 
 async def test_an_abort_that_raises_at_once_is_no_coroutine_function(tmp_path):

@@ -112,7 +112,7 @@ class _GuardedAbort(partial[Any]):
         return scope._abort(method, *arguments, **keywords)
 
     def __getattr__(self, name: str) -> Any:
-        if name not in ("__name__", "__qualname__", "_is_coroutine"):  # asyncio recognizes compiled ones by the last.
+        if name not in ("__name__", "__qualname__"):
             raise AttributeError(name)
         return getattr(self.func, name)
 
