@@ -57,6 +57,13 @@ def test_the_wait_lasts_thirty_seconds_or_election_timeouts(timeout, rival, expe
     assert seconds_until_election(node, "B", rival)[0] == expected
 
 
+@pytest.mark.parametrize(("grants", "rival", "expected"), [("BCD", "E", 60), ("BC", "D", 90)], ids=["second", "third"])
+def test_the_third_best_survivor_outwaits_the_second_best(grants, rival, expected):
+    """The best one has campaigned, and died. If both gave up together, chance would decide between them."""
+    node = follower("ABCDE", terms=[2], term=TERM)
+    assert seconds_until_election(node, grants, rival, rival_stops_at=5)[0] == expected
+
+
 def test_a_candidate_does_not_yield_to_a_voter_that_grants_its_pre_vote():
     """The candidate may have received that voter's entries since it asked."""
     node = follower(terms=[2], term=TERM)

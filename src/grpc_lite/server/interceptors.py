@@ -7,6 +7,7 @@ gets a handler that passes serialized messages, and the chosen handler runs insi
 import inspect
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import aclosing
+from functools import partial
 from typing import Any, TypeAlias
 
 import grpc
@@ -124,13 +125,17 @@ class _PlainContext(ContextView):
 
     has_returned = False
 
-    def abort(self, *arguments: Any, **keywords: Any) -> Any:
-        if self.has_returned:
-            return self._context.abort(*arguments, **keywords)
-        raise _Aborted(self._context.abort(*arguments, **keywords))
+    def __getattr__(self, name: str) -> Any:
+        value = getattr(self._context, name)
+        if name in ("abort", "abort_with_status") and not self.has_returned:
+            return partial(self._abort, value)
+        return value  # The method behind that function needs an abort that it can recognize as a coroutine function.
 
-    def abort_with_status(self, status: Any) -> Any:
-        return self.abort(status.code, status.details, status.trailing_metadata)
+    def _abort(self, abort: Callable[..., Any], /, *arguments: Any, **keywords: Any) -> Any:
+        aborting = abort(*arguments, **keywords)
+        if self.has_returned:
+            return aborting
+        raise _Aborted(aborting)
 
 
 class _Messages(ContextView):

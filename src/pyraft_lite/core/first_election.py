@@ -44,12 +44,13 @@ class FirstElection:
             return []
         self._waiting_since = min(self._waiting_since, node.now)
         missing = [voter.id for voter in node.configurations.latest.voters if voter.id not in granted]
-        return [voter for voter in missing if node.now < self._gives_up_at(voter)]
+        return [voter for voter in missing if node.now < self._gives_up_at(voter, len(missing))]
 
-    def _gives_up_at(self, voter: str) -> float:
-        """A better candidate gets twice the time, since its own wait may have just started. It keeps that time if it
-        falls silent: it may only be restarting, and its writes exist nowhere else."""
+    def _gives_up_at(self, voter: str, missing: int) -> float:
+        """A better candidate gets a second wait, since its own may have just started, and one more for each other
+        missing voter, to which it may yield in turn. It keeps that time if it falls silent: it may only be restarting.
+        """
         wait = WAIT * max(1.0, self._node.settings.election_timeout)
         if voter in self._better:
-            return max(self._better[voter], self._waiting_since) + 2 * wait
+            return max(self._better[voter], self._waiting_since) + (1 + missing) * wait
         return self._waiting_since + wait

@@ -19,7 +19,8 @@ class Presets:
     """The values that a hook has set in an empty context. Later functions get them where their caller has none.
 
     A variable with a default is omitted: a call without a tenant relies on that default, and must not get the hook's.
-    A caller that chooses a value of ``decimal.DefaultContext`` cannot be told from one that has chosen nothing.
+    A caller that chooses a value of ``decimal.DefaultContext`` cannot be told from one that has chosen nothing. If the
+    hook changes ``DefaultContext`` itself, a caller's older settings count as chosen.
     """
 
     def __init__(self, context: Context) -> None:

@@ -164,7 +164,9 @@ def lock_directory(directory: Path) -> Iterator[BinaryIO]:
         make_directory(directory)
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     except OSError as error:
-        step = f": make user {os.geteuid()} its owner" if isinstance(error, PermissionError) else ""
+        step = ""
+        if isinstance(error, PermissionError):
+            step = f": make user {os.geteuid()} its owner, and that of its files, with write permission"
         raise StorageError(f"cannot use {directory} as data directory: {reason_for(error)}{step}") from error
     with open(descriptor, "rb") as lock:
         with trying_to(f"lock {path}"):

@@ -161,6 +161,13 @@ async def test_aborts_are_coroutine_functions_as_under_grpc_aio(tmp_path, engine
     assert [each.seen for each in servicers] == [expected] * 2
 
 
+async def test_a_method_behind_a_plain_handler_recognizes_its_aborts(tmp_path):
+    servicer, plain = Inspecting(), Wrap(lambda method: lambda request, context: method(request, context))
+    async with serve(tmp_path, servicer, "asyncio", [plain]) as cluster:
+        await call(cluster.leader)
+    assert servicer.seen == {((True, True, "abort"), (True, True, "abort_with_status"))}
+
+
 async def test_an_abort_that_raises_at_once_is_no_coroutine_function(tmp_path):
     seen = []
 
