@@ -33,6 +33,7 @@ KINDS = {
     Kind.PARTIAL_PARTITION: 6,
     Kind.ONE_WAY_PARTITION: 8,
     Kind.PAUSE: 8,
+    Kind.STALLED_LEADER: 10,
     Kind.FULL_DISK: 5,
     Kind.STALLED_DISK: 5,
     Kind.LOST_DISK: 5,

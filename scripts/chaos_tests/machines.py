@@ -29,15 +29,24 @@ EARLIER = "df5ad7c"
 """The last release, from which all nodes are upgraded at first."""
 
 SITE = """
-import os, time
+import asyncio, os, time
 setting = lambda name: float(open(os.environ["SETTINGS"] + name).read())
 now, now_ns, write = time.time, time.time_ns, os.pwrite
 time.time, time.time_ns = lambda: now() + setting("clock"), lambda: now_ns() + int(setting("clock") * 10**9)
 read_clock = time.clock_gettime
 time.clock_gettime = lambda clock: read_clock(clock) + (setting("clock") if clock == time.CLOCK_REALTIME else 0)
 os.pwrite = lambda *arguments: (time.sleep(setting("delay")), write(*arguments))[1]
+
+def sleep(*arguments, sleep=asyncio.sleep):
+    task = asyncio.current_task()
+    while task and task.get_name() == "watching the event loop" and setting("stall"):
+        time.sleep(0.05)
+    return sleep(*arguments)
+
+asyncio.sleep = sleep
 """
-"""Shifts the clock of a process, and delays its writes to the journal, both by the seconds in a file."""
+"""Shifts the clock of a process, and delays its writes to the journal, both by the seconds in a file. While a third
+file is not 0, a task that wakes regularly blocks Raft's event loop."""
 
 STALL = 0.5
 """Seconds that a write to a slow disk takes."""
@@ -73,12 +82,13 @@ class Machine:
         run("mount", "-t", "tmpfs", "-o", f"size={DISK_MIB}m", "disk", self.directory)
         self.set("clock", 0)
         self.set("delay", 0)
+        self.set("stall", 0)
 
     def ip(self, *arguments: str) -> None:
         run("nsenter", "--net", "--target", self._holder.pid, "ip", *arguments)
 
     def set(self, name: str, seconds: float) -> None:
-        """Sets the clock or the delay of the node; see SITE."""
+        """Sets the clock, the delay or the stall of the node; see SITE."""
         new = Path(f"{self._settings}new")
         new.write_text(str(seconds))
         new.rename(f"{self._settings}{name}")  # The node reads it all the time.
@@ -194,6 +204,12 @@ class Cluster:
                 case Kind.PAUSE:
                     machines[0].signal(signal.SIGSTOP)
                     repairs.callback(machines[0].signal, signal.SIGCONT)
+                case Kind.STALLED_LEADER:
+                    named = self.raftadmin(machines[0].address, "leader")
+                    for each in self.machines:
+                        if each.address in named.stdout + named.stderr:
+                            each.set("stall", 1)
+                            repairs.callback(each.set, "stall", 0)
                 case Kind.FULL_DISK:
                     for each in machines:
                         each.fill_disk()

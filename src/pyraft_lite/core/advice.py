@@ -13,6 +13,8 @@ AFTER_RECOVERY = (
 
 CORRECT_NAMES = 'correct the certificate or --tls_peer_names, as in the runbook "Denied certificate"'
 
+CHECK_STALLS = 'its event loop probably stalls: see the runbook "Stalls"'
+
 NO_INODES = "the volume has no free inodes"
 
 

@@ -659,6 +659,7 @@ class NodeResponse(_message.Message):
         FAILURES_FIELD_NUMBER: _builtins.int
         ERROR_FIELD_NUMBER: _builtins.int
         AGE_FIELD_NUMBER: _builtins.int
+        IS_STALLED_FIELD_NUMBER: _builtins.int
         id: _builtins.str
         rounds: _builtins.int
         """How many have finished since the follower has been in contact with its leader."""
@@ -668,6 +669,8 @@ class NodeResponse(_message.Message):
         """Why the latest one failed; otherwise empty."""
         age: _builtins.float
         """Seconds since the latest one started."""
+        is_stalled: _builtins.bool
+        """The member's machine has accepted the latest one, but its process has not answered on it in time."""
         def __init__(
             self,
             *,
@@ -676,10 +679,11 @@ class NodeResponse(_message.Message):
             failures: _builtins.int = ...,
             error: _builtins.str = ...,
             age: _builtins.float = ...,
+            is_stalled: _builtins.bool = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["age", b"age", "error", b"error", "failures", b"failures", "id", b"id", "rounds", b"rounds"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["age", b"age", "error", b"error", "failures", b"failures", "id", b"id", "is_stalled", b"is_stalled", "rounds", b"rounds"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -722,6 +726,7 @@ class NodeResponse(_message.Message):
     LOG_TIME_AHEAD_FIELD_NUMBER: _builtins.int
     LEADER_LACKS_ENTRIES_FIELD_NUMBER: _builtins.int
     TLS_FIELD_NUMBER: _builtins.int
+    LEADER_STALLS_FIELD_NUMBER: _builtins.int
     role: _builtins.str
     """Follower, Candidate, Leader or Shutdown; Foreign if another member, or a node of another cluster, runs at the
     address; Separated if both clusters were one before a recovery with peers.json; New for a member that has lost its
@@ -778,6 +783,8 @@ class NodeResponse(_message.Message):
     """On the leader: seconds by which the log's time is ahead of that clock."""
     leader_lacks_entries: _builtins.bool
     """The leader lacks entries that this member knows as committed, so the cluster has lost writes."""
+    leader_stalls: _builtins.bool
+    """With leader_error: the leader's machine accepts connections, but its process does not answer on them in time."""
     @_builtins.property
     def silences(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
         """On the leader: seconds since each other member answered, by id."""
@@ -862,10 +869,11 @@ class NodeResponse(_message.Message):
         log_time_ahead: _builtins.float = ...,
         leader_lacks_entries: _builtins.bool = ...,
         tls: Global___NodeResponse.Tls | None = ...,
+        leader_stalls: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["busy", b"busy", "findings", b"findings", "history", b"history", "tls", b"tls", "trouble", b"trouble"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["application", b"application", "application_version", b"application_version", "applied_index", b"applied_index", "busy", b"busy", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "commit_latency", b"commit_latency", "disk_full", b"disk_full", "disk_hangs", b"disk_hangs", "disk_id", b"disk_id", "disk_latency", b"disk_latency", "findings", b"findings", "follows", b"follows", "history", b"history", "http_address", b"http_address", "id", b"id", "last_index", b"last_index", "leader_error", b"leader_error", "leader_lacks_entries", b"leader_lacks_entries", "level", b"level", "log_time_ahead", b"log_time_ahead", "migrations", b"migrations", "milestones", b"milestones", "notice", b"notice", "pending_migrations", b"pending_migrations", "probes", b"probes", "refused_clients", b"refused_clients", "role", b"role", "silences", b"silences", "snapshot_error", b"snapshot_error", "snapshot_time", b"snapshot_time", "snapshot_transfer_errors", b"snapshot_transfer_errors", "sqlite_format", b"sqlite_format", "stalls", b"stalls", "term", b"term", "time", b"time", "tls", b"tls", "trouble", b"trouble", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["application", b"application", "application_version", b"application_version", "applied_index", b"applied_index", "busy", b"busy", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "commit_latency", b"commit_latency", "disk_full", b"disk_full", "disk_hangs", b"disk_hangs", "disk_id", b"disk_id", "disk_latency", b"disk_latency", "findings", b"findings", "follows", b"follows", "history", b"history", "http_address", b"http_address", "id", b"id", "last_index", b"last_index", "leader_error", b"leader_error", "leader_lacks_entries", b"leader_lacks_entries", "leader_stalls", b"leader_stalls", "level", b"level", "log_time_ahead", b"log_time_ahead", "migrations", b"migrations", "milestones", b"milestones", "notice", b"notice", "pending_migrations", b"pending_migrations", "probes", b"probes", "refused_clients", b"refused_clients", "role", b"role", "silences", b"silences", "snapshot_error", b"snapshot_error", "snapshot_time", b"snapshot_time", "snapshot_transfer_errors", b"snapshot_transfer_errors", "sqlite_format", b"sqlite_format", "stalls", b"stalls", "term", b"term", "time", b"time", "tls", b"tls", "trouble", b"trouble", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -24,7 +24,10 @@ class TransportError(Exception):
 
     Attributes:
         unsupported: The peer does not know the method.
+        is_stalled: The peer's machine has accepted the connection of a probe, but its process has not answered.
     """
+
+    is_stalled = False
 
     def __init__(self, message: str, *, unsupported: bool = False) -> None:
         super().__init__(message)

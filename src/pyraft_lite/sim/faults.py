@@ -32,6 +32,7 @@ class Kind(Enum):
     UPGRADE = ("upgrade", 0)
     TRANSFER = ("leadership transfer", 0)
     REMOVAL = ("removed member", 0)
+    STALLED_LEADER = ("stalled leader", 0)
 
     def __init__(self, label: str, weight: int) -> None:
         self.label = label

@@ -19,6 +19,11 @@ STRIKE_AT = 10.0
 """When ``Profile.leader_fault`` begins."""
 
 LONGEST_PAUSE = 3.0
+LONGEST_STALL = 8.0
+HARMLESS_STALL = 2.7
+"""Seconds of a stall that must cause no election with the default timeouts (R31). The thread's three seconds count from
+the last response, which may be a heartbeat's interval older than the stall."""
+
 UNMOUNTED = 3.0
 """Seconds that an unmounted disk is away at least."""
 
@@ -46,7 +51,12 @@ class Injector:
 
     def _strike_leader(self, kind: Kind) -> None:
         leaders = tuple(at for at, node in enumerate(self._simulation.nodes) if node.core.state is State.LEADER)
-        self._inject(Fault(0, STRIKE_AT, kind, self._simulation.profile.duration, leaders, refuses=False))
+        clock, duration = self._simulation.clock, self._simulation.profile.duration
+        if kind is not Kind.STALLED_LEADER:
+            self._inject(Fault(0, STRIKE_AT, kind, duration, leaders, refuses=False))
+            return
+        self._inject(Fault(0, clock.now, kind, HARMLESS_STALL, leaders, refuses=False))
+        self._call_later(HARMLESS_STALL + 1, self._strike_leader, kind)
 
     def repair(self) -> None:
         """Ends all faults and starts all nodes."""
@@ -108,6 +118,10 @@ class Injector:
                 nodes[0].upgrade()
             case Kind.PAUSE:
                 nodes[0].pause(min(fault.lasts, LONGEST_PAUSE))
+            case Kind.STALLED_LEADER:
+                for node in simulation.nodes:
+                    if node.core.state is State.LEADER:
+                        node.stall(min(fault.lasts, LONGEST_STALL))
 
     def move(self, nodes: Sequence[SimulatedNode], *, swap: bool) -> None:
         """Stops nodes, and gives them each other's addresses, or new ones. They will start with an updated list."""

@@ -19,6 +19,7 @@ from pyraft_lite.sim.machine import Machine, frozen
 from pyraft_lite.sim.network import Network
 from pyraft_lite.sim.oracle import Oracle
 from pyraft_lite.sim.profile import Profile
+from pyraft_lite.sim.repeater import SimulatedRepeater
 from pyraft_lite.sim.violation import Violation
 from pyraft_lite.sim.workload import Workload
 
@@ -165,6 +166,14 @@ class SimulatedNode:
         if self.is_running and self._delayed is None:
             self._delayed = []
             self.simulation.clock.call_later(duration, self.lifetime.bind(self._end_pause))
+
+    def stall(self, duration: float) -> None:
+        """Stops only the event loop for a while. A leader's heartbeats are repeated meanwhile (R31)."""
+        if self.is_running and self._delayed is None:
+            self.pause(duration)
+            if not self.is_earlier:
+                clock = self.simulation.clock
+                SimulatedRepeater(self, clock, self.simulation.network, self._random).run(until=clock.now + duration)
 
     def _end_pause(self) -> None:
         if self._delayed is not None:

@@ -14,14 +14,20 @@ heartbeat, and the members do not report at the same instant."""
 
 
 class Cut(NamedTuple):
-    """A link on which ``source`` cannot connect to ``target``, and, if it ``is_mutual``, vice versa."""
+    """A link on which ``source`` cannot connect to ``target``, and, if it ``is_mutual``, vice versa.
+
+    If the target ``is_stalled``, the link itself probably works.
+    """
 
     source: str
     target: str
     error: str
     is_mutual: bool
+    is_stalled: bool = False
 
     def __str__(self) -> str:
+        if self.is_stalled:
+            return f"{self.target} accepts connections from {self.source}, but does not answer on them"
         if self.is_mutual:
             return f"{self.source} and {self.target} cannot connect to each other ({self.error})"
         return f"{self.source} cannot connect to {self.target} ({self.error})"
@@ -38,10 +44,12 @@ def find_cuts(members: Sequence[Member]) -> list[Cut]:
         forward, backward = _probes(one, other), _probes(other, one)
         if min(forward.rounds, backward.rounds) < ROUNDS:
             continue
-        if forward.failures >= ROUNDS:
-            cuts.append(Cut(one.id, other.id, forward.error, is_mutual=backward.failures > 0))
-        elif backward.failures >= ROUNDS:
-            cuts.append(Cut(other.id, one.id, backward.error, is_mutual=forward.failures > 0))
+        links = (one.id, other.id, forward, backward), (other.id, one.id, backward, forward)
+        # A member that stalls also fails its own probes, so its peer's are the better evidence.
+        for source, target, probes, reverse in sorted(links, key=lambda link: not link[2].is_stalled):
+            if probes.failures >= ROUNDS:
+                cuts.append(Cut(source, target, probes.error, reverse.failures > 0, probes.is_stalled))
+                break
     return cuts
 
 

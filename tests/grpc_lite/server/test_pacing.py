@@ -220,7 +220,7 @@ async def test_a_light_load_keeps_up_beside_a_method_that_yields(kind, step):
 async def test_a_slice_stays_well_below_the_timeouts(tmp_path, settings, expected):
     config = Config(local_id="a", local_address="127.0.0.1:1", settings=Settings(**settings))
     node = Node(NodeOptions(raft=config, directory=tmp_path, listen="127.0.0.1:1", owns_process=False), WordTracker())
-    _, longest_share = await run_beside_steps(node._server.pacer, 0.4 * expected, rate=1000)
+    _, longest_share = await run_beside_steps(node._server.pacer, 0.6 * expected, rate=1000)
     assert longest_share == pytest.approx(expected, abs=0.01)
 
 

@@ -13,6 +13,7 @@ from pyraft_lite.core.entry import Entry, EntryType
 from pyraft_lite.core.errors import NoRoomError
 from pyraft_lite.core.events import DiskSpace, Event, Stop, Written
 from pyraft_lite.runtime.effects import writer as module
+from pyraft_lite.runtime.effects.mailbox import Mailbox
 from pyraft_lite.runtime.effects.writer import COMPACTION_STEP, Writer
 from tests.runtime.raft_cluster import WatchedStore
 
@@ -43,8 +44,8 @@ class Reports:
         self.full: asyncio.Queue[bool] = asyncio.Queue()
         self.failed: asyncio.Queue[str] = asyncio.Queue()
         self.store = store
-        self.writer = Writer(store, self.post, lambda: True)
-        self.writer.start()
+        self.writer = Writer(store, lambda: True)
+        self.writer.start(Mailbox(self.post).put)
 
     def post(self, event: Event) -> None:
         match event:

@@ -20,6 +20,7 @@ from tests.sim.mutants import (
     replication,
     snapshots,
     sqlite,
+    stalls,
     storage,
     transactions,
     transfer,
@@ -28,7 +29,7 @@ from tests.sim.mutants.mutant import Mutant
 
 _MODULES = (
     *(election, storage, replication, commit, membership, snapshots, reads, transfer, clusters, moves, links),
-    *(identity, recovery),
+    *(identity, recovery, stalls),
     *(nodes, guarantees, divergence, databases, replicas, sqlite, transactions, fitness, forwarding),
 )
 

@@ -76,6 +76,7 @@ class PeerRequests:
     async def probe(self, effect: Probe, me: Peer) -> None:
         """Reports which of the servers accept a new connection (R29)."""
         errors: dict[str, str] = {}
+        stalled: set[str] = set()
 
         async def probe(server: Server) -> None:
             try:
@@ -83,9 +84,11 @@ class PeerRequests:
                     await connect(server.address, me)
             except Exception as error:  # Whatever a transport raises, a probe must not stop the node.
                 errors[server.id] = str(error).removeprefix("AppendEntries to ")
+                if isinstance(error, TransportError) and error.is_stalled:
+                    stalled.add(server.id)
 
         await asyncio.gather(*map(probe, effect.servers))
-        self.post(Probed(effect.term, errors))
+        self.post(Probed(effect.term, errors, frozenset(stalled)))
 
     def _report(self, effect: Send | SendSnapshot, response: Response | Exception) -> None:
         if not isinstance(response, Exception):
