@@ -48,12 +48,22 @@ groups:
           runbook: runbooks.md#blocked-link
 
       - alert: RaftLeaderUnreachable
-        expr: increase(raft_link_faults_total{kind="connections"}[10m]) > 0
+        expr: >-
+          increase(raft_link_faults_total{kind="connections"}[10m]) > 0
+          unless ignoring (kind) increase(raft_link_faults_total{kind="stalls"}[10m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} of {{ $labels.job }} receives heartbeats from {{ $labels.peer }}, but cannot connect to it"
           next_step: Check that node's address, and the firewall in front of its port.
           runbook: runbooks.md#blocked-link
+
+      - alert: RaftLeaderStalls
+        expr: increase(raft_link_faults_total{kind="stalls"}[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.peer }} of {{ $labels.job }} sends heartbeats, but does not answer {{ $labels.instance }}"
+          next_step: Search that node's log for "the event loop stalled", which names the likely cause.
+          runbook: runbooks.md#stalls
 
       - alert: RaftLeaderChangesOften
         expr: sum by (job) (increase(raft_elections_won_total{cause!="leadership transfer"}[15m])) > 5

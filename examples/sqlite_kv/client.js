@@ -20,8 +20,8 @@ const Health = grpc.makeClientConstructor(health.service);
 
 function connect(address) {
   const options = {
-    "grpc.keepalive_time_ms": 1000, // Notice within 2 s that the leader hangs.
-    "grpc.keepalive_timeout_ms": 1000,
+    "grpc.keepalive_time_ms": 1000,
+    "grpc.keepalive_timeout_ms": 4000, // Wait for a leader that is only busy, but leave one that hangs.
     "grpc.max_reconnect_backoff_ms": 1000, // A restarted node may be the next leader.
     "grpc.enable_http_proxy": 0,
   };

@@ -102,6 +102,21 @@ async def test_a_client_that_knows_a_follower_finds_the_leader():
             await until(lambda: connected(client) == sorted([a.address, c.address]))
 
 
+async def test_a_client_waits_for_a_silent_leader_only_while_a_different_member_names_it():
+    async with running("a", "b") as (a, b):
+        form("ours", [a, b], a)
+        async with client_of(a, b) as client:
+            await until(lambda: len(connected(client)) == 2)
+            to_a, to_b = (client._nodes._nodes[key].connection for key in client._nodes._nodes)
+            await until(to_a.is_vouched_for)
+            assert not to_b.is_vouched_for()
+            b.raft.leader = Peer()
+            b.raft.become(State.CANDIDATE)
+            await until(lambda: not to_a.is_vouched_for())
+            form("ours", [a], a, index=2)  # No other node can lead.
+            await until(to_a.is_vouched_for)
+
+
 async def test_new_members_are_found_and_removed_ones_dropped():
     async with running("a", "b", "c", "d") as nodes:
         a, b, c, d = nodes

@@ -249,6 +249,17 @@ def test_a_follower_reports_its_leader_after_three_failed_probes_and_keeps_follo
     assert report(node) == ()
 
 
+def test_a_leader_that_stalls_is_named_after_three_probes_and_reported_after_five():
+    """Three probes can meet a few stalls by chance, each of which only delays calls (R31)."""
+    node, seen = follower(), []
+    for _ in range(5):
+        node.step(Probed(next_probe(node).term, {"B": "no answer"}, frozenset("B")))
+        warnings = [each.message for each in node.of(LogMessage)]
+        seen.append((node.core.probes.leader_stalls, any("probably stalls" in each for each in warnings), report(node)))
+    assert seen == [(False, False, ())] * 2 + [(True, True, ()), (True, False, ()), (True, False, ("B",))]
+    assert node.core.link_faults == {("B", "connections"): 3, ("B", "stalls"): 3}
+
+
 def test_failed_probes_of_a_follower_are_not_reported_to_the_leader():
     node = follower()
     for _ in range(4):

@@ -210,7 +210,7 @@ def test_haproxy_waits_for_a_stalled_leader_but_not_forever(shops, tmp_path):
                 closed_after = time.monotonic() - started
             finally:
                 shops.resume(leader)
-    assert closed_after > 1  # A busy machine only makes it longer.
+    assert closed_after > 3.5  # A busy machine only makes it longer.
 
 
 def stand_in(shops, endpoint):

@@ -12,6 +12,8 @@ tests:
       - {series: 'raft_elections_won_total{job="raft", instance="a", cause="leader gone"}', values: 1x10 2+1x20}
       - {series: 'raft_link_faults_total{job="raft", instance="a", peer="b", kind="entries"}', values: 0x24 1x5}
       - {series: 'raft_link_faults_total{job="raft", instance="b", peer="a", kind="connections"}', values: 0x24 1x5}
+      - {series: 'raft_link_faults_total{job="raft", instance="b", peer="c", kind="connections"}', values: 0x24 1x5}
+      - {series: 'raft_link_faults_total{job="raft", instance="b", peer="c", kind="stalls"}', values: 0x24 1x5}
       - {series: 'raft_busy_seconds{job="raft", instance="a"}', values: 9x10 10x20}
       - {series: 'raft_disk_full{job="raft", instance="a"}', values: 0x10 1x20}
       - {series: 'raft_idempotency_keys{job="raft", instance="a"}', values: 80x10 81x20}
@@ -48,6 +50,7 @@ tests:
           - {labels: '{alertname="RaftLeaderChangesOften"}', value: 1}
           - {labels: '{alertname="RaftEntriesDoNotArrive"}', value: 1}
           - {labels: '{alertname="RaftLeaderUnreachable"}', value: 1}
+          - {labels: '{alertname="RaftLeaderStalls"}', value: 1}
           - {labels: '{alertname="RaftNodeStuck"}', value: 1}
           - {labels: '{alertname="RaftDiskFull"}', value: 1}
           - {labels: '{alertname="RaftIdempotencyKeysNearLimit"}', value: 2}

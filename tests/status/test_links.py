@@ -5,9 +5,10 @@ from random import Random
 
 import pytest
 
+from pyraft_lite.core.advice import CHECK_STALLS
 from pyraft_lite.pb.private.raft_status_pb2 import Member
 from pyraft_lite.status.links import Cut, count_lost_voters
-from pyraft_lite.status.verdict import judge
+from pyraft_lite.status.verdict import judge, judge_without_answer
 from tests.status.test_verdict import member
 
 WORKS = {"rounds": 3}
@@ -36,6 +37,18 @@ def probing(name: str, **probes) -> Member:
 )
 def test_a_link_between_followers_is_judged_once_both_have_probed_it(b, c, verdict):
     assert verdict in judge([member("a", "Leader"), b, c])[1]
+
+
+def test_a_follower_that_stalls_is_not_blamed_on_a_firewall():
+    members = [member("a", "Leader"), probing("b", c=FAILS), probing("c", b=FAILS | {"is_stalled": True})]
+    assert judge(members)[1].endswith(f"b accepts connections from c, but does not answer on them; {CHECK_STALLS}")
+
+
+def test_a_leader_that_stalls_is_not_blamed_on_a_firewall():
+    members = [member("a", "Leader"), member("b"), member("c")]
+    members[1].node.leader_error, members[1].node.leader_stalls = "the server does not respond", True
+    assert judge(members)[1].endswith(f"b gets no answers from the leader; {CHECK_STALLS}")
+    assert judge_without_answer("a:1", members[1:]).endswith(f"but does not answer b; {CHECK_STALLS}")
 
 
 @pytest.mark.parametrize(

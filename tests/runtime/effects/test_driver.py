@@ -12,6 +12,7 @@ from pyraft_lite.core import RawNode, Settings, State
 from pyraft_lite.core.effects import CompactLog, Effect, Stopped
 from pyraft_lite.core.events import DiskSpace, Event, Stop, Tick
 from pyraft_lite.runtime.effects.driver import Driver
+from pyraft_lite.runtime.effects.mailbox import Mailbox
 
 REASON = "unexpected error: KeyError('defect')"
 
@@ -58,6 +59,16 @@ async def test_an_effect_that_fails_does_not_lose_the_others(caplog):
     assert carried_out == [Stopped(REASON), CompactLog(1), CompactLog(2)]
     assert core.events == [DiskSpace(True), Stop(REASON)]
     assert "in carry_out" in caplog.text, "the traceback"
+
+
+async def test_the_events_of_other_threads_precede_a_tick():
+    """After a stall, the timer can run before their own wakeup."""
+    core = Core([], [], [])
+    mailbox = Mailbox(lambda event: node.post(event))
+    node = Driver(cast(RawNode, core), lambda _: None, [mailbox])
+    mailbox.put(DiskSpace(True))
+    node._tick()
+    assert core.events == [DiskSpace(True), Tick()]
 
 
 async def test_a_core_that_always_fails_is_stopped(caplog):
