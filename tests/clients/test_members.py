@@ -115,6 +115,9 @@ async def test_a_client_waits_for_a_silent_leader_only_while_a_different_member_
             await until(lambda: not to_a.is_vouched_for())
             form("ours", [a], a, index=2)  # No other node can lead.
             await until(to_a.is_vouched_for)
+            await a.stop()
+            await until(lambda: not client._nodes.cluster.leadership.leader)
+            assert to_a.is_vouched_for(), "the calls on a retired connection wait too"
 
 
 async def test_new_members_are_found_and_removed_ones_dropped():

@@ -44,6 +44,11 @@ def test_repeats_last_three_timeouts_but_keep_no_leader_that_clients_have_left(t
     assert [repeat.is_due(now, accepted_at=now) for now in times] == [False, True, True, False]
 
 
+def test_repeats_start_within_a_short_lease_timeout():
+    repeat = leader(settings=Settings(leader_lease_timeout=0.2)).core.repeats["B"]
+    assert repeat.is_due(repeat.handled_at + 0.13, -inf)
+
+
 def test_long_timeouts_need_no_repeats():
     repeat = leader(settings=Settings(heartbeat_timeout=4, election_timeout=4)).core.repeats["B"]
     assert not any(repeat.is_due(repeat.handled_at + tenths / 10, inf) for tenths in range(150))

@@ -3,6 +3,7 @@
 import asyncio
 import shutil
 import sys
+import time
 from collections import Counter
 from contextlib import suppress
 
@@ -94,6 +95,18 @@ async def test_every_client_waits_for_a_stalled_leader(tmp_path):
     assert report["starts"] == Counter(report["keys"]) == dict.fromkeys(["first", *channels], 1)
 
 
+async def test_a_large_request_during_a_stall_does_not_end_the_calls_of_grpcio(tmp_path):
+    with Cluster(tmp_path) as cluster:
+        leader, *_ = cluster.roles()
+        async with grpcio_channel(cluster.addresses, aio=True, attempts=1) as channel:
+            stub = Stub(channel)
+            await stub.put({"key": "connected"}, timeout=WAIT_TIMEOUT)
+            stall = stub.stall({"seconds": STALL}, timeout=WAIT_TIMEOUT)
+            await asyncio.sleep(0.3)  # If the stall starts later, this test only proves less.
+            await asyncio.gather(stall, stub.put({"key": "large", "padding": " " * 900_000}, timeout=WAIT_TIMEOUT))
+        assert cluster.call(leader, "report")["keys"] == ["first", "connected", "large"]
+
+
 def test_a_hung_event_loop_is_replaced(tmp_path):
     with Cluster(tmp_path) as cluster:
         leader, *followers = cluster.roles()
@@ -146,6 +159,16 @@ def test_the_repeats_use_the_certificates_of_a_new_ca(tmp_path, monkeypatch):
             cluster.start(name)
             cluster.wait_until_equal()
         assert cluster.keeps_term(leader)
+
+
+def test_the_status_names_a_leader_that_answers_only_between_its_stalls(tmp_path):
+    with Cluster(tmp_path) as cluster:
+        leader, *_ = cluster.roles()
+        for _ in range(16):
+            cluster.call(leader, "stall", seconds=1.3)
+            time.sleep(0.15)
+        status = run_program("raftadmin", cluster.addresses, "status").stdout
+    assert f"the event loop of {leader} stalls most of the time" in status
 
 
 def test_a_leader_that_mostly_stalls_is_named_as_that_and_gives_way(tmp_path):

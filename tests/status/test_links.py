@@ -7,7 +7,7 @@ import pytest
 
 from pyraft_lite.core.advice import CHECK_STALLS
 from pyraft_lite.pb.private.raft_status_pb2 import Member
-from pyraft_lite.status.links import Cut, count_lost_voters
+from pyraft_lite.status.links import Cut, count_lost_voters, remark_on_stalls
 from pyraft_lite.status.verdict import judge, judge_without_answer
 from tests.status.test_verdict import member
 
@@ -42,6 +42,13 @@ def test_a_link_between_followers_is_judged_once_both_have_probed_it(b, c, verdi
 def test_a_follower_that_stalls_is_not_blamed_on_a_firewall():
     members = [member("a", "Leader"), probing("b", c=FAILS), probing("c", b=FAILS | {"is_stalled": True})]
     assert judge(members)[1].endswith(f"b accepts connections from c, but does not answer on them; {CHECK_STALLS}")
+
+
+def test_a_member_that_looks_down_but_accepts_connections_gets_a_remark():
+    witness = probing("b", c=FAILS | {"is_stalled": True})
+    assert remark_on_stalls([witness, Member(id="c", **LATE)]).startswith("c accepts connections, but does not answer")
+    assert remark_on_stalls([witness, member("c")]) == ""
+    assert remark_on_stalls([probing("b", c=FAILS), Member(id="c", **LATE)]) == ""
 
 
 def test_a_leader_that_stalls_is_not_blamed_on_a_firewall():

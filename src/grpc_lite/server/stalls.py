@@ -18,15 +18,18 @@ class StallClock:
         self._ticked_at, self._stalled_at = inf, -inf
 
     def tick(self) -> None:
-        self.has_just_stalled()
-        self._ticked_at = system.monotonic()
+        self._ticked_at = self._look()
 
     def stop(self) -> None:
         """Notes that no further tick follows, which is no stall."""
         self._ticked_at = inf
 
     def has_just_stalled(self) -> bool:
+        return self._look() - self._stalled_at < LONG_STALL
+
+    def _look(self) -> float:
+        """Notes a stall that has just ended, and returns the time."""
         now = system.monotonic()
         if now - self._ticked_at > LONG_STALL:
             self._stalled_at = now
-        return now - self._stalled_at < LONG_STALL
+        return now

@@ -8,16 +8,22 @@ from typing import NamedTuple
 
 from pyraft_lite.core.configuration import Server
 from pyraft_lite.core.messages import AppendEntriesRequest, AppendEntriesResponse, Response
+from pyraft_lite.core.settings import Settings
 
-INTERVAL = 0.1
-"""Heartbeat timeouts between two repeats."""
+FIRST = 3
+"""Intervals after a follower's last handled response from which repeats are due. Regular heartbeats take up to two."""
 
-FIRST, LAST = 0.3, 3
-"""Heartbeat timeouts after a follower's last handled response from which, and until which, repeats are due."""
+LAST = 3
+"""Heartbeat timeouts after that response at which they end."""
 
 LONGEST_STALL = 4.0
 """Seconds that all of our clients wait for a silent leader. If it stayed for longer, it would commit each attempt that
 they abandon."""
+
+
+def interval(settings: Settings) -> float:
+    """Returns the seconds between two repeats. The leader, too, must hear of one within its own timeout (R13)."""
+    return min(settings.heartbeat_timeout / 10, settings.quorum_timeout / 5)
 
 
 class Repeat(NamedTuple):
@@ -25,22 +31,22 @@ class Repeat(NamedTuple):
 
     Attributes:
         handled_at: When the leader last handled a response of this follower, other than the answer to a repeat.
-        timeout: The heartbeat timeout.
     """
 
     to: Server
     heartbeat: AppendEntriesRequest
     handled_at: float
-    timeout: float
+    settings: Settings
 
     def is_due(self, now: float, accepted_at: float) -> bool:
         """Returns whether to send it, if the follower last accepted a repeat at that time.
 
         A follower that does not answer gets none: this leader may be cut off, and would only delay the election.
         """
-        last = min(LAST * self.timeout, LONGEST_STALL - self.timeout)  # The follower then waits for one more timeout.
-        is_late = FIRST * self.timeout < now - self.handled_at < last
-        return is_late and now < max(self.handled_at, accepted_at) + self.timeout
+        timeout = self.settings.heartbeat_timeout
+        last = min(LAST * timeout, LONGEST_STALL - timeout)  # The follower then waits for one more timeout.
+        is_late = FIRST * interval(self.settings) < now - self.handled_at < last
+        return is_late and now < max(self.handled_at, accepted_at) + timeout
 
 
 def is_accepted(response: Response) -> bool:

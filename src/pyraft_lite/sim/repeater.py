@@ -41,7 +41,7 @@ class SimulatedRepeater:
             if repeat.is_due(node.local_time(), self._accepted_at.get(repeat.to.id, -inf)):
                 self._network.send(self, len(self._sent), repeat.to, repeat.heartbeat)
                 self._sent.append(repeat)
-        interval = repeats.INTERVAL * node.core.settings.heartbeat_timeout
+        interval = repeats.interval(node.core.settings)
         if self._clock.now + interval < until:
             self._clock.call_later(interval, self.lifetime.bind(self.run), until)
 

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from itertools import combinations
 from typing import NamedTuple
 
+from pyraft_lite.core.advice import CHECK_STALLS
 from pyraft_lite.core.reachability import ROUNDS
 from pyraft_lite.pb.private.raft_status_pb2 import Member, NodeResponse
 
@@ -73,6 +74,14 @@ def find_witness(silent: Member, members: Sequence[Member]) -> Member | None:
         if probes.rounds and not probes.failures and probes.age + MARGIN < silent.silence:
             return member
     return None
+
+
+def remark_on_stalls(members: Sequence[Member]) -> str:
+    """Returns a remark on the members that look down, although their machines accept connections, or ""."""
+    probes = (each for member in members for each in member.node.probes)
+    stalled = {each.id for each in probes if each.is_stalled}
+    names = [member.id for member in members if member.error and member.id in stalled]
+    return "; ".join(f"{name} accepts connections, but does not answer: {CHECK_STALLS}" for name in names)
 
 
 def _probes(source: Member, target: Member) -> NodeResponse.Probes:

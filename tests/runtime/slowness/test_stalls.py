@@ -135,3 +135,16 @@ async def test_a_stall_that_the_leader_has_survived_does_not_hide_a_lost_quorum(
     await until(lambda: "stepping down" in caplog.text)
     await cluster.stop("a")
     assert "failed to contact quorum" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("seconds", "age", "are_prevalent"),
+    [([2.5] * 8, 0, True), ([2.5] * 8, 20, False), ([1] * 8, 0, False), ([25], 0, False)],
+    ids=["mostly", "a while ago", "sometimes", "suspended once"],
+)
+def test_only_frequent_stalls_that_take_most_of_the_time_are_prevalent(seconds, age, are_prevalent):
+    watched, ended = stalls.Stalls(), system.boot_time() - age - sum(seconds)
+    for each in seconds:
+        ended += each
+        watched._recent.append(stalls.Stall(ended, each, BLOCKED))
+    assert watched.are_prevalent == are_prevalent

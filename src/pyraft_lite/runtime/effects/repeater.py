@@ -9,7 +9,7 @@ from inspect import isbuiltin
 from math import inf
 
 from grpc_lite import system
-from pyraft_lite.core import repeats
+from pyraft_lite.core import Settings, repeats
 from pyraft_lite.core.events import Event, RepeatAnswered
 from pyraft_lite.core.repeats import Repeat
 from pyraft_lite.runtime.threads import switch_interval
@@ -27,15 +27,15 @@ class Repeater:
     Args:
         read_repeats: Returns that value.
         report: Receives the answers, on the thread.
-        timeout: The heartbeat timeout.
+        settings: Those of the core.
     """
 
     def __init__(
-        self, read_repeats: Callable[[], Mapping[str, Repeat]], report: Callable[[Event], None], timeout: float
+        self, read_repeats: Callable[[], Mapping[str, Repeat]], report: Callable[[Event], None], settings: Settings
     ) -> None:
         self._read_repeats = read_repeats
         self._report = report
-        self._interval = repeats.INTERVAL * timeout
+        self._interval = repeats.interval(settings)
         self._accepted_at: dict[str, float] = {}
 
     async def run(self, transport: Transport) -> None:

@@ -27,6 +27,9 @@ STALL = 0.5
 STUCK = 10.0
 """Seconds after which a stall is logged although it has not ended."""
 
+RECENT, FREQUENT = 30.0, 5
+"""An event loop mostly stalls if at least so many stalls have together taken most of so many recent seconds."""
+
 WAKEUP_COST = 2e-6
 """A thread that waits for the GIL wakes after each switch interval, and uses at least so many CPU seconds for that."""
 
@@ -91,6 +94,7 @@ class Stalls:
         self.counts = dict.fromkeys(CAUSES, 0)
         self.seconds = 0.0
         self._last = Stall(-inf, 0, "")
+        self._recent = deque[Stall](maxlen=round(RECENT / STALL))
         self._due = inf
         self._cpu = CpuTimes()
         self._stacks: list[str] = []  # One for each TICK in which the sampler has found the loop late.
@@ -122,6 +126,13 @@ class Stalls:
             self._measure()
         return self._last if self._last.ended >= now - seconds else None
 
+    @property
+    def are_prevalent(self) -> bool:
+        """Whether the event loop mostly stalls. One long stall, as of a process that was suspended, does not count."""
+        since = system.boot_time() - RECENT
+        seconds = [min(each.seconds, each.ended - since) for each in self._recent if each.ended > since]
+        return len(seconds) >= FREQUENT and sum(seconds) > RECENT / 2
+
     def _measure(self) -> None:
         now = system.boot_time()
         due, before, stacks = self._due, self._cpu, self._stacks
@@ -133,6 +144,7 @@ class Stalls:
         samples = Counter(stacks)
         cause = likely_cause(seconds, _collections.seconds_since(due), used, samples)
         self._last = Stall(now, seconds, cause)
+        self._recent.append(self._last)
         self.counts[cause] += 1
         self.seconds += seconds
         fields = {"seconds": round(seconds, 2), "cause": cause, "cpu": round(used.process, 2)}
