@@ -87,6 +87,7 @@ def test_the_answers_of_an_earlier_term_keep_no_leader():
     earlier = [*node.core.repeats.values()]
     node.tick(after=1.5)
     elect(node)
+    node.settle()
     assert not stall(node, earlier).leads()
 
 
