@@ -45,6 +45,11 @@ class BaseCall(ABC):
         self.trailers: Headers = ()
         self._reader = MessageReader()
 
+    @property
+    def never_ran(self) -> bool:
+        """Whether the call's stream was aborted before the server could have started it."""
+        return self.is_opened and self._stream.never_ran and not self.response_headers
+
     def open(self, connection: CallConnection, headers: Headers) -> None:
         """Sends the headers of the request on a new stream."""
         try:

@@ -34,6 +34,8 @@ class ClientConnection(Connection):
             raise ValueError(f"{len(block)} bytes of headers and metadata: want at most {MAX_HEADERS}")
         stream = self.streams[self._next] = Stream(self, self._next, handler)
         self._next += 2
+        if self._next >= MAX_WINDOW:  # There are no further stream ids, so the user needs a new connection.
+            self.go_away()
         if self._waiting or len(self.streams) > self.max_streams or len(self._output) > MAX_OUTPUT:
             self._waiting[stream] = block
             stream._queue = bytearray()
@@ -64,6 +66,8 @@ class ClientConnection(Connection):
     def abort(self, reason: str) -> list[Event]:
         if self.going_away is None:
             self.going_away = 0
+        for stream in self._waiting:
+            stream.never_ran = True
         return super().abort(reason)
 
     def _headers_received(self, number: int, headers: Headers | None, ended: bool) -> None:
@@ -87,6 +91,6 @@ class ClientConnection(Connection):
         for number, stream in list(self.streams.items()):
             is_refused = number > last or stream in self._waiting
             if is_refused or code != frames.NO_ERROR:
-                stream.was_sent = stream not in self._waiting
+                stream.was_sent, stream.never_ran = stream not in self._waiting, is_refused
                 # The error code concerns the connection, not a stream that the server may have handled.
                 self._abort_stream(stream, frames.REFUSED_STREAM if is_refused else None, reason)
