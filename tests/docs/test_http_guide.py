@@ -37,7 +37,9 @@ def database():
 
 def test_the_excerpts_are_in_the_example():
     example = (EXAMPLE / "server.py").read_text()
-    assert not [excerpt for excerpt in blocks("docs/services/http.md", "python") if excerpt not in example]
+    # tests/e2e/test_sqlite_http.py runs the recipe for Flask.
+    excerpts = [block for block in blocks("docs/services/http.md", "python") if "import flask" not in block]
+    assert not [excerpt for excerpt in excerpts if excerpt not in example]
 
 
 def test_a_copy_passes_its_own_tests(tmp_path):

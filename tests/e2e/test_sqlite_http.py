@@ -3,22 +3,26 @@
 import json
 import shutil
 import signal
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from http.client import HTTPConnection
 
 import pytest
 
+from examples.sqlite_http.accounts import MAX_FAILURES, hash_password
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
-from tests.docs.walk_through import ROOT
+from tests.docs.walk_through import ROOT, blocks
+from tests.e2e.harness import STEADY
 from tests.e2e.proxies import find_program, is_listening, running
+from tests.support.programs import run_program
 
 HEADERS = {"Content-Type": "application/json", "Idempotency-Key": "0123456789abcdef"}
 
 
 class WebCluster(LocalCluster):
-    def __init__(self, program, directory):
-        super().__init__(program, directory)
+    def __init__(self, program, directory, flags=()):
+        super().__init__(program, directory, flags=flags)
         self.web_ports = dict(zip(self.nodes, free_ports(3), strict=True))
         self.http_ports = dict(zip(self.nodes, free_ports(3), strict=True))
 
@@ -99,3 +103,41 @@ def test_a_body_is_limited_by_the_bytes_that_arrive(cluster):
         with closing(HTTPConnection("127.0.0.1", port, WAIT_TIMEOUT)) as connection:
             connection.request("POST", "/accounts", body, HEADERS)
             assert connection.getresponse().status == status
+
+
+@pytest.fixture
+def flask_cluster(tmp_path):
+    """Runs the example with the changes of the manual's section "Blocking frameworks"."""
+    (recipe,) = [block for block in blocks("docs/services/http.md", "python") if "import flask" in block]
+    program = shutil.copytree(ROOT / "examples/sqlite_http", tmp_path / "copy") / "server.py"
+    text = program.read_text().replace("uvicorn.Config(app,", 'uvicorn.Config(app, interface="wsgi",')
+    program.write_text(text[: text.index("app = FastAPI(")] + recipe + text[text.index("class WebServer") :])
+    with WebCluster(program, tmp_path / "nodes", STEADY) as cluster:
+        yield cluster
+
+
+def test_the_threads_of_flask_read_and_write(flask_cluster):
+    def log_in(node, password):
+        with closing(HTTPConnection("127.0.0.1", flask_cluster.web_ports[node], WAIT_TIMEOUT)) as connection:
+            headers = {"Content-Type": "application/x-www-form-urlencoded"}
+            connection.request("POST", "/login", f"name=ada&password={password}", headers)
+            return connection.getresponse().status
+
+    insert = f"INSERT INTO accounts VALUES (1, 'ada', x'', x'{hash_password('secret', b'').hex()}', 0)"
+    command = ("sql", "--write", "--first_transaction", insert)
+    inserted = run_program("raftadmin", "--leader", flask_cluster.addresses, *command)
+    assert inserted.returncode == 0, inserted.stderr
+    leader = flask_cluster.leader()
+    assert log_in(leader, "secret") == 200
+    assert log_in(leader, "x" * 70_000) == 413
+    with ThreadPoolExecutor(MAX_FAILURES) as pool:
+        attempts = [pool.submit(log_in, leader, "typo") for _ in range(MAX_FAILURES)]
+        assert {attempt.result() for attempt in attempts} == {401}
+
+    process = flask_cluster.nodes[leader].process
+    process.send_signal(signal.SIGTERM)
+    assert process.wait(WAIT_TIMEOUT) == 0
+    successor = flask_cluster.leader()
+    (follower,) = flask_cluster.nodes.keys() - {leader, successor}
+    assert log_in(successor, "secret") == 401  # Every failure was replicated, so the account is locked.
+    assert log_in(follower, "secret") == 503
