@@ -10,6 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 
+from pyraft_lite.clients import nodes
 from pyraft_lite.testing.processes import free_ports
 from tests.docs.walk_through import ROOT
 
@@ -30,6 +31,16 @@ def from_manual(language, replacements, start=""):
         assert old in text
         text = text.replace(old, new)
     return text
+
+
+def hide_nodes(cluster, monkeypatch):
+    """Keeps the clients of this process from bypassing the proxy."""
+    resolve = nodes.endpoints_of
+
+    async def resolve_unless_node(address):
+        return [] if address in cluster.addresses.split(",") else await resolve(address)
+
+    monkeypatch.setattr(nodes, "endpoints_of", resolve_unless_node)
 
 
 def is_listening(port):

@@ -12,11 +12,12 @@ from pathlib import Path
 import grpc
 import pytest
 
+from pyraft_lite import LeaderChannel, grpcio_channel
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from tests.e2e import forwarding_node
 from tests.e2e.forwarding_node import stub
-from tests.e2e.proxies import haproxy
+from tests.e2e.proxies import from_manual, haproxy, hide_nodes
 from tests.support.certificates import Authority
 from tests.support.sizes import size
 
@@ -115,6 +116,20 @@ def test_no_call_fails_if_a_node_is_stopped_before_its_removal(tmp_path):
     with JournalCluster(tmp_path, 4) as cluster:
         connect = partial(grpc.insecure_channel, f"ipv4:{cluster.addresses}")
         check_planned_changes(cluster, connect, demote_stop_and_remove)
+
+
+async def test_both_channels_work_behind_all_nodes(tmp_path, monkeypatch):
+    async with JournalCluster(tmp_path, 3) as cluster:
+        hide_nodes(cluster, monkeypatch)
+        with haproxy(cluster, tmp_path, {}, "nodes") as address:
+            for _ in cluster.nodes:  # HAProxy gives each connection to the next node.
+                names = {"grpcio_channel": grpcio_channel}
+                exec(from_manual("python", {"proxy:6000": address}), names)
+                with names["channel"] as channel:
+                    stub(channel).Append(b"word", timeout=WAIT_TIMEOUT)
+            for _ in cluster.nodes:
+                async with LeaderChannel(address) as channel:
+                    await stub(channel).Append(b"word", timeout=WAIT_TIMEOUT)
 
 
 def test_haproxy_hides_planned_changes_and_skips_a_crashed_node(tmp_path):

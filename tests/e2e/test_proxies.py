@@ -14,7 +14,6 @@ import pytest
 
 from grpc_lite.addresses import split_address
 from pyraft_lite import CallError, LeaderChannel, LeaderStream, OutcomeUnknownError
-from pyraft_lite.clients import nodes
 from pyraft_lite.locks import Locks
 from pyraft_lite.store import Store
 from pyraft_lite.testing import LocalCluster
@@ -22,7 +21,7 @@ from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from raftexample.pb.example_pb2 import AddWordsRequest
 from raftexample.pb.example_pb2_grpc import ExampleStub
 from tests.e2e.harness import STEADY
-from tests.e2e.proxies import Nginx, haproxy
+from tests.e2e.proxies import Nginx, haproxy, hide_nodes
 from tests.support.programs import run_program
 
 TOO_LARGE = "x" * 2_000_000
@@ -46,16 +45,6 @@ class ShopCluster(LocalCluster):
 def shops(tmp_path_factory):
     with ShopCluster(tmp_path_factory.mktemp("shops")) as cluster:
         yield cluster
-
-
-def hide_nodes(cluster, monkeypatch):
-    """Keeps the clients of this process from bypassing the proxy."""
-    resolve = nodes.endpoints_of
-
-    async def resolve_unless_node(address):
-        return [] if address in cluster.addresses.split(",") else await resolve(address)
-
-    monkeypatch.setattr(nodes, "endpoints_of", resolve_unless_node)
 
 
 @pytest.fixture
@@ -189,6 +178,14 @@ def test_client_follows_the_leader_through_haproxy(shops, tmp_path, monkeypatch,
         assert next(values) == 0
         shops.operate(shops.leader(), "LeadershipTransfer")
         assert shop.increment("moved") == next(values) == 1
+
+
+def test_clients_reconnect_until_haproxy_picks_the_leader(shops, tmp_path, monkeypatch):
+    hide_nodes(shops, monkeypatch)
+    with haproxy(shops, tmp_path, {}, "nodes") as address, Shop.connect(address, WAIT_TIMEOUT) as shop:
+        assert shop.increment("balanced") == 1
+        shops.operate(shops.leader(), "LeadershipTransfer")
+        assert shop.increment("balanced") == 2
 
 
 def test_haproxy_waits_for_a_stalled_leader_but_not_forever(shops, tmp_path):
