@@ -9,6 +9,7 @@ import pytest
 
 from grpc_lite.client.blocking import MAX_SERIES, BlockingConnection
 from grpc_lite.client.channel import Channel
+from grpc_lite.http2.frames import LARGEST_FRAME
 from grpc_lite.messages import MAX_MESSAGE_BYTES, frame
 from grpc_lite.metadata import SERIES
 from grpc_lite.server.admission import ServiceLimits
@@ -116,3 +117,11 @@ async def test_an_idle_series_does_not_keep_a_connection_open():
         await client.until(lambda: client.last_stream is not None)
         await asyncio.wait_for(connection.closed, LONG)
         assert not open_streams(server)
+
+
+async def test_a_client_keeps_nothing_for_each_large_request():
+    request = bytes(LARGEST_FRAME + 1)
+    async with echoing(AsyncioServer()) as (_, address), Channel(address) as channel:
+        with closing(await BlockingConnection.open(channel.connection())) as connection:
+            assert await asyncio.to_thread(connection.call, ECHO, request, LONG) == request
+            assert not connection._http2.drained
