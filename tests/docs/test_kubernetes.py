@@ -1,8 +1,9 @@
-"""The manifest and the update script of docs/operations/kubernetes.md never stop a node that the quorum needs."""
+"""The manifest and the update script of docs/operations/kubernetes.md keep the quorum, and keep clients connected."""
 
 import json
 import re
 from pathlib import Path
+from typing import Any
 
 import yaml
 
@@ -35,9 +36,30 @@ kubectl() {
 """Stands in for a cluster with two outdated pods, in which each step has to be retried once."""
 
 
-def test_the_manifest_spreads_the_nodes_and_leaves_restarts_to_evictions():
+def specs_of(kind: str) -> dict[str, Any]:
+    """Returns the specs of the manifest's objects of one kind, by name."""
     (manifest,) = re.findall(r"^```yaml\n(.*?)^```", (ROOT / PAGE).read_text(), re.MULTILINE | re.DOTALL)
-    specs = {each["kind"]: each["spec"] for each in yaml.safe_load_all(manifest)}
+    return {each["metadata"]["name"]: each["spec"] for each in yaml.safe_load_all(manifest) if each["kind"] == kind}
+
+
+def test_a_grpcio_channel_gets_a_fixed_address_for_each_pod():
+    (target,) = re.findall(r'grpcio_channel\("(.+?)"', (ROOT / PAGE).read_text())
+    pods = [f"shop-{number}" for number in range(specs_of("StatefulSet")["shop"]["replicas"])]
+    assert target.split(",") == [f"{pod}:50061" for pod in pods]
+    for pod in pods:
+        assert specs_of("Service")[pod] == {
+            "publishNotReadyAddresses": True,
+            "selector": {"statefulset.kubernetes.io/pod-name": pod},
+            "ports": [{"port": 50061}],
+        }
+
+
+def test_the_services_do_not_set_variables_in_the_pods():
+    assert specs_of("StatefulSet")["shop"]["template"]["spec"]["enableServiceLinks"] is False
+
+
+def test_the_manifest_spreads_the_nodes_and_leaves_restarts_to_evictions():
+    specs = {kind: specs_of(kind)["shop"] for kind in ("StatefulSet", "PodDisruptionBudget")}
     template = specs["StatefulSet"]["template"]
     pods = {"matchLabels": template["metadata"]["labels"]}
     assert specs["StatefulSet"]["updateStrategy"]["type"] == "OnDelete"
@@ -55,8 +77,7 @@ def test_a_service_has_the_flags_of_the_manifest():
 def test_the_pods_read_the_secret_that_the_page_creates():
     page = (ROOT / PAGE).read_text()
     ((name, file),) = re.findall(r"create secret generic (\S+) --from-file=(\S+)", page)
-    _, stateful_set, _ = yaml.safe_load_all(page.partition("```yaml")[2].partition("```")[0])
-    pod = stateful_set["spec"]["template"]["spec"]
+    pod = specs_of("StatefulSet")["shop"]["template"]["spec"]
     (container,) = pod["containers"]
     (volume,) = (each["name"] for each in pod["volumes"] if each["secret"]["secretName"] == name)
     (directory,) = (each["mountPath"] for each in container["volumeMounts"] if each["name"] == volume)
