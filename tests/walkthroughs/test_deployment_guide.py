@@ -1,6 +1,8 @@
 """The commands that install, upgrade and back up a node work as printed, and give the service's user no privileges."""
 
+import os
 import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -14,11 +16,27 @@ import pytest
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from tests.docs.walk_through import ROOT, run
 from tests.program.test_deployment import start
+from tests.support.privileges import probe
+from tests.walkthroughs.machines import SEPARATE, Machines
 
 GUIDE = "docs/operations/deployment.md"
 PRINTED, OLDER, NEWER = "0.12.0", "0.9.0", "0.13.0"
 SERVICE_ID = 54321
 """The user and group id that stands in for ``pyraft-lite``."""
+
+OLD_PYTHON = f"""#!{sys.executable}
+import sys
+sys.version_info = (3, 10, 0)
+exec(sys.argv[sys.argv.index("-c") + 1])
+"""
+"""Stands in for Python 3.10. It can only run code that is given with ``-c``."""
+
+
+def write_program(file: Path, text: str) -> None:
+    file.parent.mkdir(exist_ok=True)
+    file.unlink(missing_ok=True)  # It may be a link to the real interpreter.
+    file.write_text(text)
+    file.chmod(0o755)
 
 
 def printed(file: str, pattern: str) -> list[str]:
@@ -97,12 +115,77 @@ def test_a_missing_or_unknown_version_is_rejected_with_the_available_ones(host: 
     assert "".join(arguments) in result.stderr
 
 
+def test_an_old_python_is_rejected_before_anything_is_created(host: Host):
+    shutil.rmtree(host.venv)
+    write_program(host.directory / "old/python3", OLD_PYTHON)
+    environment = {"PATH": f"{host.directory}/old:{os.defpath}"}
+    command = ["sh", str(host.directory / "install.sh"), PRINTED]
+    result = subprocess.run(command, env=environment, capture_output=True, text=True)
+    assert result.returncode == 1
+    assert "needs Python 3.11 or newer" in result.stderr
+    assert not host.venv.exists()
+
+
+def test_an_upgrade_keeps_a_working_environment_although_python3_is_old(host: Host):
+    write_program(host.directory / "old/python3", OLD_PYTHON)
+    (host.site / "dependency.txt").touch()
+    assert host.install("unset PYTHON; PATH=$PWD/old:$PATH sh install.sh $VERSION") == PRINTED
+    assert (host.site / "dependency.txt").exists()
+
+
+@pytest.mark.parametrize("fault", ["old python", "no pip"])
+def test_a_retry_replaces_a_bad_environment_but_keeps_other_files(host: Host, fault: str):
+    if fault == "old python":
+        write_program(host.venv / "bin/python", OLD_PYTHON)
+    else:
+        (host.venv / "bin/pip").unlink()
+    (host.site / "leftover.txt").touch()
+    (host.venv / "notes.txt").touch()
+    (retry,) = printed(GUIDE, r"`PYTHON=\S+ (sh install.sh \S+)`")
+    assert host.install(f"PYTHON={sys.executable} {retry}") == PRINTED
+    assert not (host.site / "leftover.txt").exists()
+    assert (host.venv / "notes.txt").exists()
+
+
+def test_an_installation_without_pip_keeps_its_packages(host: Host):
+    (host.venv / "bin/pip").unlink()
+    (host.site / "pip").unlink()
+    (host.site / "pyraft_lite.py").touch()
+    assert host.install(f"PYTHON={sys.executable} sh install.sh $VERSION") == PRINTED
+    assert (host.site / "pyraft_lite.py").exists()
+
+
+def test_the_image_installs_dependencies_as_root_and_runs_as_its_own_user(host: Host):
+    ((command, user),) = printed(GUIDE, r"^USER root\nRUN (.+)\nUSER (.+)")
+    assert [user] == printed("deploy/Containerfile", r"^USER (.+)")
+    (host.directory / "my-service").mkdir()
+    (host.directory / "my-service/requirements.txt").write_text("web\n")
+    host.preinstall(PRINTED)
+    host.install(command.replace("/opt/", ""))
+    assert (host.site / "web.txt").exists()
+
+
+def test_other_machines_reach_a_node_whose_own_name_resolves_to_loopback(tmp_path: Path):
+    probe("create machines in namespaces", "ip link set lo up && mount -t tmpfs disk /opt", SEPARATE)
+    (secret,) = printed(GUIDE, r"^/opt/pyraft-lite/bin/(raftadmin .+)")
+    settings = "\n".join(printed(GUIDE, r"^RAFT_\w+=.+"))
+    rescue = printed("docs/runbooks.md", r"^node3\$ ((?:cp|sed|printf) .*rescue.env|systemctl start .*@rescue)$")
+    with Machines(tmp_path) as machines:
+        (tmp_path / "etc/hosts").write_text("127.0.0.1 localhost\n127.0.1.1 node3\n192.0.2.1 node1\n192.0.2.2 node2\n")
+        (tmp_path / "node3/etc/node3.env").write_text(settings.replace("ADDRESS=node1", "ADDRESS=node3"))
+        for commands, port in [
+            ([secret, "systemctl start pyraft-lite@node3"], 50051),
+            (["systemctl stop pyraft-lite@node3", "mkdir /var/lib/pyraft-lite/rescue", *rescue], 50059),
+        ]:
+            machines.run([*(f"on node3 {shlex.quote(each)}" for each in commands), f": <>/dev/tcp/192.0.2.3/{port}"])
+
+
 def test_the_backup_job_runs_as_the_user_of_the_service_and_saves_a_backup(tmp_path: Path):
     ((user, job),) = printed(GUIDE, r"^ +0 3 \* \* \* (\S+) (.+)")
     assert [user] == printed("deploy/pyraft-lite@.service", r"^User=(.+)")
     (directory,) = printed(GUIDE, rf"^ +install -d -o {user} -m 700 (\S+)")
     address = f"localhost:{free_ports(1)[0]}"
-    settings = {"RAFT_ADDRESS": address, "RAFT_PEERS": address}
+    settings = {"RAFT_ADDRESS": address, "RAFT_PEERS": address, "RAFT_LISTEN": address}
     (create,) = printed(GUIDE, r"^/opt/pyraft-lite/bin/raftadmin /etc/pyraft-lite/(.+)")
     subprocess.run([Path(sys.executable).with_name("raftadmin"), *create.split()], cwd=tmp_path, check=True)
     ((variable, file),) = printed(GUIDE, r"^(RAFT_TLS_\w+)=/etc/pyraft-lite/(.+)")
