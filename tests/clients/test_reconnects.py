@@ -182,12 +182,12 @@ async def test_a_hung_leader_costs_the_wait_only_once(leader, channel, monkeypat
     assert channel._nodes.is_reconnecting
 
 
-def intercept_echoes(monkeypatch, react):
-    """Lets the server react to the requests of Echo instead of running them. Returns the list of their streams."""
+def intercept_calls(monkeypatch, react):
+    """Lets the server react to the requests of the service instead of running them. Returns the list of their streams."""
     original, streams = AcceptedConnection.request_received, []
 
     def request_received(connection, stream, headers, ended):
-        if dict(headers)[b":path"] == b"/Test/Echo":
+        if dict(headers)[b":path"].startswith(b"/Test/"):
             streams.append(stream)
             react(connection, stream)
         else:
@@ -198,18 +198,19 @@ def intercept_echoes(monkeypatch, react):
 
 
 async def test_a_call_that_every_connection_refuses_finally_fails_without_an_effect(channel, monkeypatch):
-    streams = intercept_echoes(monkeypatch, lambda connection, stream: connection.http2._send_goaway(stream.number - 2))
+    streams = intercept_calls(monkeypatch, lambda connection, stream: connection.http2._send_goaway(stream.number - 2))
     with pytest.raises(CallError, match="GOAWAY") as raised:
         await echo(channel, attempts=1)
     assert raised.value.had_no_effect
     assert len(streams) == 1 + MAX_REOPENINGS
 
 
-async def test_refused_stream_proves_nothing(channel, monkeypatch):
+@pytest.mark.parametrize("call", [watch, lambda channel: echo(channel, attempts=1)], ids=["stream", "unary"])
+async def test_refused_stream_proves_nothing(channel, monkeypatch, call):
     """HAProxy sends it for calls that have committed."""
-    streams = intercept_echoes(monkeypatch, lambda _, stream: stream.reset(frames.REFUSED_STREAM))
+    streams = intercept_calls(monkeypatch, lambda _, stream: stream.reset(frames.REFUSED_STREAM))
     with pytest.raises(CallError) as raised:
-        await echo(channel, attempts=1)
+        await call(channel)
     assert (raised.value.had_no_effect, len(streams)) == (False, 1)
 
 
@@ -246,15 +247,20 @@ async def test_a_retry_loop_without_a_sleep_finds_the_next_leader(leader, channe
     assert leader.runs == {b"x": 1}
 
 
-async def test_the_early_exception_returns_in_each_iteration(leader, channel):
-    form("ours", [leader], None)
-    await until(lambda: channel.get_state() is ChannelConnectivity.TRANSIENT_FAILURE)
+async def test_the_early_exception_ends_only_for_the_outage_in_which_a_loop_has_spun(leader, channel):
     begin = channel.unary_stream("/Test/Watch")
-    for _ in range(2):
-        for _ in range(MAX_EARLY_ERRORS):
-            with pytest.raises(CallError):
-                begin(b"")
-        late = begin(b"")
-        with pytest.raises(CallError) as raised:
-            await late.read()
-        assert (raised.value.code(), raised.value.had_no_effect) == (StatusCode.UNAVAILABLE, True)
+    for term in 2, 3:
+        form("ours", [leader], None, term=term)
+        await until(lambda: channel.get_state() is ChannelConnectivity.TRANSIENT_FAILURE)
+        for _ in range(3):
+            await asyncio.sleep(0)
+            for _ in range(MAX_EARLY_ERRORS):
+                with pytest.raises(CallError):
+                    begin(b"")
+        for _ in range(3):
+            late = begin(b"")
+            with pytest.raises(CallError) as raised:
+                await late.read()
+            assert (raised.value.code(), raised.value.had_no_effect) == (StatusCode.UNAVAILABLE, True)
+        form("ours", [leader], leader, term=term)
+        await channel.wait_ready(WAIT_TIMEOUT)
