@@ -183,7 +183,7 @@ async def test_a_hung_leader_costs_the_wait_only_once(leader, channel, monkeypat
 
 
 def intercept_calls(monkeypatch, react):
-    """Lets the server react to the requests of the service instead of running them. Returns the list of their streams."""
+    """Lets the server react to the requests of the service instead of running them. Returns their streams."""
     original, streams = AcceptedConnection.request_received, []
 
     def request_received(connection, stream, headers, ended):
