@@ -19,11 +19,11 @@ NEWEST_PYTHON = os.environ.get("NEWEST_PYTHON")
 PATIENT = tuple(f"--{name}_timeout=2s" for name in ("heartbeat", "election", "leader_lease"))
 
 
-def sources_of(release, tmp_path):
+def sources_of(release, tmp_path, *other_paths):
     if NEWEST_PYTHON:
         pytest.skip("previous releases need newer dependencies than the lowest")
     archive = tmp_path / "old.tar"
-    command = ["git", "archive", "--output", archive, release, "src"]
+    command = ["git", "archive", "--output", archive, release, "src", *other_paths]
     if not shutil.which("git") or subprocess.run(command, cwd=ROOT, capture_output=True, check=False).returncode:
         give_up = pytest.fail if os.environ.get("REQUIRE_GIT_HISTORY") else pytest.skip
         give_up(f"needs the commit {release}: run git fetch --unshallow")
