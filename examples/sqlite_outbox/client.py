@@ -27,8 +27,8 @@ async def follow(stub: PricesStub, cursor: pb.Cursor | None = None) -> AsyncIter
         except CallError as error:
             if error.code() is grpc.StatusCode.OUT_OF_RANGE:
                 cursor = None
-            elif error.code().name not in TEMPORARY:
-                raise
+            elif error.code().name not in TEMPORARY or "larger than max" in (error.details() or ""):
+                raise  # Only the text tells a message that is too large from an overload.
         await asyncio.sleep(0.2)
 
 

@@ -22,6 +22,9 @@ RETENTION = 7 * 86_400
 
 PAGE = 100
 
+MARK_INTERVAL = 1
+"""Seconds after which the job marks an unfinished page, so that a failover does not undo much of a slow delivery."""
+
 
 class Store(SqliteFSM):
     migrations = (
@@ -67,8 +70,9 @@ def page_after(db: sqlite3.Connection, cursor: pb.Cursor) -> list[pb.Event]:
     return events[1:]
 
 
-def mark_delivered(db: sqlite3.Connection, number: int) -> None:
-    db.execute("UPDATE events SET delivered_at = ? WHERE number = ?", [time.time(), number])
+def mark_delivered(db: sqlite3.Connection, *numbers: int) -> None:
+    placeholders = ",".join("?" * len(numbers))
+    db.execute(f"UPDATE events SET delivered_at = ? WHERE number IN ({placeholders})", [time.time(), *numbers])
 
 
 def prune(db: sqlite3.Connection) -> int:
@@ -85,6 +89,26 @@ def prune(db: sqlite3.Connection) -> int:
     return db.execute("DELETE FROM events WHERE number < ?", [last_expired]).rowcount
 
 
+async def deliver_page(raft: Raft, store: Store, receiver: ReceiverStub, events: list[pb.Event]) -> None:
+    """Delivers events in order, and marks the delivered ones in one transaction, even if a later one fails."""
+    delivered, failure = [], None
+    deadline = time.monotonic() + MARK_INTERVAL
+    try:
+        for event in events:
+            if raft.state is not State.LEADER:
+                return  # Only a leader can mark events. The next one delivers them again.
+            await receiver.Deliver(event, timeout=10)
+            delivered.append(event.cursor.number)
+            if time.monotonic() > deadline:
+                break
+    except Exception as error:  # Not "finally": on a stopped node, the mark's error would replace the cancellation.
+        failure = error
+    if delivered:
+        await store.transaction(mark_delivered, *delivered)
+    if failure is not None:
+        raise failure
+
+
 async def deliver(raft: Raft, store: Store, receiver: ReceiverStub) -> None:
     """Runs on every node, and acts on the leader. A failure before an event's mark delivers that event again."""
     while True:
@@ -92,11 +116,9 @@ async def deliver(raft: Raft, store: Store, receiver: ReceiverStub) -> None:
             while raft.state is State.LEADER:
                 pruned = await store.transaction(prune)
                 events = await store.read(lambda db: select_events(db, "delivered_at IS NULL"))
-                for event in events:
-                    await receiver.Deliver(event, timeout=10)
-                    await store.transaction(mark_delivered, event.cursor.number)
+                await deliver_page(raft, store, receiver, events)
                 if not (pruned or events):
-                    break
+                    await asyncio.sleep(0.1)
         except Exception as error:
             logging.warning("could not deliver events, the leader will retry: %r", error)
         await asyncio.sleep(1)

@@ -7,11 +7,12 @@ import shutil
 from contextlib import suppress
 from itertools import count
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import grpc
 import pytest
 
-from pyraft_lite import CallError, LeaderChannel
+from pyraft_lite import CallError, LeaderChannel, NotLeaderError, State
 from pyraft_lite.admin import backup
 from pyraft_lite.admin.entrance import Target
 from pyraft_lite.sqlite.testing import LocalDatabase
@@ -153,3 +154,103 @@ def test_the_job_and_the_feed_search_through_indexes_and_survive_a_rebuilt_table
         second = database.transaction(server.set_price, example.pb.Price())
         assert database.read(lambda db: server.page_after(db, first.cursor)) == [second]
     assert [each for each in plans if "SCAN" in each or "TEMP" in each] == ["SCAN events USING INDEX undelivered"]
+
+
+class Outbox:
+    """Plays the node and the receiver for the example's job, on a real database."""
+
+    def __init__(self, server, database):
+        self.server, self.database, self.state = server, database, State.LEADER
+        self.received, self.marks, self.faults = [], [], {}
+
+    async def read(self, function):
+        return self.database.read(function)
+
+    async def transaction(self, function, *arguments):
+        if self.state is not State.LEADER:
+            raise NotLeaderError
+        result = self.database.transaction(function, *arguments)
+        if function is self.server.mark_delivered:
+            self.marks.append(self.database.query("SELECT count(delivered_at) FROM events WHERE number > 0")[0][0])
+        return result
+
+    async def Deliver(self, event, timeout):
+        if fault := self.faults.pop(event.cursor.number, None):
+            await fault()
+        self.received.append(event.cursor.number)
+
+    def start(self):
+        self.job = asyncio.create_task(self.server.deliver(self, self, self))
+
+
+@pytest.fixture
+async def outbox(example, monkeypatch):
+    monkeypatch.setattr(example.server, "MARK_INTERVAL", WAIT_TIMEOUT)
+    with LocalDatabase(example.server.Store()) as database:
+        database.transaction(lambda db: [example.server.set_price(db, example.pb.Price()) for _ in range(250)])
+        yield (outbox := Outbox(example.server, database))
+        outbox.job.cancel()
+
+
+async def test_the_job_marks_each_page_in_one_transaction(outbox):
+    outbox.start()
+    await until(lambda: 250 in outbox.marks)
+    assert outbox.marks == [100, 200, 250]
+    assert outbox.received == [*range(1, 251)]
+
+
+async def test_the_job_marks_the_events_before_a_failed_one(outbox, caplog):
+    async def fail():
+        raise CallError(grpc.StatusCode.UNAVAILABLE, "try again")
+
+    outbox.faults[31] = fail
+    outbox.start()
+    await until(lambda: outbox.marks)
+    assert outbox.marks[0] == 30
+    assert "try again" in caplog.text
+
+
+async def test_the_job_marks_a_slow_page_before_its_end(outbox, monkeypatch):
+    monkeypatch.setattr(outbox.server, "MARK_INTERVAL", -1)
+    outbox.start()
+    await until(lambda: 250 in outbox.marks)
+    assert outbox.marks == outbox.received == [*range(1, 251)]
+
+
+async def test_a_deposed_leader_abandons_its_page(outbox):
+    async def depose():
+        outbox.state = State.FOLLOWER
+
+    outbox.faults[3] = depose
+    outbox.start()
+    await until(lambda: outbox.received)
+    assert (outbox.received, outbox.marks) == ([1, 2, 3], [])
+
+
+async def test_the_job_exits_if_its_node_stops_within_a_page(outbox):
+    async def stop():
+        outbox.state = State.SHUTDOWN
+        outbox.job.cancel()
+        await asyncio.sleep(0)
+
+    outbox.faults[3] = stop
+    outbox.start()
+    await until(outbox.job.done)
+    assert outbox.job.cancelled()
+
+
+async def test_a_consumer_reports_a_list_that_is_too_large(example, receiver, tmp_path):
+    cluster = LocalCluster(EXAMPLE / "server.py", tmp_path, 1, flags=receiver.flags)
+    async with cluster, LeaderChannel(cluster.addresses, request_ids=True) as channel:
+        stub = example.client.PricesStub(channel)
+        for number in range(6):
+            await stub.SetPrice(example.pb.Price(item=str(number) * 800_000), timeout=WAIT_TIMEOUT)
+        with pytest.raises(CallError, match="larger than max"):
+            await asyncio.wait_for(anext(example.client.follow(stub)), WAIT_TIMEOUT)
+
+
+async def test_a_consumer_retries_after_an_overload(example):
+    prices = example.pb.PriceList()
+    overload = CallError(grpc.StatusCode.RESOURCE_EXHAUSTED, "too many calls")
+    stub = SimpleNamespace(ListPrices=AsyncMock(side_effect=[overload, prices]))
+    assert await anext(example.client.follow(stub)) is prices
