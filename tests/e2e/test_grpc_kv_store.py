@@ -1,6 +1,7 @@
 """The key-value store of the examples: its responses to valid and invalid requests."""
 
 import json
+import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -10,11 +11,14 @@ import pytest
 
 from examples import grpc_kv_store
 from grpc_lite.client.channel import Channel
+from pyraft_lite import grpcio_channel
+from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import LocalNode
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
 from tests.support.example_cluster import ExampleCluster
 from tests.support.sim.harness import elected, operate, program
+from tests.support.timing import WAIT_TIMEOUT
 
 
 class KeyValueCluster(ExampleCluster):
@@ -63,6 +67,8 @@ def test_a_compare_and_set_sets_what_is_as_expected_alone(cluster):
         ("Write", b"\xff"),
         ("Write", b"[" * 100_000),
         ("Write", {"put": "x"}),
+        ("Write", ["delete", "x"]),
+        ("Write", b'\t["delete", "x"]'),
         ("Write", ["put", "x"]),
         ("Write", ["put", "x", 1]),
         ("Write", ["put", "x", "y", "z"]),
@@ -109,3 +115,40 @@ def test_what_was_written_survives_a_stop_and_a_kill():
         assert [await ask("Read", key) for key in "xy"] == ["kill", "kept"]
 
     play(story, [program(grpc_kv_store.main, trailing_logs=0)], 1)
+
+
+def write(cluster: LocalCluster, command: list[str]) -> object:
+    with grpcio_channel(cluster.addresses) as channel:
+        call = channel.unary_unary("/KeyValue/Write")
+        return json.loads(call(json.dumps(command).encode(), timeout=WAIT_TIMEOUT, wait_for_ready=True))
+
+
+def test_a_rollback_stops_at_a_command_of_the_newer_version(tmp_path):
+    source, path = Path(grpc_kv_store.__file__).read_text(), tmp_path / "store.py"
+    match = "        match decode(entry.data):\n"
+    delete = '            case ["delete", key]:\n                return self._values.pop(key)\n'
+    path.write_text(source.replace("KINDS = {", 'KINDS = {"delete", ').replace(match, match + delete))
+    with LocalCluster(path, tmp_path, 1) as cluster:
+        write(cluster, ["put", "x", "1"])
+        assert write(cluster, ["delete", "x"]) == "1"
+        cluster.kill("a")
+        flags = ["--raft_id=a", f"--address={cluster.addresses}", f"--raft_data_dir={tmp_path}"]
+        command = [sys.executable, grpc_kv_store.__file__, *flags]
+        older = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_TIMEOUT, check=False)
+        assert older.returncode == 1
+        assert "kind 'delete': start the newer version" in older.stderr
+        cluster.start("a")
+        assert write(cluster, ["put", "x", "2"]) is None
+
+
+def test_a_typo_in_the_log_of_a_previous_release_stays_rejected(tmp_path):
+    path = tmp_path / "store.py"
+    path.write_text((Path(__file__).parents[1] / "compat/releases/v0_21_0/grpc_kv_store.py").read_text())
+    with LocalCluster(path, tmp_path, 1) as cluster:
+        write(cluster, ["put", "x", "1"])
+        with pytest.raises(grpc.RpcError, match="INVALID_ARGUMENT"):
+            write(cluster, ["delete", "x"])
+        cluster.kill("a")
+        path.write_text(Path(grpc_kv_store.__file__).read_text())
+        cluster.start("a")
+        assert write(cluster, ["put", "x", "2"]) == "1"
