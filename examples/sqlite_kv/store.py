@@ -39,6 +39,8 @@ class Store(SqliteFSM):
                 return self._increment(command.increment)
             case "expire":
                 self._expire(now)
+            # A new kind needs a migration, even an empty one, and a gate: case "append" if self.version >= 2.
+            # The migration stops an older version, which would otherwise skip the command here after a rollback.
             case _:
                 return Result(error="empty or unknown command: want put, delete, increment or expire")
         return Result()

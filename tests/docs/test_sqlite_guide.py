@@ -108,3 +108,13 @@ async def test_its_calls_work_on_a_node_and_a_backup_holds_a_plain_file(tmp_path
     await asyncio.to_thread(subprocess.run, extract, shell=True, cwd=tmp_path, check=True)
     with closing(sqlite3.connect(tmp_path / "bank.db")) as db:
         assert db.execute("SELECT * FROM accounts").fetchall() == [("ada", 750)]
+
+
+def test_a_new_command_starts_with_its_migration():
+    with LocalDatabase(load("commands")["NewBank"](), version=3) as database:
+        database.submit(b'["open", "ada", 0]')
+        with pytest.raises(CommandFailedError, match="unknown command"):
+            database.submit(b'["close", "ada"]')
+        database.migrate()
+        database.submit(b'["close", "ada"]')
+        assert database.query("SELECT name FROM accounts") == []
