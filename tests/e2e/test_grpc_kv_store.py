@@ -141,6 +141,11 @@ def test_a_rollback_stops_at_a_command_of_the_newer_version(tmp_path):
         assert write(cluster, ["put", "x", "2"]) is None
 
 
+def test_a_command_may_start_with_a_byte_order_mark(cluster):
+    assert ask(cluster, "Write", b'\xef\xbb\xbf["put", "marked", "1"]') is None
+    assert ask(cluster, "Read", "marked") == "1"
+
+
 def test_a_typo_in_the_log_of_a_previous_release_stays_rejected(tmp_path):
     path = tmp_path / "store.py"
     path.write_text((Path(__file__).parents[1] / "compat/releases/v0_21_0/grpc_kv_store.py").read_text())
