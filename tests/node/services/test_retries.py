@@ -1,0 +1,146 @@
+"""The status and trailers of each kind of failed call, through real calls. ``retries.txt`` has the expected table."""
+
+import asyncio
+from functools import partial
+from itertools import product
+from pathlib import Path
+
+import grpc
+import pytest
+from grpc import StatusCode
+
+from grpc_lite.client.channel import Channel
+from grpc_lite.server.handlers import behaviour_of, handler_like
+from grpc_lite.status import NO_RETRY
+from pyraft_lite import CallError
+from pyraft_lite.core import errors
+from pyraft_lite.node.services.failures import PreconditionError
+from raftexample.application import encode_word
+from tests.parity.servers import NAME, Stub, register, start, two_nodes
+
+TABLE = Path(__file__).with_name("retries.txt")
+
+ERRORS = {
+    "follower": errors.NotLeaderError,
+    "lost": errors.LeadershipLostError,
+    "shutdown": errors.ShutdownError,
+    "overload": lambda: errors.OverloadedError("busy"),
+    "partial": lambda: errors.with_unknown_effect(errors.OverloadedError("busy")),
+    "full": lambda: errors.DiskFullError("a"),
+    "failed": lambda: errors.CommandFailedError("KeyError", "a"),
+    "UNAVAIL": lambda: CallError(StatusCode.UNAVAILABLE, "nested"),
+    "CANCEL": lambda: CallError(StatusCode.CANCELLED, "nested"),
+    "EXHAUST": lambda: CallError(StatusCode.RESOURCE_EXHAUSTED, "nested"),
+    "pushback": lambda: CallError(StatusCode.ABORTED, "nested", trailing_metadata=grpc.aio.Metadata(NO_RETRY)),
+    "value": lambda: ValueError("bad"),
+    "precond": lambda: PreconditionError("violated"),
+    "bug": KeyError,
+    "cancel": asyncio.CancelledError,
+}
+
+LISTINGS = {
+    "unlisted": (),
+    "listed": ("Call", "List"),
+    "says-yes": dict.fromkeys(("Call", "List"), lambda request, error: True),
+    "says-no": dict.fromkeys(("Call", "List"), lambda request, error: False),
+}
+
+PLACES = "method", "inner", "before", "after"
+SITUATIONS = "follower", "leader", "written"
+
+
+async def act(raft, context, *places):
+    """Fails at one of these places, if the metadata says so."""
+    wanted = dict(context.invocation_metadata())
+    is_place = wanted["place"] in places
+    if wanted["situation"] == "written" and ("method" in places or (is_place and "before" in places)):
+        await raft.apply(encode_word("word"))
+    if is_place:
+        raise ERRORS[wanted["error"]]()
+
+
+class Failing:
+    def __init__(self, raft):
+        self.raft = raft
+
+    async def Call(self, request, context):
+        await act(self.raft, context, "method", "inner")
+        return request
+
+    async def List(self, request, context):
+        await self.Call(request, context)
+
+
+class Around(grpc.aio.ServerInterceptor):
+    def __init__(self, raft):
+        self.raft = raft
+
+    async def intercept_service(self, continuation, details):
+        handler = await continuation(details)
+
+        async def around(request, context):
+            await act(self.raft, context, "before")
+            response = await behaviour_of(handler)(request, context)
+            await act(self.raft, context, "after")
+            return response
+
+        return handler_like(handler, around, handler.request_deserializer, handler.response_serializer)
+
+
+def service_name(listing, has_interceptor):
+    return f"{listing.replace('-', '_')}.{'Intercepted' if has_interceptor else 'Plain'}"
+
+
+def add_services(node):
+    for listing, has_interceptor in product(LISTINGS, (False, True)):
+        name = service_name(listing, has_interceptor)
+        node.add_service(
+            name,
+            Failing(node.raft),
+            partial(register, name=name),
+            unrepeatable=LISTINGS[listing],
+            reason_for=lambda error: type(error).__name__,
+            interceptors=[Around(node.raft)] if has_interceptor else None,
+        )
+
+
+async def outcome(channel, method, place, situation, listing, error):
+    """Returns a cell of the table."""
+    make = channel.unary_unary if method == "Call" else channel.unary_stream
+    path = f"/{service_name(listing, place != 'method')}/{method}"
+    call = make(path)(b"", metadata=(("place", place), ("situation", situation), ("error", error)), timeout=60)
+    with pytest.raises(CallError) as caught:
+        await (call if method == "Call" else call.read())
+    if error not in ("bug", "cancel"):
+        raised = ERRORS[error]()
+        assert caught.value.details() == (raised.details() if isinstance(raised, CallError) else str(raised))
+        assert caught.value.reason == type(raised).__name__
+    return caught.value.code().name[:7] + "!" * list(caught.value.trailing_metadata()).count(NO_RETRY)
+
+
+async def test_each_failure_has_its_recorded_outcome(tmp_path):
+    rows = [["method", "place", "node", "listing", *ERRORS]]
+    async with two_nodes(tmp_path, add_services) as cluster:
+        async with Channel(cluster.leader) as leader, Channel(cluster.follower) as follower:
+            for case in product(("Call", "List"), PLACES, SITUATIONS, LISTINGS):
+                channel = follower if "follower" in case else leader
+                rows.append([*case, *[await outcome(channel, *case, error) for error in ERRORS]])
+    assert rows == [line.split() for line in TABLE.read_text().splitlines() if line and not line.startswith("#")]
+
+
+@pytest.mark.parametrize(("listing", "code"), [("unlisted", StatusCode.UNAVAILABLE), ("says-no", StatusCode.UNKNOWN)])
+async def test_the_removal_of_its_node_ends_a_stream(tmp_path, listing, code):
+    class Endless:
+        async def List(self, request, context):
+            yield request
+            await asyncio.Event().wait()
+
+    def add(node):
+        node.add_service(NAME, Endless(), register, forward=Stub, unrepeatable=LISTINGS[listing])
+
+    async with two_nodes(tmp_path, add, stop_grace=0.1) as cluster, Channel(cluster.follower) as channel:
+        call = start(channel, "List", "first", timeout=60)
+        assert (await call.read()).value == "first"
+        await cluster.nodes[0].raft.remove_server("b")
+        assert (await call.code(), await call.details()) == (code, errors.NotLeaderError.message)
+        assert not await call.trailing_metadata()
