@@ -90,7 +90,7 @@ async def test_a_follower_keeps_forwarding_and_watching_its_leader(tmp_path, con
         a, b = await cluster.form()
         changes = []
         for raft in (a, b):
-            raft._observers.append(changes.append)
+            raft.observe(changes.append)
         words = [str(number) for number in range(12)]
         assert await asyncio.gather(*(cluster.call("b", word) for word in words)) == ["a"] * 12
         assert sorted(cluster.writes) == sorted(f"a:{word}" for word in words)

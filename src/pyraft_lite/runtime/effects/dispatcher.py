@@ -1,0 +1,133 @@
+"""Passes each effect of the core to the part of the node that carries it out."""
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Protocol
+
+from pyraft_lite.core import RawNode, State, effects
+from pyraft_lite.core.entry import Position
+from pyraft_lite.runtime.calls.gate import Gate
+from pyraft_lite.runtime.calls.operations import notify
+from pyraft_lite.runtime.calls.proposals import Proposals
+from pyraft_lite.runtime.effects.observers import Observers
+from pyraft_lite.runtime.effects.peer_requests import PeerRequests
+from pyraft_lite.runtime.effects.snapshots import Snapshots
+from pyraft_lite.runtime.effects.tasks import Tasks
+from pyraft_lite.runtime.effects.writer import Writer
+from pyraft_lite.runtime.machine.fsm_runner import FsmRunner
+from pyraft_lite.runtime.node_log import NodeLog
+from pyraft_lite.runtime.slowness.step_downs import StepDowns
+from pyraft_lite.runtime.transport import Respond
+
+
+@dataclass(eq=False, slots=True)
+class IncomingRpc:
+    """The core's token for a request of a peer. ``chunks`` is the content of a snapshot."""
+
+    respond: Respond
+    chunks: AsyncIterator[bytes] | None = None
+
+
+class Hooks(Protocol):
+    """The attributes of a ``Raft`` that may be replaced after it has started, so each use must read them again."""
+
+    gate: Gate
+    before_join: Callable[[], Awaitable[object]] | None
+
+
+@dataclass(eq=False, slots=True, kw_only=True)
+class Dispatcher:
+    """Routes the effects of the core to the parts of a node. ``Raft`` owns the parts, and starts and stops them.
+
+    Attributes:
+        core: Is only read here. The driver steps it.
+        stop: Starts the node's shutdown. It receives the reason for a failure, or an empty string.
+    """
+
+    core: RawNode
+    writer: Writer
+    fsm: FsmRunner
+    proposals: Proposals
+    requests: PeerRequests
+    snapshots: Snapshots
+    tasks: Tasks
+    log: NodeLog
+    step_downs: StepDowns
+    observers: Observers
+    hooks: Hooks
+    stop: Callable[[str], None]
+    _leader_watch: asyncio.Task[None] | None = field(default=None, init=False)
+
+    def carry_out(self, effect: effects.Effect) -> None:
+        """Carries out an effect, or starts the work for it. Never waits."""
+        match effect:
+            case effects.StoreWrite():
+                self.writer.submit(effect)
+            case effects.Send() if effect.on_stream:
+                self.requests.send_on_stream(effect)
+            case effects.Send():
+                send = partial(self.requests.transport.send, effect.to, effect.request)
+                self.tasks.supervise("a request", self.requests.request(effect, send))
+            case effects.Respond():
+                effect.rpc.respond(effect.response)
+            case effects.Apply():
+                self.proposals.notice_commit(effect.to_index)
+                self.fsm.commit(effect.to_index, effect.tokens)
+                self.writer.committed = Position(effect.to_index, self.core.log.term(effect.to_index) or 0)
+            case effects.ReadReady() if effect.token.waits_for_apply:
+                self.fsm.finish_when_applied(effect.index, effect.token)
+            case effects.Complete() | effects.ReadReady():
+                effect.token.finish(effect.index)
+            case effects.Fail():
+                effect.token.finish(effect.error)
+            case effects.RoleChanged():
+                self._role_changed(effect)
+            case effects.LogMessage() if not self.step_downs.replaces(effect):
+                self.log.write(effect.level, effect.message, **effect.fields)
+            case effects.Milestone():
+                self.observers.milestones.append(effect)
+                if effect.cause and self.core.state is State.LEADER:
+                    self.observers.elections[effect.cause] += 1
+            case effects.CloseStream():
+                self.requests.transport.close_stream(effect.to)
+            case effects.CompactLog():
+                self.writer.compact(effect.to_index)
+            case effects.SendSnapshot():
+                self.observers.snapshots_sent[effect.to.id] += 1
+                sending = self.requests.request(effect, partial(self.snapshots.send, effect))
+                self.tasks.supervise("sending a snapshot", sending)
+            case effects.ReceiveSnapshot():
+                self.tasks.supervise("receiving a snapshot", self.snapshots.receive(effect, effect.rpc.chunks))
+            case effects.RestoreBackup():
+                self.tasks.supervise("restoring a backup", self.snapshots.restore_backup(effect))
+            case effects.RestoreSnapshot():
+                self.fsm.restore(effect.meta)
+            case effects.MembersChanged():
+                notify(self.observers.of_members)
+            case effects.Join():
+                self.tasks.supervise("joining", self.requests.join(effect, self.core.me, self.hooks.before_join))
+            case effects.Probe():
+                self.tasks.supervise("probing the leader", self.requests.probe(effect, self.core.me))
+            case effects.Removed():
+                self.observers.removed.set()
+                notify(self.observers.of_members)
+            case effects.Stopped():
+                self.stop(effect.reason)
+
+    def _role_changed(self, change: effects.RoleChanged) -> None:
+        self.step_downs.notice_role(change.state)
+        if change.state is not State.LEADER:
+            self.fsm.notice_step_down()
+        if change.state is not State.FOLLOWER:
+            self.fsm.interrupt_freeze()  # A leader must apply commands.
+        if self._leader_watch is not None:
+            self._leader_watch.cancel()
+        if change.state is State.FOLLOWER and change.leader.address:
+            watching = self.requests.watch_leader(change.leader.address)
+            self._leader_watch = self.tasks.supervise("watching the leader", watching)
+        is_transfer = self.core.election_cause == effects.Cause.TRANSFER
+        is_member = self.core.configurations.latest.get(self.core.me.id) is not None
+        self.hooks.gate.role_changed(change, is_transfer=is_transfer, is_member=is_member)
+        notify(self.observers.of_role, change)
