@@ -1,8 +1,8 @@
 """``python -m tests.compat.record VERSION`` records what all later versions must keep. Run it for each release.
 
 It adds what is new to ``surface.txt``, and removes nothing. The folder ``VERSION``, such as ``v0_13_0``, gets the
-directories of killed nodes, backups, a history, a TLS secret, and copies of the programs that use them. A commit that
-has no version of its own is recorded as ``main_COMMIT``.
+directories of killed nodes, backups, a history, a TLS secret, and the programs that use them, unless those are
+already stored (see ``frozen.py``). A commit that has no version of its own is recorded as ``main_COMMIT``.
 """
 
 import asyncio
@@ -23,6 +23,7 @@ from pyraft_lite.store import Store
 from pyraft_lite.testing import LocalCluster
 from raftexample.pb.example_pb2 import AddWordRequest, AddWordResponse
 from tests.compat import orders, reminders
+from tests.compat.frozen import STORED_RELEASES, deduplicate
 from tests.compat.orders import DuplicateError, Order, Shop
 from tests.compat.record_sqlite import record_sqlite
 from tests.compat.recorded import (
@@ -33,7 +34,6 @@ from tests.compat.recorded import (
     IN_DATABASE,
     IN_JOURNAL,
     IN_SNAPSHOT,
-    RELEASES,
     SOON,
     STORED,
     SURFACE,
@@ -178,7 +178,7 @@ def record_leaders(release: Path) -> None:
 def main(version: str) -> None:
     recorded = SURFACE.read_text().splitlines() if SURFACE.exists() else []
     SURFACE.write_text("\n".join(sorted({*recorded, *surface()})) + "\n")
-    release = RELEASES / version
+    release = STORED_RELEASES / version
     release.mkdir(parents=True)
     for name in ("kv_store.py", "grpc_kv_store.py"):
         shutil.copy(EXAMPLES / name, release)
@@ -209,6 +209,7 @@ def main(version: str) -> None:
     record_leaders(release)
     record_sqlite(release)
     write_secret(release / "throwaway.secret")
+    deduplicate(version)
 
 
 if __name__ == "__main__":

@@ -10,11 +10,12 @@ from pathlib import Path
 from pyraft_lite import Replicated, grpcio_channel
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import WAIT_TIMEOUT
+from tests.compat.frozen import assemble
 from tests.e2e.harness import ALONE
 from tests.support.example_cluster import program
 
 SURFACE = Path(__file__).with_name("surface.txt")
-RELEASES = Path(__file__).with_name("releases")
+RELEASES = assemble()
 EXAMPLES = Path(__file__).parents[2] / "examples"
 
 IN_SNAPSHOT, IN_DATABASE, IN_JOURNAL = WORDS = ("s" * 50_000, "d" * 40_000, "j" * 100)

@@ -16,6 +16,7 @@ from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import LocalNode
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import World
+from tests.compat.recorded import RELEASES
 from tests.support.example_cluster import ExampleCluster
 from tests.support.sim.harness import elected, operate, program
 from tests.support.timing import WAIT_TIMEOUT
@@ -148,7 +149,7 @@ def test_a_command_may_start_with_a_byte_order_mark(cluster):
 
 def test_a_typo_in_the_log_of_a_previous_release_stays_rejected(tmp_path):
     path = tmp_path / "store.py"
-    path.write_text((Path(__file__).parents[1] / "compat/releases/v0_21_0/grpc_kv_store.py").read_text())
+    path.write_text((RELEASES / "v0_21_0/grpc_kv_store.py").read_text())
     with LocalCluster(path, tmp_path, 1) as cluster:
         write(cluster, ["put", "x", "1"])
         with pytest.raises(grpc.RpcError, match="INVALID_ARGUMENT"):

@@ -1,0 +1,9 @@
+"""The program files of previous releases are stored once."""
+
+from tests.compat.frozen import stored_programs
+
+
+def test_no_program_is_stored_twice():
+    originals = {}
+    for file, content in stored_programs().items():
+        assert originals.setdefault(content, file) == file, "list the newer file in copies.txt, and delete it"
