@@ -27,7 +27,7 @@ def section(title: str, docstring: str) -> str:
 
 
 def expand(entry: re.Match[str]) -> str:
-    """Returns the autodoc directive for an entry."""
+    """Returns the Sphinx directive for an entry."""
     name, hidden = entry["name"], internal_members(entry)
     module, _, short_name = name.rpartition(".")
     value = resolve_name(name)
@@ -45,8 +45,10 @@ def expand(entry: re.Match[str]) -> str:
             "   :show-inheritance:" if is_error or has_listed_base else f"   :inherited-members: {foreign}",
             f"   :exclude-members: {', '.join([*hidden, *described])}",
         ]
-    else:
+    elif callable(value):
         lines.append(f".. autofunction:: {short_name}")
+    else:
+        lines.append(f".. data:: {short_name}")
     return "\n".join(["```{eval-rst}", *lines, "```"])
 
 

@@ -161,13 +161,14 @@ def render(entries: str) -> str:
     for entry in ENTRY.finditer(entries):
         module, _, name = entry["name"].rpartition(".")
         value = resolve_name(entry["name"])
-        node = definition(value)
         if lines:
             lines.append("")
         if module != previous_module:
             lines.append(f"# {module}")
         previous_module = module
-        if isinstance(node, ast.ClassDef):
+        if not callable(value):
+            lines.append(f"{name}: Final")
+        elif isinstance(node := definition(value), ast.ClassDef):
             lines += class_lines(name, value, node, internal_members(entry))
         else:
             lines += function_lines(name, node, value.__module__)

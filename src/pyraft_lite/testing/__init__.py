@@ -9,6 +9,8 @@ from pyraft_lite.sim import Workload as Workload
 from pyraft_lite.sim import Write as Write
 from pyraft_lite.sim import linearizability as _linearizability
 from pyraft_lite.sim.faults import Kind as Kind
+from pyraft_lite.sim.linearizability import ILLEGAL as ILLEGAL
+from pyraft_lite.sim.linearizability import UNKNOWN as UNKNOWN
 from pyraft_lite.sim.linearizability import Model as Model
 from pyraft_lite.sim.linearizability import NotLinearizable as NotLinearizable
 from pyraft_lite.sim.linearizability import Operation as Operation
