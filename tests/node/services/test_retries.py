@@ -121,9 +121,8 @@ async def outcome(channel, method, place, situation, listing, error):
 async def test_each_failure_has_its_recorded_outcome(tmp_path):
     rows = [["method", "place", "node", "listing", *ERRORS]]
     async with two_nodes(tmp_path, add_services) as cluster:
-        async with Channel(cluster.leader) as leader, Channel(cluster.follower) as follower:
-            for case in product(("Call", "List"), PLACES, SITUATIONS, LISTINGS):
-                channel = follower if "follower" in case else leader
+        for case in product(("Call", "List"), PLACES, SITUATIONS, LISTINGS):
+            async with Channel(cluster.follower if "follower" in case else cluster.leader) as channel:
                 rows.append([*case, *[await outcome(channel, *case, error) for error in ERRORS]])
     assert rows == [line.split() for line in TABLE.read_text().splitlines() if line and not line.startswith("#")]
 

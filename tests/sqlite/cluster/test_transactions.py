@@ -10,8 +10,7 @@ import pytest
 
 from pyraft_lite import NotLeaderError, RaftError
 from pyraft_lite.core.errors import OverloadedError
-from pyraft_lite.runtime.calls.gate import Run, current_run
-from pyraft_lite.runtime.calls.proposal_count import ProposalCount, current_count
+from pyraft_lite.runtime.calls.call_state import ProposalCount, Run, update_state
 from pyraft_lite.sqlite.cluster import fence, transactions
 from tests.node import scripted_raft
 from tests.parity.servers import call
@@ -224,7 +223,7 @@ async def test_a_call_may_retry_its_request_id_but_not_reuse_it(cluster, caplog)
 
 async def test_a_transaction_counts_as_a_command_so_that_its_method_is_not_retried(cluster):
     async def method():
-        current_count.set(count := ProposalCount())
+        update_state(proposals=(count := ProposalCount()))
         await store.transaction(run, INSERT)
         return count.commands
 
@@ -234,7 +233,7 @@ async def test_a_transaction_counts_as_a_command_so_that_its_method_is_not_retri
 
 async def test_a_superseded_run_starts_no_transaction(cluster):
     async def method():
-        current_run.set(first := Run())
+        update_state(run=(first := Run()))
         await store.transaction(run, INSERT)
         first.is_superseded = True
         await store.transaction(run, INSERT)

@@ -8,7 +8,6 @@ import inspect
 import logging
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from contextvars import ContextVar
 from functools import partial
 from types import FunctionType, MethodType
 from typing import Any
@@ -77,10 +76,6 @@ class UsedIds:
         if message not in self._warned:
             _remember(self._warned, message)
             logger.warning("%s", message)
-
-
-used_ids: ContextVar[UsedIds | None] = ContextVar("used_ids", default=None)
-"""None outside a gRPC call."""
 
 
 def _remember(recent: dict[Any, Any], key: object) -> None:
