@@ -1,20 +1,19 @@
 """Passes each effect of the core to the part of the node that carries it out."""
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections import Counter, deque
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Protocol
+from typing import Any, Protocol
 
 from pyraft_lite.core import RawNode, State, effects
 from pyraft_lite.core.entry import Position
 from pyraft_lite.runtime.calls.gate import Gate
 from pyraft_lite.runtime.calls.operations import notify
 from pyraft_lite.runtime.calls.proposals import Proposals
-from pyraft_lite.runtime.effects.observers import Observers
 from pyraft_lite.runtime.effects.peer_requests import PeerRequests
 from pyraft_lite.runtime.effects.snapshots import Snapshots
-from pyraft_lite.runtime.effects.tasks import Tasks
 from pyraft_lite.runtime.effects.writer import Writer
 from pyraft_lite.runtime.machine.fsm_runner import FsmRunner
 from pyraft_lite.runtime.node_log import NodeLog
@@ -31,10 +30,16 @@ class IncomingRpc:
 
 
 class Hooks(Protocol):
-    """The attributes of a ``Raft`` that may be replaced after it has started, so each use must read them again."""
+    """The public members of a ``Raft`` that effects use. A program may replace them, so each use reads them again."""
 
     gate: Gate
     before_join: Callable[[], Awaitable[object]] | None
+    removed: asyncio.Event
+    milestones: deque[effects.Milestone]
+    elections: dict[str, int]
+    snapshots_sent: Counter[str]
+
+    def supervise(self, name: str, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]: ...
 
 
 @dataclass(eq=False, slots=True, kw_only=True)
@@ -52,10 +57,10 @@ class Dispatcher:
     proposals: Proposals
     requests: PeerRequests
     snapshots: Snapshots
-    tasks: Tasks
     log: NodeLog
     step_downs: StepDowns
-    observers: Observers
+    role_observers: list[Callable[[effects.RoleChanged], object]]
+    member_observers: list[Callable[[], None]]
     hooks: Hooks
     stop: Callable[[str], None]
     _leader_watch: asyncio.Task[None] | None = field(default=None, init=False)
@@ -69,7 +74,7 @@ class Dispatcher:
                 self.requests.send_on_stream(effect)
             case effects.Send():
                 send = partial(self.requests.transport.send, effect.to, effect.request)
-                self.tasks.supervise("a request", self.requests.request(effect, send))
+                self.hooks.supervise("a request", self.requests.request(effect, send))
             case effects.Respond():
                 effect.rpc.respond(effect.response)
             case effects.Apply():
@@ -87,32 +92,32 @@ class Dispatcher:
             case effects.LogMessage() if not self.step_downs.replaces(effect):
                 self.log.write(effect.level, effect.message, **effect.fields)
             case effects.Milestone():
-                self.observers.milestones.append(effect)
+                self.hooks.milestones.append(effect)
                 if effect.cause and self.core.state is State.LEADER:
-                    self.observers.elections[effect.cause] += 1
+                    self.hooks.elections[effect.cause] += 1
             case effects.CloseStream():
                 self.requests.transport.close_stream(effect.to)
             case effects.CompactLog():
                 self.writer.compact(effect.to_index)
             case effects.SendSnapshot():
-                self.observers.snapshots_sent[effect.to.id] += 1
+                self.hooks.snapshots_sent[effect.to.id] += 1
                 sending = self.requests.request(effect, partial(self.snapshots.send, effect))
-                self.tasks.supervise("sending a snapshot", sending)
+                self.hooks.supervise("sending a snapshot", sending)
             case effects.ReceiveSnapshot():
-                self.tasks.supervise("receiving a snapshot", self.snapshots.receive(effect, effect.rpc.chunks))
+                self.hooks.supervise("receiving a snapshot", self.snapshots.receive(effect, effect.rpc.chunks))
             case effects.RestoreBackup():
-                self.tasks.supervise("restoring a backup", self.snapshots.restore_backup(effect))
+                self.hooks.supervise("restoring a backup", self.snapshots.restore_backup(effect))
             case effects.RestoreSnapshot():
                 self.fsm.restore(effect.meta)
             case effects.MembersChanged():
-                notify(self.observers.of_members)
+                notify(self.member_observers)
             case effects.Join():
-                self.tasks.supervise("joining", self.requests.join(effect, self.core.me, self.hooks.before_join))
+                self.hooks.supervise("joining", self.requests.join(effect, self.core.me, self.hooks.before_join))
             case effects.Probe():
-                self.tasks.supervise("probing the leader", self.requests.probe(effect, self.core.me))
+                self.hooks.supervise("probing the leader", self.requests.probe(effect, self.core.me))
             case effects.Removed():
-                self.observers.removed.set()
-                notify(self.observers.of_members)
+                self.hooks.removed.set()
+                notify(self.member_observers)
             case effects.Stopped():
                 self.stop(effect.reason)
 
@@ -126,8 +131,8 @@ class Dispatcher:
             self._leader_watch.cancel()
         if change.state is State.FOLLOWER and change.leader.address:
             watching = self.requests.watch_leader(change.leader.address)
-            self._leader_watch = self.tasks.supervise("watching the leader", watching)
+            self._leader_watch = self.hooks.supervise("watching the leader", watching)
         is_transfer = self.core.election_cause == effects.Cause.TRANSFER
         is_member = self.core.configurations.latest.get(self.core.me.id) is not None
         self.hooks.gate.role_changed(change, is_transfer=is_transfer, is_member=is_member)
-        notify(self.observers.of_role, change)
+        notify(self.role_observers, change)
