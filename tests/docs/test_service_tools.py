@@ -1,11 +1,14 @@
-"""The test tools and the load test that the pages on services show work as they are printed."""
+"""The examples of the test tools in the manual, and of ``Load`` in its docstring, work as they are printed."""
 
+import inspect
 import sys
+import textwrap
 from types import SimpleNamespace
 
 import pytest
 
 from examples import grpc_kv_store
+from pyraft_lite import Load
 from raftexample.pb.example_pb2 import AddWordRequest
 from tests.docs.walk_through import blocks
 
@@ -20,7 +23,7 @@ def test_a_test_of_a_state_machine_passes(test, monkeypatch):
 
 
 async def test_the_load_test_sends_each_word_once(capsys):
-    (code,) = [block for block in blocks("docs/services/clients.md", "python") if "Load(" in block]
+    code = textwrap.dedent(inspect.getdoc(Load).partition("::\n")[2].partition("\nArgs:")[0])
     guide = {"AddWordRequest": AddWordRequest}
     exec(code, guide)
     words = []

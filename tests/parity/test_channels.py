@@ -19,7 +19,7 @@ from pyraft_lite.testing.processes import free_ports
 WAIT_TIMEOUT = 20
 KINDS = UNARY, DOWNLOAD, UPLOAD, CHAT = "unary_unary", "unary_stream", "stream_unary", "stream_stream"
 PAIRS = (("id", "one"), ("id", "two"), ("raw-bin", b"\x00\xff,"), ("empty", ""), ("grpc-own", "shown"))
-MANUAL = Path(__file__).parents[2] / "docs/services/clients.md"
+MANUAL = Path(__file__).parents[2] / "docs/reference/grpcio.md"
 
 RICH = status_pb2.Status(code=StatusCode.NOT_FOUND.value[0], message="no such café")
 RICH.details.add().Pack(error_details_pb2.ErrorInfo(reason="GONE"))
@@ -294,7 +294,7 @@ async def test_close_cancels_calls_after_the_grace_period(grace):
 
 @every_kind
 async def test_every_public_method_is_offered_or_documented(kind):
-    differences = MANUAL.read_text().partition("## Differences from grpc.aio")[2]
+    differences = MANUAL.read_text().partition("## Clients")[2]
     names = {}
 
     async def scenario(channel, _):

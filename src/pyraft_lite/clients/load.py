@@ -151,6 +151,17 @@ class Load:
     With a ``rate``, each item is due at a fixed time, and its latency is measured from that time. The result therefore
     includes the time that items spend waiting for a slow service, which avoids coordinated omission.
 
+    ``send`` receives the numbers of the items that are due, by default one at a time::
+
+        from pyraft_lite import Load
+
+        async def measure(stub, seconds):
+            async def send(numbers):
+                await stub.AddWord(AddWordRequest(word=f"word{numbers[0]}"))
+
+            result = await Load(send, rate=100, duration=seconds, timeout=5).run()
+            print(f"{result.per_second} calls/s, {result.errors} errors, latency in ms: {result.latency_ms}")
+
     Args:
         send: A coroutine function that sends the items with the given numbers in one call.
         timeout: The time limit for each call, in seconds.

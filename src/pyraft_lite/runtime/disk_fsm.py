@@ -25,6 +25,9 @@ class DiskFSM(ABC):
 
     The five methods are plain functions, and run one at a time on one thread. An exception in ``open``, ``apply_batch``
     or ``restore`` stops the node.
+
+    Store the mark unchanged: later releases will still read its format. With ``--restore``, the database is empty until
+    the cluster forms.
     """
 
     @abstractmethod
@@ -43,6 +46,8 @@ class DiskFSM(ABC):
 
         Batches differ between nodes, so neither the state nor a result may depend on their boundaries.
 
+        After an exception, the node can log only the range of the batch, so name the entry with ``error.add_note``.
+
         Returns:
             One result for each entry, which :meth:`Raft.apply` returns as ``Applied.response``.
         """
@@ -59,6 +64,9 @@ class DiskFSM(ABC):
         """Replaces the state with one that ``persist`` wrote, and stores ``mark``, in one atomic step.
 
         A copy of a database contains its sender's mark. Replace that mark before the copy takes effect.
+
+        If this method raises an exception after its commit during ``--restore``, the next start rejects the database.
+        Move the node's directory aside, and restore again.
         """
 
     @abstractmethod

@@ -28,7 +28,8 @@ class LocalCluster(ProcessCluster):
 
     Entering the block starts the nodes and waits until all have joined. Leaving it kills them. In between, inject
     failures with :meth:`kill`, :meth:`stop`, :meth:`start`, :meth:`pause` and :meth:`resume`, and find the leader with
-    :meth:`leader`. ``async with`` works too, but the methods always block.
+    :meth:`leader`. ``async with`` works too, but the methods always block. If other tasks must keep running, use
+    ``await asyncio.to_thread(cluster.start, name)``.
 
     Args:
         kind: A replicated class, or a program that uses :func:`~pyraft_lite.node_program`. Define a class at the top
@@ -49,7 +50,8 @@ class LocalCluster(ProcessCluster):
         on_leader: The ``on_leader`` function that nodes run from their next start.
 
     Raises:
-        LocalClusterError: On entering the block, if a node exits or the cluster does not form in time.
+        LocalClusterError: On entering the block, if a node exits or the cluster does not form in time. If a node has
+            exited, the error contains its log.
         TypeError: ``kind`` is neither a class nor a program, ``on_leader`` is not a suitable function, or the nodes
             cannot import it.
         ValueError: The script does not exist, or ``flags`` or ``env`` configure TLS. Set the ``RAFT_TLS_*`` variables
