@@ -1,4 +1,17 @@
-"""Reads the times and ages that people type or paste. Text that could mean two moments is rejected."""
+"""Reads the times and ages that people type or paste. Text that could mean two moments is rejected.
+
+These are errors:
+
+- A zone name other than UTC or GMT, as ``date`` and systemd print in most zones, since names such as CST have several
+  meanings. Replace the name with its offset.
+- A local time that occurs twice or never, because the clocks change. The error offers two spellings.
+- ``2026-03-01 04.30``, which is a fraction of an hour in ISO 8601. Write ``04:30``.
+- ``2026-03-01+01:00``, ``2026-03-01-0900`` and ``2026-03-01T19-05``, whose end may be part of the time of day, or an
+  offset. Write ``T09:00``, ``T19:05`` or ``T19:00-05:00``.
+
+``points.py`` also rejects an index that looks like a time, such as ``1772391731`` or ``20260301``, unless the history
+has that index. Write ``@1772391731`` or ``2026-03-01``.
+"""
 
 import re
 from contextlib import suppress
