@@ -1,4 +1,4 @@
-"""The runbook "Wrong data in a service" recovers every row of a service that keeps writing."""
+"""The runbook "Wrong data in a service" and its repair guide recover every row of a service that keeps writing."""
 
 import json
 import math
@@ -75,7 +75,7 @@ main()
 """
 
 
-def printed(heading: str, page: str = "docs/runbooks.md") -> list[str]:
+def printed(heading: str, page: str = "docs/operations/repair-data.md") -> list[str]:
     _, *parts = re.split(r"^#+ (.+)\n", (ROOT / page).read_text(), flags=re.MULTILINE)
     return [block for _, block in BLOCK.findall(parts[parts.index(heading) + 1])]
 
@@ -141,7 +141,7 @@ class Service:
         self.shell(f'raftadmin --timeout 60 $NODES sql --write "{sql}"')
 
     def replay_around(self, accident: str) -> None:
-        export, find, replay = printed("Wrong data in a service")
+        export, find, replay = printed("Wrong data in a service", "docs/runbooks.md")
         [(index, number)] = re.findall(rf"^(\d+):(\d+) .*{accident}", self.shell(export, find), re.MULTILINE)
         positions = {"1298:2": f"{index}:{int(number) - 1}", "1298:3": f"{index}:{number}"}
         self.shell("rm -f before.db after.db", re.sub(r"1298:\d", lambda found: positions[found[0]], replay))
@@ -205,7 +205,7 @@ def test_the_search_ranks_by_rows_and_the_repair_ignores_the_collation(service: 
     service.write(f"INSERT INTO invoices /* {'x' * 200} */ VALUES ('r1', 1) ON CONFLICT DO UPDATE SET booking_id = 1")
     service.write("UPDATE bookings SET phone = lower(phone) WHERE id < 10")
     service.write("UPDATE bookings SET phone = 'Taxi' WHERE id = 2")
-    export, find, _ = printed("Wrong data in a service")
+    export, find, _ = printed("Wrong data in a service", "docs/runbooks.md")
     found = re.findall(r"(?m)^\d+:\d+ \S+ (\d+ \w+ \w+)", service.shell(export, find))
     assert found == ["9 UPDATE bookings", "2 UPDATE bookings", "1 INSERT OR", "1 INSERT INTO", "1 UPDATE bookings"]
     service.replay_around("lower")
