@@ -19,7 +19,8 @@ from tests.parity.methods import CASES, OK, USER, reserve
 from tests.parity.servers import NAME, Stub, call, plain_server, register, request_for, two_nodes
 from tests.support.timing import WAIT_TIMEOUT, growing_timeouts, until
 
-MANUAL = "".join(page.read_text() for page in (Path(__file__).parents[2] / "docs/services").glob("*.md"))
+DOCS = Path(__file__).parents[2] / "docs"
+MANUAL = "".join(page.read_text() for page in (*DOCS.glob("services/*.md"), DOCS / "reference/grpcio.md"))
 NODES = [f"{engine} {role}" for engine in ENGINES for role in ("leader", "follower")]
 
 

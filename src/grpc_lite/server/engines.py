@@ -7,7 +7,7 @@ from grpc_lite.server.server import AsyncioServer
 from grpc_lite.tls import Tls
 
 ENGINES = ("asyncio", "grpcio")
-"""The names of the servers, the default first; ``docs/services/server.md`` compares them."""
+"""The names of the servers, the default first; ``docs/reference/grpcio.md`` compares them."""
 
 
 def new_server(
