@@ -20,7 +20,7 @@ from tests.parity.servers import NAME, Stub, call, plain_server, register, reque
 from tests.support.timing import WAIT_TIMEOUT, growing_timeouts, until
 
 DOCS = Path(__file__).parents[2] / "docs"
-MANUAL = "".join(page.read_text() for page in (*DOCS.glob("services/*.md"), DOCS / "reference/grpcio.md"))
+MANUAL = "".join(page.read_text() for page in (*DOCS.glob("services/*.md"), *DOCS.glob("reference/*.md")))
 NODES = [f"{engine} {role}" for engine in ENGINES for role in ("leader", "follower")]
 
 
