@@ -66,7 +66,7 @@ async def functions_leave_nothing_behind(store, context):
         await note(store, USER.get(), await run(lambda db: USER.get()))
 
 
-@case(OK, [5, 5], oracle=(OK, [5, 3], "Each function also has its own copy of the `decimal` settings."))
+@case(OK, [5, 5], oracle=(OK, [5, 3], "Each function has its own copy of the settings."))
 async def functions_keep_their_precision_to_themselves(store, context):
     with decimal.localcontext(prec=5):
         await note(store, await store.read(lambda db: decimal.getcontext().prec))
@@ -75,7 +75,7 @@ async def functions_keep_their_precision_to_themselves(store, context):
         await note(store, decimal.getcontext().prec)
 
 
-@case(OK, ["nobody"], oracle=(OK, ["ada"], "No caller's, since every node runs it."))
+@case(OK, ["nobody"], oracle=(OK, ["ada"], "None of a caller's, since every node runs it."))
 async def execute_sees_no_caller(store, context):
     USER.set("ada")
     await note(store, (await store.submit(b"")).decode())
@@ -87,7 +87,7 @@ async def awaited_abort(store, context):
     await note(store, "written")
 
 
-@case(DENIED, ["audited"], local=(DENIED, [], "`abort` that raises an exception"))
+@case(DENIED, ["audited"], local=(DENIED, [], "``abort`` that raises an exception"))
 async def stored_abort(store, context):
     aborting = context.abort(*DENIED)
     await note(store, "audited")

@@ -21,6 +21,7 @@ from tests.support.timing import WAIT_TIMEOUT, growing_timeouts, until
 
 DOCS = Path(__file__).parents[2] / "docs"
 MANUAL = "".join(page.read_text() for page in (*DOCS.glob("services/*.md"), *DOCS.glob("reference/*.md")))
+MANUAL += f"{SqliteFSM.configure.__doc__}{LocalDatabase.__doc__}"  # The API reference shows them.
 NODES = [f"{engine} {role}" for engine in ENGINES for role in ("leader", "follower")]
 
 
