@@ -18,7 +18,11 @@ NOT_EXCERPTS = ("asyncio.run(main", "PagedTheatre", "Carts", "delete_old_orders"
 
 @pytest.mark.parametrize(
     ("guide", "files"),
-    [("docs/classes/writing.md", ["jobs.py", "back_office.py"]), (GUIDE, ["sqlite_*/*.py"])],
+    [
+        ("docs/classes/writing.md", ["jobs.py", "back_office.py"]),
+        (GUIDE, ["sqlite_*/*.py"]),
+        ("docs/services/recipes.md", ["sqlite_*/*.py"]),
+    ],
 )
 def test_excerpts_are_in_the_examples_as_they_are_shown(guide: str, files: list[str]) -> None:
     example = "".join(file.read_text() for pattern in files for file in (ROOT / "examples").glob(pattern))

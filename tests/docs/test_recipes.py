@@ -54,6 +54,10 @@ def inline(page, start):
     return re.search(f"`({start}.*?)`", (ROOT / f"docs/services/{page}.md").read_text())[1]
 
 
+def shop_schema():
+    return recipe("writing", "class Store").Store.migrations[0]
+
+
 async def status_of(cluster, method, key="first", **options):
     """Calls through the follower."""
     cluster.method = method
@@ -62,9 +66,9 @@ async def status_of(cluster, method, key="first", **options):
 
 
 def test_the_job_searches_through_its_index():
-    page, statements = recipe("writing", "class Store", "def delete_old_orders"), []
+    page, statements = recipe("recipes", "def delete_old_orders"), []
     with closing(sqlite3.connect(":memory:")) as db:
-        db.executescript(page.Store.migrations[0] + inline("writing", "CREATE INDEX"))
+        db.executescript(shop_schema() + inline("recipes", "CREATE INDEX"))
         db.set_trace_callback(statements.append)
         page.delete_old_orders(db)
         plan = str(run(db, f"EXPLAIN QUERY PLAN {statements[-1]}"))
@@ -89,8 +93,8 @@ async def test_a_retry_reserves_again_after_a_release_and_ships_once(cluster):
         finally:
             finished.put_nowait(await store.query("SELECT units FROM stock"))
 
-    page = recipe("writing", "class Store", "def reserve", charge=charge)
-    schema = f"{page.Store.migrations[0]} {inline('writing', 'CREATE TABLE reservations')};"
+    page = recipe("recipes", "def reserve", charge=charge)
+    schema = f"{shop_schema()} {inline('recipes', 'CREATE TABLE reservations')};"
     store = await cluster.form("ab", f"{schema} INSERT INTO stock VALUES ('tea', 5)")
     faults.append(fail)
     assert ((await status_of(cluster, buy))[0], await finished.get()) == (grpc.StatusCode.UNKNOWN, [(5,)])

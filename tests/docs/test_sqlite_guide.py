@@ -1,4 +1,4 @@
-"""The code in docs/services/sqlite.md and commands.md, and the job in writing.md, run as they are printed."""
+"""The code in docs/services/sqlite.md and commands.md, and the job in recipes.md, run as they are printed."""
 
 import asyncio
 import gc
@@ -78,7 +78,7 @@ async def test_a_retry_across_the_switch_gets_the_outcome_of_the_command():
 
 
 async def test_the_job_deletes_only_old_orders(tmp_path):
-    shown = blocks("docs/services/writing.md", "python")
+    shown = [*blocks("docs/services/writing.md", "python"), *blocks("docs/services/recipes.md", "python")]
     guide = {"asyncio": asyncio, "logging": logging, "sqlite3": sqlite3}
     guide |= {"Raft": Raft, "SqliteFSM": SqliteFSM, "State": State}
     exec("\n".join(block for block in shown if "class Store" in block or "clean_up" in block), guide)

@@ -28,9 +28,13 @@ class OrmFSM(SqliteFSM):
 
     Attributes:
         revisions: Alembic's directory, which contains ``versions/``. The first node that has a new revision runs it.
+            That node upgrades all heads, with all pending revisions in one transaction, and its local reads wait until
+            then. A nonvoter cannot lead, so it waits for a voter to run them. Nodes do not read ``alembic.ini``, so
+            ``context.config.get_main_option`` returns its default.
         revision_options: The arguments that your ``env.py`` passes to ``context.configure``, and that the revisions
             need, such as ``version_table``, or ``target_metadata`` for its naming convention.
-        engine_options: Arguments for ``create_engine``, such as ``json_serializer``.
+        engine_options: Arguments for ``create_engine``, such as ``json_serializer``. Options for the pool do not apply,
+            and of ``connect_args``, only ``isolation_level`` and ``autocommit`` do.
     """
 
     revisions: str | os.PathLike[str] | None = None
