@@ -223,7 +223,7 @@ async def check_answers(client: H2Client, streams: Sequence[Stream], engine: str
         if expected is not None:
             answer = await client.answer(stream.number)
             assert (answer.status, answer.body, answer.reset) == (OK, expected, None)
-        elif stream.ended and engine != "grpcio":  # grpcio leaves some without one; docs/services/server.md says which.
+        elif stream.ended and engine != "grpcio":  # grpcio leaves some without one; docs/reference/grpcio.md says which.
             answer = await client.answer(stream.number)
             refused = answer.headers.get(b":status", b"200") != b"200"
             assert refused or answer.reset is not None or 0 <= int(answer.status or b"-1") <= 16
@@ -307,7 +307,7 @@ def live_calls() -> set[ServerCall]:
 
 @pytest.mark.parametrize("engine", ENGINES)
 def test_valid_calls_are_answered_among_random_ones(engine):
-    may_leak = engine == "grpcio" and Version(grpc.__version__) < Version("1.82.3")  # See docs/services/server.md.
+    may_leak = engine == "grpcio" and Version(grpc.__version__) < Version("1.82.3")  # See docs/reference/grpcio.md.
     earlier = live_calls()
     with served(engine) as (runner, address), failures() as logged:
 
