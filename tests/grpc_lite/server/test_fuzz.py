@@ -223,7 +223,7 @@ async def check_answers(client: H2Client, streams: Sequence[Stream], engine: str
         if expected is not None:
             answer = await client.answer(stream.number)
             assert (answer.status, answer.body, answer.reset) == (OK, expected, None)
-        elif stream.ended and engine != "grpcio":  # grpcio leaves some without one; docs/reference/grpcio.md says which.
+        elif stream.ended and engine != "grpcio":  # grpcio leaves some without one: see docs/reference/grpcio.md.
             answer = await client.answer(stream.number)
             refused = answer.headers.get(b":status", b"200") != b"200"
             assert refused or answer.reset is not None or 0 <= int(answer.status or b"-1") <= 16
