@@ -136,7 +136,9 @@ def test_a_disk_that_fills_during_a_stall_loses_no_write(tmp_path, mount_tmpfs):
             (tmp_path / leader / "fill").write_bytes(bytes(128 * 2**20))
         cluster.call(leader, "stall", seconds=STALL, proposes_mib=24)  # More than the log's reserve.
         successor = cluster.wait_for_successor(*followers)
+        cluster.kill(leader)  # It truncates its log now, and would take a short write for a fault once there is room.
         (tmp_path / leader / "fill").unlink()
+        cluster.start(leader)
         cluster.wait_for(lambda: cluster.writes(successor), "a write succeeds")
         cluster.wait_until_equal()
         assert cluster.call(leader, "report")["keys"][:2] == ["first", "later"]
