@@ -1,4 +1,8 @@
-"""``raftadmin PATH check``: what a backup or the data of a node holds, and whether it is intact. Changes nothing."""
+"""``raftadmin PATH check``: what a backup or the data of a node holds, and whether it is intact. Changes nothing.
+
+Checking a data directory needs permission to read it, and room for a copy of the log in ``$TMPDIR``, since opening the
+original would modify it.
+"""
 
 import os
 import shutil

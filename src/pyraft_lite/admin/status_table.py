@@ -1,4 +1,13 @@
-"""``raftadmin TARGET status``: the members of a cluster as a table, and what to do about them."""
+"""``raftadmin TARGET status``: the members of a cluster as a table, and what to do about them.
+
+The command asks all nodes in TARGET, and shows a working cluster if any of them knows of one.
+
+- Exit code 3 includes a node in TARGET that is waiting to join or belongs to a different cluster, and a restored
+  member that lacks the state. A missing history does not affect the cluster's health.
+- ``--ignore_application`` does not ignore a pending or failed revision, since that node rejects calls.
+- For a Go node, ``disk`` and ``snapshot`` are always empty.
+- The verdict ``unknown`` means that the leader sends heartbeats, but does not answer the node that was asked.
+"""
 
 import asyncio
 import shlex

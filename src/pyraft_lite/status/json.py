@@ -1,4 +1,7 @@
-"""The status of a cluster, or a response of RaftAdmin, as JSON."""
+"""The status of a cluster, or a response of RaftAdmin, as JSON.
+
+raft_status.proto describes the keys. A node's ``history`` is also absent in the first second after its start.
+"""
 
 import json
 from functools import partial
