@@ -29,6 +29,10 @@ def run_process(main: Coroutine[Any, Any, T]) -> T:
     reported sooner, and makes garbage collections rarer, so that they do not delay heartbeats. It keeps thresholds
     that the program has set with ``gc.set_threshold``.
 
+    To get exactly Python's default thresholds, set them in ``main``. Otherwise, the thresholds depend on the kind of
+    state machine and the size of the heap. Garbage counts toward that size, so call ``gc.collect()`` after you drop a
+    huge graph of objects.
+
     Call it after all imports. The garbage collector then ignores all objects that already exist, even at exit.
 
     Returns:
