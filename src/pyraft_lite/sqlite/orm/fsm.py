@@ -26,15 +26,29 @@ Arguments = TypeVarTuple("Arguments")
 class OrmFSM(SqliteFSM):
     """A ``SqliteFSM`` whose functions get an :class:`OrmConnection`, and whose schema Alembic may manage.
 
+    Old nodes apply the SQL of a revision from the log, and keep serving local reads while it runs. The table
+    ``alembic_version`` shows the current revision. After a rollback, the status stays ``healthy``, and notes that the
+    stored revision is unknown. A backfill by a single ``UPDATE`` in a revision stays within the limits of a
+    transaction, but blocks other writes while it runs.
+
+    A new cluster runs all your old revisions too. If one of them is not deterministic, or runs ``VACUUM``, run
+    ``alembic upgrade head`` on a plain file, and import that.
+
+    If batch mode rebuilds a table that a view uses, it fails with ``error in view``. Drop the view before the batch,
+    and create it again afterwards. The leader logs a warning if a trigger is missing after a rebuild.
+
     Attributes:
         revisions: Alembic's directory, which contains ``versions/``. The first node that has a new revision runs it.
             That node upgrades all heads, with all pending revisions in one transaction, and its local reads wait until
             then. A nonvoter cannot lead, so it waits for a voter to run them. Nodes do not read ``alembic.ini``, so
-            ``context.config.get_main_option`` returns its default.
+            ``context.config.get_main_option`` returns its default. Revisions get an empty ``Config``, without ``-x``
+            arguments, so let them import such settings from your application.
         revision_options: The arguments that your ``env.py`` passes to ``context.configure``, and that the revisions
-            need, such as ``version_table``, or ``target_metadata`` for its naming convention.
+            need, such as ``version_table``, or ``target_metadata`` for its naming convention. For revisions in
+            subfolders of ``versions/``, add ``"recursive_version_locations": True``.
         engine_options: Arguments for ``create_engine``, such as ``json_serializer``. Options for the pool do not apply,
-            and of ``connect_args``, only ``isolation_level`` and ``autocommit`` do.
+            and of ``connect_args``, only ``isolation_level`` and ``autocommit`` do. If your application uses
+            autocommit, set it here, or add its ``connect`` listener in :meth:`configure`.
     """
 
     revisions: str | os.PathLike[str] | None = None
