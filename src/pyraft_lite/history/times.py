@@ -11,6 +11,12 @@ These are errors:
 
 ``points.py`` also rejects an index that looks like a time, such as ``1772391731`` or ``20260301``, unless the history
 has that index. Write ``@1772391731`` or ``2026-03-01``.
+
+A whole number such as ``1430`` is always an index, and ``19:30`` is always a position. ``raftadmin`` warns of a wrong
+clock only while the history ends in the future.
+
+Accepted timestamps include ``Sun, 01 Mar 2026 20:02:11 +0100`` (``date -R``), ``2026-03-01 20:02:11.482+01``
+(PostgreSQL), ``Sun 2026-03-01 19:02:11 UTC`` (systemd) and ``2026-03-01 20:02:11 +0100 CET`` (Go).
 """
 
 import re

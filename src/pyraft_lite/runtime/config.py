@@ -16,13 +16,20 @@ class Config:
     Attributes:
         local_id: The node's id in the cluster. Never change it, and never reuse it for a different node.
         local_address: The ``host:port`` at which peers reach the node.
-        settings: The timeouts and limits of the Raft protocol.
+        settings: The timeouts and limits of the Raft protocol. Unless you set its ``trailing_logs``, the trailing
+            entries are limited to 64 MiB, or to the size of the snapshot if that is larger and the state machine is not
+            a ``SqliteFSM``. If you set it, the node keeps that many entries whatever their size.
         snapshot_interval: The time between checks whether a snapshot is due. Each wait is randomized to up to twice
             this value, so that nodes take their snapshots at different times.
         snapshot_threshold: The number of new log entries that makes a snapshot due. Regardless of this number and of
             the interval, a snapshot is also due when a restart would replay much more log than it would load state.
+            A start therefore replays at most about 100,000 small entries, or as many bytes as a large state holds,
+            unless this number is above 100,000. With a database on disk, both rules scale with the state: the size
+            limit is a quarter of the last snapshot, but at least 20 MiB, and this number also waits for that quarter.
         apply_on_loop: Whether to call :meth:`FSM.apply` on the event loop, which saves a thread switch. Use this only
             if ``apply`` takes microseconds and never blocks, because it delays everything else, including heartbeats.
+            A stuck command also blocks the status and the metrics: the node appears unreachable, and only its log names
+            the entry. Pass this option to :func:`node_program`, for a plain :class:`FSM` only.
         max_proposals: The maximum number of commands in flight, from :meth:`Raft.apply` until they are applied. Further
             commands fail with :class:`OverloadedError`. :meth:`Raft.apply_all` has a separate limit of the same size.
         max_proposal_bytes: The maximum total size of these commands, in bytes.

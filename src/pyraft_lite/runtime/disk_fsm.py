@@ -28,6 +28,8 @@ class DiskFSM(ABC):
 
     Store the mark unchanged: later releases will still read its format. With ``--restore``, the database is empty until
     the cluster forms.
+
+    The node's resident memory includes mapped pages of the log, which the kernel can reclaim.
     """
 
     @abstractmethod

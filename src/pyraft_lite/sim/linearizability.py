@@ -51,7 +51,11 @@ class Model(Protocol):
         ...
 
     def step(self, state: Any, input: Any, output: Any, /) -> Hashable:
-        """Returns the state after an operation, or ILLEGAL if it cannot have this output. UNKNOWN is always legal."""
+        """Returns the state after an operation, or ILLEGAL if it cannot have this output.
+
+        If no client has seen the result, the output is UNKNOWN, which is always legal. Import both constants from
+        ``pyraft_lite.testing``.
+        """
         ...
 
 

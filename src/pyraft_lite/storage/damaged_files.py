@@ -5,6 +5,7 @@ damaged-<time>/        all files are moved
 
 If snapshots/ is a mount point or a symbolic link, it stays in place. The snapshots then move to
 snapshots/damaged-<time>/, and damaged-<time>/snapshots links to that directory. The same holds for disk-fsm/.
+Btrfs subvolumes and ZFS datasets count as different volumes, even if they share their free space with the log.
 """
 
 import errno

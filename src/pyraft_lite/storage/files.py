@@ -94,7 +94,10 @@ def sync_file(descriptor: int) -> None:
 
 
 def flush_drive_cache(descriptor: int) -> None:
-    """Completes an fsync or an O_DSYNC write on macOS, where both leave the data in the drive's volatile cache."""
+    """Completes an fsync or an O_DSYNC write on macOS, where both leave the data in the drive's volatile cache.
+
+    The journal, snapshots and backups are all synced this way. The tests only simulate macOS.
+    """
     if hasattr(fcntl, "F_FULLFSYNC"):
         try:
             fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
