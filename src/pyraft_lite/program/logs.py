@@ -1,4 +1,9 @@
-"""Log formats of a node: hclog's text, like the Go original, or one JSON object per line."""
+"""Log formats of a node: hclog's text, like the Go original, or one JSON object per line.
+
+In the JSON format, Python's warnings go to the logger ``py.warnings``, uncaught exceptions to ``node``, and the error
+with which a node exits to a logger named after the program. If the application has installed handlers, an explicit
+``--log_format`` replaces only those that write to stderr.
+"""
 
 import json
 import logging

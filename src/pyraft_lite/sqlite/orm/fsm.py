@@ -29,7 +29,7 @@ class OrmFSM(SqliteFSM):
     Old nodes apply the SQL of a revision from the log, and keep serving local reads while it runs. The table
     ``alembic_version`` shows the current revision. After a rollback, the status stays ``healthy``, and notes that the
     stored revision is unknown. A backfill by a single ``UPDATE`` in a revision stays within the limits of a
-    transaction, but blocks other writes while it runs.
+    transaction, but blocks other writes while it runs. A node is not ready until its new revisions have run.
 
     A new cluster runs all your old revisions too. If one of them is not deterministic, or runs ``VACUUM``, run
     ``alembic upgrade head`` on a plain file, and import that.
