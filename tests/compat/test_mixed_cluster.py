@@ -34,7 +34,9 @@ def test_calls_go_through_a_rolling_upgrade_or_wait_for_its_end(tmp_path, old_so
             cluster.lead(leader)
             cluster.pay_with_old_client()
             assert till.pay((Payment(2),)) == (Payment(2),)
-            assert till.count(Payment(2)) == next(till.watch(Till.count, Payment(2))) > 0
+            paid = till.count(Payment(2))
+            assert paid > 0
+            assert paid in till.watch(Till.count, Payment(2))  # A follower may first yield an older count.
             with pytest.raises(UpgradeNeededError, match=f"0.12.* {cluster.nodes['a'].address}$"), call_timeout(3):
                 till.charge(Price(1))
             cluster.operate(leader, "Snapshot")
