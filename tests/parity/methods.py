@@ -75,7 +75,7 @@ async def functions_keep_their_precision_to_themselves(store, context):
         await note(store, decimal.getcontext().prec)
 
 
-@case(OK, ["nobody"], oracle=(OK, ["ada"], "None of a caller's, since every node runs it."))
+@case(OK, ["nobody"], oracle=(OK, ["ada"], "do not see them, so put the tenant into the command"))
 async def execute_sees_no_caller(store, context):
     USER.set("ada")
     await note(store, (await store.submit(b"")).decode())
