@@ -6,6 +6,11 @@ from typing import Any
 
 _DECIMAL_SETTINGS = "prec", "rounding", "Emin", "Emax", "capitals", "clamp"
 
+_UNSET = object()
+
+_shared: ContextVar[dict[ContextVar[Any], Any]] = ContextVar("shared_presets")
+"""The values that :meth:`Presets.share` has offered to this context."""
+
 
 def isolated_context() -> Context:
     """Returns a copy of the current context. It has its own ``decimal`` settings, which programs change in place."""
@@ -35,17 +40,24 @@ class Presets:
         }
         self._traps = {signal: is_on for signal, is_on in chosen.traps.items() if is_on != default.traps[signal]}
 
-    def add_variables(self, context: Context) -> None:
-        """Sets the variables that a context lacks."""
-        for variable, value in self._variables.items():
-            if variable not in context:
-                context.run(variable.set, value)
+    def share(self) -> None:
+        """Adds all presets to the current context. Those of a different connection may still replace the variables."""
+        self.add_variables()
+        self.add_decimal_settings()
+        _shared.set(self._variables)
 
-    def add_decimal_settings(self, context: Context) -> None:
-        """Changes each setting and trap that still has its default. The context must not share its settings."""
+    def add_variables(self) -> None:
+        """Sets the variables that the current context lacks, or has only from :meth:`share`."""
+        for variable, value in self._variables.items():
+            replaceable = _shared.get({}).get(variable, _UNSET)
+            if variable.get(replaceable) is replaceable:
+                variable.set(value)
+
+    def add_decimal_settings(self) -> None:
+        """Changes in place each setting and trap of the current context that still has its default."""
         if not (self._settings or self._traps):
             return
-        current, default = context.run(decimal.getcontext), decimal.DefaultContext
+        current, default = decimal.getcontext(), decimal.DefaultContext
         for name, value in self._settings.items():
             if getattr(current, name) == getattr(default, name):
                 setattr(current, name, value)

@@ -135,15 +135,31 @@ async def test_all_reader_threads_watches_and_admin_sql_get_the_presets(cluster)
     assert await anext(values) == (CONFIGURED, [(1,)])
 
 
-async def test_the_configure_of_a_reader_does_not_reach_the_task_that_starts_the_node(cluster, tmp_path):
-    (tmp_path / "alembic/versions").mkdir(parents=True)
-    (tmp_path / "alembic/versions/first.py").write_text("revision, down_revision, upgrade = 'first', None, int")
-    store = new_store(OrmFSM)
-    store.revisions = tmp_path / "alembic"  # The node then reads the stored revision on the event loop.
+async def form_with_revisions(cluster, store, directory):
+    (directory / "versions").mkdir(parents=True)
+    (directory / "versions/first.py").write_text("revision, down_revision, upgrade = 'first', None, int")
+    store.revisions = directory
     cluster.new_store = lambda: store
-    await cluster.form("a")
-    assert observe() == (None, "nobody", "2.66")
-    assert await store.read(observe) == CONFIGURED
+    return await cluster.form("a")
+
+
+async def test_with_revisions_the_task_that_starts_the_node_gets_the_presets_as_in_0_21(cluster, tmp_path):
+    with decimal.localcontext():
+        store = await form_with_revisions(cluster, new_store(OrmFSM), tmp_path / "alembic")
+        assert observe() == await store.read(observe) == await store.transaction(observe) == CONFIGURED
+        LOCALE.set("de")
+        assert await store.read(observe) == ("de", "nobody", "2.67")
+
+
+async def test_with_revisions_each_read_still_gets_the_variables_of_its_own_connection(cluster, tmp_path):
+    def has_own_connection(db):
+        barrier.wait(WAIT_TIMEOUT)
+        return connection.get() is db
+
+    connection, barrier = ContextVar("connection"), threading.Barrier(3)
+    store = type("Store", (OrmFSM,), {"configure": staticmethod(connection.set)})()
+    await form_with_revisions(cluster, store, tmp_path / "alembic")
+    assert await asyncio.gather(*(store.read(has_own_connection) for _ in range(3))) == [True] * 3
 
 
 def test_the_presets_come_from_the_own_connection_and_never_from_a_command():
