@@ -16,6 +16,7 @@ if [ $# != 1 ] || [ ! -f "$1" ]; then
 fi
 
 is_old() { "$1" -I -c 'import sys; sys.exit(sys.version_info >= (3, 11))' 2>/dev/null; }
+has_packages() { "$1" -I -c 'import os, sys, sysconfig; sys.exit(not os.listdir(sysconfig.get_path("purelib")))' 2>/dev/null; }
 
 umask 022 # The service's user must read the code, and must not change it.
 if is_old $venv/bin/python || ! $venv/bin/pip --version >/dev/null 2>&1; then
@@ -23,8 +24,8 @@ if is_old $venv/bin/python || ! $venv/bin/pip --version >/dev/null 2>&1; then
         echo "install.sh: $python is missing or too old: pyraft-lite needs Python 3.11 or newer; set PYTHON to its path" >&2
         exit 1
     fi
-    # venv would keep the links to the previous interpreter. An installation that only lacks pip keeps its packages.
-    if is_old $venv/bin/python || { [ -e $venv/pyvenv.cfg ] && ! $venv/bin/python -I -c 'import pyraft_lite' 2>/dev/null; }; then
+    # venv would keep the links to the previous interpreter. An environment that only lacks pip keeps its packages.
+    if is_old $venv/bin/python || { [ -e $venv/pyvenv.cfg ] && ! has_packages $venv/bin/python; }; then
         echo "install.sh: replacing the unusable environment in $venv; install your own packages again" >&2
         rm -rf $venv/bin $venv/include $venv/lib $venv/lib64 $venv/pyvenv.cfg
     fi

@@ -139,20 +139,21 @@ def test_a_retry_replaces_a_bad_environment_but_keeps_other_files(host: Host, fa
         write_program(host.venv / "bin/python", OLD_PYTHON)
     else:
         (host.venv / "bin/pip").unlink()
-    (host.site / "leftover.txt").touch()
+        (host.site / "pip").unlink()
+    (host.venv / "bin/leftover").touch()
     (host.venv / "notes.txt").touch()
     (retry,) = printed(GUIDE, r"`PYTHON=\S+ (sh install.sh \S+)`")
     assert host.install(f"PYTHON={sys.executable} {retry}") == PRINTED
-    assert not (host.site / "leftover.txt").exists()
+    assert not (host.venv / "bin/leftover").exists()
     assert (host.venv / "notes.txt").exists()
 
 
-def test_an_installation_without_pip_keeps_its_packages(host: Host):
+def test_an_environment_without_pip_keeps_its_packages(host: Host):
     (host.venv / "bin/pip").unlink()
     (host.site / "pip").unlink()
-    (host.site / "pyraft_lite.py").touch()
+    (host.site / "dependency.py").touch()
     assert host.install(f"PYTHON={sys.executable} sh install.sh $VERSION") == PRINTED
-    assert (host.site / "pyraft_lite.py").exists()
+    assert (host.site / "dependency.py").exists()
 
 
 def test_the_image_installs_dependencies_as_root_and_runs_as_its_own_user(host: Host):
