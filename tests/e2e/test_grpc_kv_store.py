@@ -53,6 +53,17 @@ def test_a_put_gives_the_value_before(cluster):
     assert ask(cluster, "Read", "put") == "twee"
 
 
+@pytest.mark.parametrize("value", ["я" * 800_000, "\ud800"], ids=["large", "surrogate"])
+def test_a_put_takes_text_that_is_not_ascii(cluster, value):
+    request = json.dumps(["put", "text", value], ensure_ascii=False).encode(errors="surrogatepass")
+    ask(cluster, "Write", request)
+    assert ask(
+        cluster,
+        "Write",
+        json.dumps(["compare_and_set", "text", value, ""], ensure_ascii=False).encode(errors="surrogatepass"),
+    )
+
+
 def test_a_compare_and_set_sets_what_is_as_expected_alone(cluster):
     assert ask(cluster, "Write", ["compare_and_set", "cas", None, "first"]) is True
     assert ask(cluster, "Write", ["compare_and_set", "cas", None, "second"]) is False
