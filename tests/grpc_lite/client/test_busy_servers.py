@@ -49,6 +49,19 @@ async def test_a_client_waits_while_a_witness_vouches_but_not_forever(vouched, w
     assert system.monotonic() - started == pytest.approx(waits, abs=0.8)
 
 
+@pytest.mark.virtual_time
+@pytest.mark.parametrize("watches", [0, 2])
+async def test_the_wait_begins_with_the_call_however_long_the_client_was_idle(watches):
+    with stalled_server() as (_, address), GrpcConnection(address) as connection:
+        connection.is_vouched_for, connection.watches = lambda: True, watches
+        for _ in range(watches):
+            connection.call("/Echo/Watch", lambda _: None, lambda *_: None).send(b"", last=True)
+        await asyncio.sleep(2 * BUSY_TIMEOUT)
+        started = system.monotonic()
+        await give_up(connection)
+    assert system.monotonic() - started == pytest.approx(BUSY_TIMEOUT, abs=0.2)
+
+
 @needs_linux("the retransmissions of TCP")
 async def test_a_witness_does_not_help_a_machine_that_acknowledges_nothing(monkeypatch):
     monkeypatch.setattr(connections, "BUSY_TIMEOUT", 1000)
