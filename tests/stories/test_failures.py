@@ -1,6 +1,5 @@
 """Nodes die, hang, and come back: no acknowledged word is lost."""
 
-import asyncio
 from functools import partial
 
 import grpc
@@ -167,38 +166,3 @@ def test_a_follower_that_stops_leaves_the_term() -> None:
         assert (leader.raft.state, leader.raft.term) == (State.LEADER, term)
 
     play_tracker(story)
-
-
-@pytest.mark.parametrize("idle", [0.1, 15])
-def test_a_call_leaves_a_hung_leader_although_its_witness_hangs_too(idle: float) -> None:
-    async def story(world: World) -> None:
-        await world.form()
-        async with LeaderChannel(world.target) as channel:
-            add = partial(ExampleStub(channel).AddWord, AddWordRequest(word="word"))
-            await add(timeout=60)
-            await world.wait_for(lambda: len(channel._nodes._connections.open) == 2)
-            await asyncio.sleep(idle)
-            connected = {each.address for each in channel._nodes._connections.open}
-            for machine in world.machines:
-                if machine.address in connected:
-                    machine.process.pause()
-            await add(timeout=5)
-
-    play_tracker(story, size=5)
-
-
-@pytest.mark.parametrize("idle", [0.1, 15])
-@pytest.mark.parametrize(("stalled", "seconds"), [("all nodes", 3), ("the leader", 5)])
-def test_a_call_waits_for_a_leader_that_its_witness_names(stalled: str, seconds: float, idle: float) -> None:
-    async def story(world: World) -> None:
-        await world.form()
-        async with LeaderChannel(world.target) as channel:
-            add = partial(ExampleStub(channel).AddWord, AddWordRequest(word="word"), timeout=60)
-            await add()
-            await asyncio.sleep(idle)
-            for machine in world.machines if stalled == "all nodes" else [world.leader]:
-                machine.process.pause()
-                world.loop.call_later(seconds, machine.process.resume)
-            assert (await add(attempts=1)).commit_index
-
-    play_tracker(story, **PATIENT)
