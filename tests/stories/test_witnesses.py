@@ -8,6 +8,7 @@ from grpc_lite.client.connection import WATCH_INTERVAL
 from grpc_lite.status import CallError
 from pyraft_lite.clients.leader_channel import LeaderChannel
 from pyraft_lite.testing.world.cluster import World
+from pyraft_lite.testing.world.loop import PROCESS
 from raftexample.pb.example_pb2 import AddWordRequest
 from raftexample.pb.example_pb2_grpc import ExampleStub
 from tests.stories.test_failures import PATIENT
@@ -50,11 +51,15 @@ def test_a_call_waits_for_a_leader_that_its_witness_names(stalled, seconds, idle
 
 
 @STALLS
-def test_a_client_that_was_given_only_the_leader_finds_a_witness(stalled, seconds):
+def test_a_client_that_was_given_only_the_leader_finds_a_witness(stalled, seconds, monkeypatch):
+    monkeypatch.setattr("pyraft_lite.testing.world.network.SLOW", 0.02)
+
     async def story(world: World) -> None:
         await world.form()
         async with LeaderChannel(world.leader.address) as channel:
             await add(channel)
+            network = world.loop.network
+            network.disturb(network.slow, [(PROCESS.get().host, each.host) for each in world.followers])
             stall(world, stalled, seconds)
             assert (await add(channel, attempts=1)).commit_index
 
@@ -122,16 +127,52 @@ def test_a_client_without_a_witness_leaves_a_hung_leader():
     play_tracker(story)
 
 
-def test_a_client_that_reaches_no_witness_does_not_wait_for_one():
+@pytest.mark.parametrize(("followers", "patience"), [("are dead", 3), ("are behind a firewall", 3), ("hang", 4)])
+def test_a_client_that_finds_no_witness_gives_up(followers, patience):
     async def story(world: World) -> None:
         await world.form()
+        network = world.loop.network
         async with LeaderChannel(world.leader.address) as channel:
             await add(channel)
-            world.leader.process.pause()
             for follower in world.followers:
-                follower.kill()
+                if followers == "are dead":
+                    follower.kill()
+                elif followers == "hang":
+                    follower.process.pause()
+                else:
+                    network.disturb(network.cut, [(PROCESS.get().host, follower.host)])
+            world.leader.process.pause()
             with pytest.raises(CallError, match="does not respond"):
-                await add(channel, timeout=2.5, attempts=1)
+                await add(channel, timeout=patience, attempts=1)
+
+    play_tracker(story, **PATIENT)
+
+
+def test_a_client_gives_up_once_its_witness_has_lost_the_leader():
+    async def story(world: World) -> None:
+        await world.form()
+        async with LeaderChannel(world.target) as channel:
+            await add(channel)
+            world.leader.process.pause()
+            with pytest.raises(CallError, match="does not respond"):
+                await add(channel, timeout=3.2, attempts=1)
+
+    play_tracker(story, size=2)
+
+
+def test_a_client_that_knows_no_leader_does_not_wait_for_a_hung_node():
+    async def story(world: World) -> None:
+        await world.form()
+        hung = world.leader
+        hung.process.pause()
+        async with LeaderChannel(hung.address) as channel:
+            with pytest.raises(CallError, match="DEADLINE_EXCEEDED"):
+                await add(channel, timeout=3)
+            assert channel._nodes.failure == "the server does not respond"
+            await world.wait_for(lambda: channel._nodes._connections.open)
+            [retried] = channel._nodes._connections.open
+            await asyncio.sleep(3)
+            assert retried.closed.done()
 
     play_tracker(story)
 
