@@ -7,6 +7,7 @@ import pytest
 from grpc_lite.client.connection import WATCH_INTERVAL
 from grpc_lite.status import CallError
 from pyraft_lite.clients.leader_channel import LeaderChannel
+from pyraft_lite.core import formation
 from pyraft_lite.testing.world.cluster import World
 from pyraft_lite.testing.world.loop import PROCESS
 from raftexample.pb.example_pb2 import AddWordRequest
@@ -14,9 +15,13 @@ from raftexample.pb.example_pb2_grpc import ExampleStub
 from tests.stories.test_failures import PATIENT
 from tests.support.sim.harness import play_tracker
 
-pytestmark = pytest.mark.usefixtures("quick_formation")
-
 STALLS = pytest.mark.parametrize(("stalled", "seconds"), [("all nodes", 2.9), ("the leader", 5)])
+
+
+@pytest.fixture(autouse=True)
+def instant_formation(monkeypatch):
+    """Also in the thorough size: patient nodes would wait for minutes before they bootstrap."""
+    monkeypatch.setattr(formation, "QUIET", 0)
 
 
 def add(channel, timeout=60, **options):
