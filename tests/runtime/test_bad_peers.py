@@ -422,8 +422,12 @@ async def stats(victim: Victim) -> dict[str, str]:
 
 
 @pytest.mark.timeout(300)
-def test_no_message_changes_committed_entries_or_stops_the_node(tmp_path: Path) -> None:
+def test_no_message_changes_committed_entries_or_stops_the_node(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """TimeoutNow is left out: it is one valid message, and makes a candidate of the node."""
+    # No term here stands for a recovery, after which a contradicted node must stop (R25).
+    monkeypatch.setattr("pyraft_lite.core.recovery.TERM_JUMP", 2**66)
     with asyncio.Runner() as runner:
         node = victim_at(tmp_path)
         victim = runner.run(node.__aenter__())
