@@ -321,9 +321,9 @@ def test_a_candidate_starts_over_with_a_pre_vote_when_the_election_timeout_passe
     node = standing()
     assert node.deadline == node.now + 1 + DIE
     old = [send for send, _ in node.sent(RequestVoteRequest)]
+    node.durable()
     node.tick_at_deadline()
     assert {request.term for _, request in node.sent(RequestPreVoteRequest)} == {3}
-    node.durable()
     for send in old:
         node.answer(send)
     assert node.core.state is State.CANDIDATE, "votes of an election that is over"
@@ -359,6 +359,7 @@ def test_timeout_now_skips_the_pre_vote_and_tells_the_voters_so() -> None:
 def test_after_a_transfer_that_came_to_nothing_the_next_election_has_a_pre_vote() -> None:
     node = follower()
     node.receive(TimeoutNowRequest(peer("B"), 1))
+    node.durable()
     node.tick_at_deadline()
     assert len(node.sent(RequestPreVoteRequest)) == 2
 

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from pyraft_lite.core import Settings, State
-from pyraft_lite.core.effects import Fail, LogMessage, RoleChanged, Stopped
+from pyraft_lite.core.effects import Fail, LogMessage, RoleChanged, Send, Stopped
 from pyraft_lite.core.entry import Entry, EntryType
 from pyraft_lite.core.errors import LeadershipLostError, ShutdownError
 from pyraft_lite.core.events import (
@@ -22,7 +22,9 @@ from pyraft_lite.core.messages import (
     AppendEntriesRequest,
     AppendEntriesResponse,
     Peer,
+    RequestPreVoteRequest,
     RequestVoteRequest,
+    RequestVoteResponse,
     TimeoutNowRequest,
 )
 from tests.core.driver import Node, candidate, commands, follower, leader, new_leader, peer
@@ -127,6 +129,42 @@ def test_the_oldest_write_that_is_not_finished_counts() -> None:
         node.answer_all()
         node.tick_at_deadline()
     assert node.now == began + 1
+
+
+def election_without_own_vote(*answers: RequestVoteResponse) -> Node:
+    """Returns a candidate that has got these answers from B and C, and whose own vote is not durable."""
+    node = candidate()
+    for send, _ in node.sent(RequestPreVoteRequest):
+        node.answer(send)
+    for (send, _), answer in zip(node.sent(RequestVoteRequest), answers, strict=True):
+        node.answer(send, answer)
+    return node
+
+
+def test_a_candidate_whose_storage_stalls_leaves_the_next_election_to_the_others() -> None:
+    node = election_without_own_vote(RequestVoteResponse(2, True, peer("B")), RequestVoteResponse(2, True, peer("C")))
+    logged = []
+    for _ in range(10):
+        node.tick_at_deadline()
+        logged += [each.message for each in node.of(LogMessage)]
+    assert not node.sent(RequestPreVoteRequest)
+    assert logged == ["cannot win the election"]
+    node.durable()
+    assert (node.core.state, node.core.term) == (State.LEADER, 2), "no other node has taken over"
+
+
+def test_a_candidate_repeats_a_split_vote_although_its_storage_is_still_busy() -> None:
+    node = election_without_own_vote(RequestVoteResponse(2, False, peer("B")), RequestVoteResponse(2, False, peer("C")))
+    node.tick_at_deadline()
+    assert node.sent(RequestPreVoteRequest)
+
+
+def test_a_candidate_whose_storage_stalls_repeats_its_pre_vote() -> None:
+    node = follower()
+    node.receive(AppendEntriesRequest(1, peer("B"), 1, 1, commands(2, 1)))
+    node.tick_at_deadline()
+    node.tick_at_deadline()
+    assert len(node.of(Send)) == 2
 
 
 def test_a_follower_waits_for_slow_storage() -> None:
