@@ -103,10 +103,17 @@ def is_trusted(voter: NodeResponse, *, differs_at: int, least_uptime: float) -> 
     return was_equal and rounds.uptime > least_uptime
 
 
-def rank(voter: NodeResponse, condition: Condition, lag: int) -> tuple[int, bool, bool, int, str]:
-    """Sorts the best successor first. A pending revision may still fail."""
+def rank(
+    voter: NodeResponse, condition: Condition, lag: int, *, needs_snapshot: bool
+) -> tuple[int, bool, bool, bool, int, str]:
+    """Sorts the best successor first. A pending revision may still fail.
+
+    An outvoted leader withholds its snapshot, so a voter that needs one cannot catch up during a transfer. If two such
+    voters are the only successors, both wait until an operator transfers the leadership to a different voter.
+    """
     is_equal = voter.findings.outcome == EQUAL
-    return -ability_as_successor(condition), condition.has_pending_revision, not is_equal, lag, voter.id
+    is_pending = condition.has_pending_revision
+    return -ability_as_successor(condition), needs_snapshot, is_pending, not is_equal, lag, voter.id
 
 
 def blocking_voters(voters: Iterable[NodeResponse]) -> list[str]:

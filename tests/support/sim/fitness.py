@@ -21,8 +21,16 @@ from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.loop import PROCESS
 from tests.support.sim.harness import changed, elected, members, until
 
-SCENARIOS = "healthy", "outvoted_leader", "corrupt_leader", "failed_transfer", "restarted_voters", "outvoted_follower"
-"""Each is a method of :class:`FitnessSimulation`."""
+SCENARIOS = {
+    "healthy": 3,
+    "outvoted_leader": 3,
+    "corrupt_leader": 3,
+    "failed_transfer": 3,
+    "restarted_voters": 3,
+    "lagging_voters": 5,
+    "outvoted_follower": 3,
+}
+"""The number of nodes for each method of :class:`FitnessSimulation` that plays a scenario."""
 
 REACTION_TIME = 3.0
 """Seconds within which a leader that is known to be unfit starts its transfer."""
@@ -51,14 +59,15 @@ class ItemsWithExecute(Items):
 
 
 def run_fitness(seed, scenario=None, has_execute=None):
-    """Plays a scenario on three nodes, and raises a Violation. The seed picks the arguments that are None."""
+    """Plays a scenario, and raises a Violation. The seed picks the arguments that are None."""
     chance = random.Random(seed)
     if has_execute is None:
         has_execute = chance.random() < 0.5
-    simulation = FitnessSimulation(scenario or chance.choice(SCENARIOS), has_execute)
+    scenario = scenario or chance.choice([*SCENARIOS])
+    simulation = FitnessSimulation(scenario, has_execute)
     program = changed(simulation.run_node, snapshot_interval=10_000, trailing_logs=1)
     with simulation.recording_transfers(), patch.object(handover, "logger", wraps=handover.logger):
-        world = play(simulation.run, [program], seed=seed)
+        world = play(simulation.run, [program], SCENARIOS[scenario], seed)
     for error in world.loop.errors:
         raise Violation("NoException", str(error)) from error.get("exception")
     return world
@@ -170,6 +179,22 @@ class FitnessSimulation:
         await self._write()
         await self._replace(random.choice(self.world.followers))
         self._require(handover.logger.error.called, "an outvoted leader has sent its snapshot without an error")
+
+    async def lagging_voters(self):
+        """Two voters need the outvoted leader's snapshot. Only they are still equal, as later rounds lack a majority."""
+        leader, network = self.world.leader, self.world.loop.network
+        await self._outvote(leader)
+        await self._expect_handover(leader)
+        await self._transfer_to(leader)
+        lagging = random.sample(self.world.followers, 2)
+        heal = network.disturb(network.cut, [(leader.host, each.host) for each in lagging])
+        await asyncio.sleep(REACTION_TIME)
+        await run_on(leader, leader.raft.snapshot())
+        for follower in lagging:
+            network.break_connections(follower.host)  # Discards the entries that are on their way.
+        heal()
+        await self._settle()
+        self._require_intact(*lagging)
 
     async def outvoted_follower(self):
         """The leader stops. Each follower is damaged in turn, since Raft may choose the fit one by chance."""
