@@ -15,7 +15,9 @@ def test_a_history_keeps_the_promises(seed):
 
 
 @pytest.mark.parametrize(
-    "seed", [1591177148, 2100310193, 4280822693], ids=["restarting survivor", "brief leader", "borrowed address"]
+    "seed",
+    [1591177148, 2100310193, 4280822693, 2411367774],
+    ids=["restarting survivor", "brief leader", "borrowed address", "removal at a borrowed address"],
 )
 def test_a_rare_history_needs_no_exemption(seed):
     assert History(seed).run().exemptions == {}
