@@ -9,9 +9,10 @@ import pytest
 from pyraft_lite.core import Settings, State
 from pyraft_lite.core.effects import RoleChanged, StoreWrite
 from pyraft_lite.core.entry import Entry, EntryType, Position
+from pyraft_lite.core.events import Stop
 from pyraft_lite.sim import Profile, Simulation
 from pyraft_lite.sim.clock import VirtualClock
-from pyraft_lite.sim.disk import Disk
+from pyraft_lite.sim.disk import FAILED_WRITE, Disk
 from pyraft_lite.sim.invariants import Step
 from tests.support.sizes import size
 
@@ -82,3 +83,20 @@ def test_a_compaction_deletes_no_entry_that_an_earlier_write_replaces() -> None:
     assert disk.log_start() == Position()
     clock.run_until(1)
     assert disk.log_start() == Position(2, 2)
+
+
+def test_no_write_follows_a_failed_one() -> None:
+    """A paused node learns of the failure only after it has submitted further writes."""
+    clock, reports = VirtualClock(Random(1)), []
+    disk = Disk(clock, Random(1), reports.append)
+    disk.fails = True
+    disk.write(StoreWrite(entries=(Entry(1, 1, EntryType.NOOP),)))
+    clock.run_until(1)
+    assert reports == [Stop(FAILED_WRITE)]
+    for index in range(2, 100):
+        disk.write(StoreWrite(entries=(Entry(index, 1, EntryType.COMMAND),)))
+    disk.crash()
+    assert disk.last_index() == 0
+    disk.write(StoreWrite(entries=(Entry(1, 1, EntryType.NOOP),)))
+    clock.run_until(2)
+    assert disk.last_index() == 1

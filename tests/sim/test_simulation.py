@@ -114,3 +114,8 @@ def test_the_operator_moves_no_voter_that_is_down() -> None:
     """The runtime rejects that. Its disk would be forgotten, so nobody could follow its next move."""
     seed = 1699381133
     assert Simulation(seed, PROFILES["moves"](Random(seed)), only=[2, 3]).run().acknowledged
+
+
+def test_a_copy_of_a_node_that_is_no_member_does_not_join() -> None:
+    """The original had failed to store that it has joined, and was then removed."""
+    assert Simulation(1981940481, only=[1, 2, 4, 6, 7, 8, 9, 21, 28, 41]).run().acknowledged

@@ -57,6 +57,7 @@ class Disk(LogReader):
         self._queue: list[StoreWrite] = []
         self._compact_to = 0
         self._is_busy = False
+        self._has_failed = False
         self._lifetime = Lifetime()
 
     def replace(self) -> None:
@@ -96,7 +97,7 @@ class Disk(LogReader):
             self.commit(write)
         self._queue.clear()
         self._compact_to = 0
-        self._is_busy = False
+        self._is_busy = self._has_failed = False
         self._lifetime.is_over = True
         self._lifetime = Lifetime()
 
@@ -129,8 +130,10 @@ class Disk(LogReader):
         return any(self.holds(index, term, each) for each in disks)
 
     def write(self, write: StoreWrite) -> None:
-        self._queue.append(write)
-        self._start_commit()
+        """Queues a write. After a failed commit, the disk drops it, as the real writer does (R18)."""
+        if not self._has_failed:
+            self._queue.append(write)
+            self._start_commit()
 
     def compact(self, to_index: int) -> None:
         """Deletes the entries up to ``to_index`` when no write is queued: an earlier one may replace them."""
@@ -165,6 +168,7 @@ class Disk(LogReader):
     def _end_commit(self, count: int) -> None:
         if self.fails:
             self.fails = False
+            self._has_failed = True
             self._queue.clear()
             self._report(Stop(FAILED_WRITE))
             return
