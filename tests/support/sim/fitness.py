@@ -195,6 +195,7 @@ class FitnessSimulation:
         heal()
         await self._settle()
         self._require_intact(*lagging)
+        await self._recover(leader)
 
     async def outvoted_follower(self):
         """The leader stops. Each follower is damaged in turn, since Raft may choose the fit one by chance."""
