@@ -12,6 +12,7 @@ from itertools import count
 import grpc
 import pytest
 
+from examples.memory_bank import bank_pb2
 from examples.sqlite_kv import kv_pb2
 from examples.sqlite_orm import registry_pb2
 from examples.sqlite_shop import shop_pb2
@@ -135,6 +136,21 @@ def test_raft_example_keeps_each_word_once_at_its_index(tmp_path, release, progr
         words = logged_words(cluster.directory / name)
         assert {*acknowledged} <= words.items()
         assert len({*words.values()}) == len(words)
+
+
+def test_the_bank_with_its_own_request_ids_counts_each_deposit_once(tmp_path):
+    async def deposit(channel, number):
+        send = channel.unary_unary("/bank.v1.Bank/Deposit", response_deserializer=bank_pb2.Balance.FromString)
+        request = bank_pb2.DepositRequest(account="a", cents=1).SerializeToString()
+        metadata = {"raft-request-id": f"{number:016}"}
+        return (await send(request, metadata=metadata, attempts=1000, timeout=WAIT_TIMEOUT)).cents
+
+    sources = sources_of("df5ad7c", tmp_path, "examples/memory_bank")
+    server = sources.parent / "examples/memory_bank/server.py"
+    with LocalCluster(on_sources(sources, server), tmp_path / "nodes", flags=PATIENT) as cluster:
+        balances = upgrade_and_roll_back(cluster, server, deposit)
+        assert sorted(balances) == [*range(1, len(balances) + 1)]
+        wait_until_verified(cluster)
 
 
 @pytest.mark.parametrize("release", oldest_and_last_two(SERVICES))
