@@ -80,10 +80,14 @@ def upgrade_and_roll_back(cluster, new_program, write):
                 cluster.kind = program
                 waiting = {*cluster.nodes}
                 while waiting:
-                    if (name := cluster.leader()) in waiting:
+                    leader = cluster.leader()
+                    is_first = len(waiting) == len(cluster.nodes)
+                    if leader in waiting and not is_first:
+                        name = leader
                         cluster.kill(name)  # Calls are in flight, and the other release must replay the log.
                     else:
-                        cluster.operate(name := min(waiting), "Snapshot")
+                        name = min(waiting - {leader})
+                        cluster.operate(name, "Snapshot")  # The other release must restore it.
                         cluster.stop(name)
                     waiting.remove(name)
                     cluster.start(name)
