@@ -100,3 +100,14 @@ def test_no_write_follows_a_failed_one() -> None:
     disk.write(StoreWrite(entries=(Entry(1, 1, EntryType.NOOP),)))
     clock.run_until(2)
     assert disk.last_index() == 1
+
+
+def test_no_compaction_follows_a_failed_write() -> None:
+    clock = VirtualClock(Random(1))
+    disk = Disk(clock, Random(1), lambda _: None)
+    disk.commit(StoreWrite(entries=(Entry(1, 1, EntryType.NOOP),)))
+    disk.fails = True
+    disk.write(StoreWrite(truncate_from=1, entries=(Entry(1, 2, EntryType.NOOP),)))
+    clock.run_until(1)
+    disk.compact(1)
+    assert disk.log_start() == Position()

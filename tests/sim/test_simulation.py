@@ -116,6 +116,6 @@ def test_the_operator_moves_no_voter_that_is_down() -> None:
     assert Simulation(seed, PROFILES["moves"](Random(seed)), only=[2, 3]).run().acknowledged
 
 
-def test_a_copy_of_a_node_that_is_no_member_does_not_join() -> None:
-    """The original had failed to store that it has joined, and was then removed."""
+def test_the_simulator_drops_the_join_of_a_new_nodes_copy() -> None:
+    """The original had failed to record that it had joined, and was then removed."""
     assert Simulation(1981940481, only=[1, 2, 4, 6, 7, 8, 9, 21, 28, 41]).run().acknowledged

@@ -138,7 +138,9 @@ class Disk(LogReader):
     def compact(self, to_index: int) -> None:
         """Deletes the entries up to ``to_index`` when no write is queued: an earlier one may replace them."""
         self._compact_to = to_index
-        if not self._queue and (term := self.term(to_index)) is not None:
+        if self._queue or self._has_failed:
+            return
+        if (term := self.term(to_index)) is not None:
             self.commit(StoreWrite(log_start=Position(to_index, term)))
 
     def commit(self, write: StoreWrite) -> None:

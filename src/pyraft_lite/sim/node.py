@@ -316,8 +316,8 @@ class SimulatedNode:
     def _join(self, effect: effects.Join) -> None:
         """Asks the leader for a vote, as an operator does."""
         leader = self.simulation.network.nodes.get(effect.address)
-        is_copy = self not in self.simulation.nodes
-        if is_copy and leader is not None and leader.core.configurations.latest.get(self.name) is None:
+        is_new_copy = self not in self.simulation.nodes and not self.disk.has_joined
+        if is_new_copy and leader is not None and leader.core.configurations.latest.get(self.name) is None:
             return  # A new node's copy may join in its place (R24), but the invariants know only the original.
         has_data, disk_id = self.disk.last_index() > 0, self.disk.disk_id
         change = Change(ChangeCommand.ADD_VOTER, self.name, self.address, effect.previous_index, has_data, disk_id)

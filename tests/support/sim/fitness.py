@@ -181,7 +181,7 @@ class FitnessSimulation:
         self._require(handover.logger.error.called, "an outvoted leader has sent its snapshot without an error")
 
     async def lagging_voters(self):
-        """Two voters need the outvoted leader's snapshot. They rank first, as only they still count as equal."""
+        """Two voters need the outvoted leader's snapshot. Only they still count as equal, so they would rank first."""
         leader, network = self.world.leader, self.world.loop.network
         await self._outvote(leader)
         await self._expect_handover(leader)
