@@ -25,7 +25,7 @@ DISK_MIB = 256
 RECOVERY = 20.0
 """Seconds in which clients must succeed again after a fault, and the cluster must be healthy."""
 
-EARLIER = "df5ad7c"
+EARLIER = "1401228"
 """The last release, from which all nodes are upgraded at first."""
 
 SITE = """

@@ -23,9 +23,10 @@ RELEASES = (
     "db52c3f",
     "6c2a5eb",
     "df5ad7c",
+    "1401228",
 )
 """The first replicated classes, the first with announcements, 0.11.0, 0.12.0, the first with a state thread, 0.13.0,
-0.14.0, 0.15.0, 0.16.0, 0.17.0, 0.18.0, 0.19.0, 0.20.0, 0.21.0."""
+0.14.0, 0.15.0, 0.16.0, 0.17.0, 0.18.0, 0.19.0, 0.20.0, 0.21.0, 0.22.0."""
 
 MAX_BYTES = 4096
 """Longer outputs are recorded as hashes."""

@@ -39,6 +39,7 @@ SERVICES = {
     "db52c3f": "v0_19_0",
     "6c2a5eb": "v0_20_0",
     "df5ad7c": "v0_21_0",
+    "1401228": "v0_22_0",
 }
 """The folder with each release's copy of the SQLite example. That of 0.15.0 has its own ``database.py``."""
 
