@@ -33,8 +33,8 @@ class Shop(Replicated):
 
 
 def has_second_base(data):
-    with open_history(data) as opened:
-        return opened is not None and len(opened.bases) > 1
+    """Only lists the folder, since ``open_history`` fails if the running node renames a file."""
+    return len([*data.glob("history/*-*-*[0-9]")]) > 1
 
 
 @pytest.fixture(scope="module")
