@@ -8,10 +8,12 @@ import pytest
 from pyraft_lite.core import RawNode, Settings, State
 from pyraft_lite.core.configuration import Change, ChangeCommand
 from pyraft_lite.core.events import ChangeMembership, Written
+from pyraft_lite.core.own_membership import OwnMembership
 from pyraft_lite.sim import PROFILES, Profile, Simulation, Violation
 from pyraft_lite.sim.faults import Fault, Kind
 from pyraft_lite.sim.injector import UNMOUNTED
 from pyraft_lite.sim.invariants import Step
+from tests.support.sim.steering import Cluster
 
 QUIET = Profile(voters=3, spares=0, settings=Settings(), duration=5, settle=5, faults=1e-9)
 
@@ -119,3 +121,21 @@ def test_the_operator_moves_no_voter_that_is_down() -> None:
 def test_the_simulator_drops_the_join_of_a_new_nodes_copy() -> None:
     """The original had failed to record that it had joined, and was then removed."""
     assert Simulation(1981940481, only=[1, 2, 4, 6, 7, 8, 9, 21, 28, 41]).run().acknowledged
+
+
+def test_the_join_of_a_removed_members_copy_is_a_violation(monkeypatch: pytest.MonkeyPatch) -> None:
+    form = OwnMembership.form
+
+    def form_as_if_new(self, *arguments):
+        self.has_joined = False
+        return form(self, *arguments)
+
+    cluster = Cluster(0, voters=4)
+    _, removed, *_ = cluster.wait_for_leader()
+    cluster.stop(removed)
+    cluster.change(ChangeCommand.REMOVE_SERVER, removed)
+    cluster.sleep(3)
+    monkeypatch.setattr(OwnMembership, "form", form_as_if_new)
+    cluster.simulation._injector._run_copy(removed)
+    with pytest.raises(Violation, match="CopiesStayOut"):
+        cluster.sleep(3)
