@@ -1,12 +1,10 @@
 """R17, R28, R29: long links, and links on which only heartbeats get through."""
 
-from dataclasses import replace
-
 import pytest
 
 from pyraft_lite.core import Settings, State
 from pyraft_lite.core.effects import LogMessage, Probe, ReadReady
-from pyraft_lite.core.events import Probed, ReadIndex
+from pyraft_lite.core.events import Probed, ReadIndex, TransferLeadership
 from pyraft_lite.core.link import SAMPLES
 from pyraft_lite.core.messages import AppendEntriesRequest, AppendEntriesResponse, TimeoutNowRequest
 from pyraft_lite.core.reachability import ProbeHistory
@@ -16,15 +14,15 @@ from tests.sim.mutants.links import the_read_lease_counts_from_arrival
 # -- long links --------------------------------------------------------------------------------------------------------
 
 
-def distant(round_trip: float, disk_id: str = "disk", **more) -> Node:
-    """Returns a leader that has measured its links. Followers without a ``disk_id`` are those of hashicorp/raft."""
+def distant(round_trip: float, is_go: bool = False, **more) -> Node:
+    """Returns a leader that has measured its links."""
     node = leader(**more)
     for _ in range(SAMPLES):
         node.tick(after=0.2)
         node.now += round_trip
         node.answer_all()
     for each in node.core.role.replication.peers.values():
-        each.server = replace(each.server, disk_id=disk_id)
+        each.may_be_go = is_go
     return node
 
 
@@ -45,7 +43,7 @@ def test_only_a_long_link_with_default_settings_carries_further_appends(round_tr
 
 
 def test_a_go_follower_gets_no_further_appends():
-    node = distant(0.15, disk_id="")
+    node = distant(0.15, is_go=True)
     propose_steadily(node, 20)
     assert len(node.appends("B")) == 2
 
@@ -328,3 +326,29 @@ def test_a_failed_transfer_is_not_repeated_at_once():
     failed_at = node.now
     run(node, 20, **reports)
     assert 10 <= node.now - failed_at < 12
+
+
+def test_a_leader_steps_down_if_its_transfer_to_a_better_voter_times_out():
+    node, reports = leader(), {name: {"unreachable": ("A",)} for name in "BC"}
+    run(node, 10, **reports)
+    del node.unanswered[node.sent(TimeoutNowRequest)[0][0].rpc_id]
+    assert "this leader is unreachable, stepping down" in run(node, 2, **reports)
+    assert (node.core.state, node.deadline) == (State.FOLLOWER, node.now + 5)
+
+
+def test_a_leader_stays_after_that_timeout_if_the_others_are_no_longer_a_quorum():
+    node, reports = leader(), {name: {"unreachable": ("A",)} for name in "BC"}
+    run(node, 10, **reports)
+    del node.unanswered[node.sent(TimeoutNowRequest)[0][0].rpc_id]
+    node.core.role.replication.peers["C"].heard = 0
+    run(node, 5, silent="C", **reports)
+    assert node.leads()
+
+
+def test_a_leader_stays_if_a_requested_transfer_times_out():
+    node = leader()
+    node.step(TransferLeadership("transfer", "", ""))
+    del node.unanswered[node.sent(TimeoutNowRequest)[0][0].rpc_id]
+    run(node, 5)
+    assert "transfer" in node.outcomes
+    assert node.leads()

@@ -127,3 +127,14 @@ def test_their_senders_can_succeed_the_leader():
     node = stall(leader())
     node.step(TransferLeadership("transfer", "", ""))
     assert node.sent(TimeoutNowRequest)
+
+
+def test_the_reports_in_their_answers_make_a_leader_give_way():
+    """R29: if each turn of its event loop is long, the leader gets no other answers."""
+    node = leader()
+    node.now += 1.2
+    for repeat in node.core.repeats.values():
+        response = AppendEntriesResponse(2, 2, True, sender=peer(repeat.to.id), unreachable=("A",))
+        node.step(RepeatAnswered(repeat, response, node.now - 0.05))
+    node.tick()
+    assert node.sent(TimeoutNowRequest)

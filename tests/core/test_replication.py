@@ -1,4 +1,4 @@
-"""R8, R17: how a leader replicates its log."""
+"""R8, R17: how a leader replicates its log to followers that run this library."""
 
 import pytest
 
@@ -15,7 +15,26 @@ from pyraft_lite.core.messages import (
 )
 from pyraft_lite.core.replication import QUIET
 from pyraft_lite.core.settings import MAX_MESSAGE_BYTES
-from tests.core.driver import Node, follower, leader, members, new_leader, peer, snapshot_of
+from tests.core.driver import AmongOurs, Node, elect, follower, log_of, snapshot_of, with_disk, with_disks
+
+MEMBERS = with_disks("ABC")
+LEADER = with_disk("A")._replace(cluster_id=MEMBERS.cluster_id)
+
+
+def new_leader(terms=(), **more) -> Node:
+    """Returns a leader whose no-op is sent, but not durable on any node."""
+    node = AmongOurs(log=log_of(MEMBERS, *terms), **more)
+    elect(node)
+    return node
+
+
+def leader(**more) -> Node:
+    """Returns a leader whose no-op is committed on all nodes."""
+    node = new_leader(**more)
+    node.settle()
+    node.tick(after=node.core.settings.commit_timeout)
+    node.settle()
+    return node
 
 
 def spans(node: Node, to: str = "B") -> list[tuple[int, int]]:
@@ -35,13 +54,13 @@ def compact(node: Node, index: int) -> None:
     """Takes a snapshot at ``index``; with ``trailing_logs=0`` nothing before it stays in the log."""
     term = node.core.log.term(index)
     assert term is not None
-    node.step(SnapshotTaken(snapshot_of(index, term, members("ABC"))))
+    node.step(SnapshotTaken(snapshot_of(index, term, MEMBERS)))
 
 
 def leader_without_log() -> Node:
     """A new leader that has its log up to entry 5 in a snapshot, the no-op at 6; B has not answered."""
-    snapshot = snapshot_of(5, 1, members("ABC"))
-    node = Node(snapshot=snapshot, settings=Settings(trailing_logs=0))
+    snapshot = snapshot_of(5, 1, MEMBERS)
+    node = AmongOurs(snapshot=snapshot, settings=Settings(trailing_logs=0))
     node.tick_at_deadline()
     while not node.appends("B"):
         for send in list(node.unanswered.values()):
@@ -63,7 +82,7 @@ def answer_heartbeat(node: Node, of: str = "B") -> None:
 def test_a_new_leader_sends_heartbeats_and_probes_with_its_no_op() -> None:
     node = new_leader()
     for to in "BC":
-        assert [send.request for send in node.heartbeats(to)] == [AppendEntriesRequest(2, peer("A"))]
+        assert [send.request for send in node.heartbeats(to)] == [AppendEntriesRequest(2, LEADER)]
         ((send, request),) = node.appends(to)
         assert (request.prev_index, request.prev_term, len(request.entries)) == (1, 1, 1)
         assert not send.on_stream
@@ -353,7 +372,7 @@ def test_a_server_that_needs_compacted_entries_is_sent_the_snapshot() -> None:
     node = leader_without_log()
     node.answer(node.appends("B")[0][0], rejected(last_log=3))
     (send,) = snapshots(node)
-    assert send.request == InstallSnapshotRequest(2, peer("A"), SnapshotMeta("1-5", 5, 1, members("ABC"), 1, 10))
+    assert send.request == InstallSnapshotRequest(2, LEADER, SnapshotMeta("1-5", 5, 1, MEMBERS, 1, 10))
 
 
 def test_during_a_snapshot_there_are_heartbeats_and_nothing_else() -> None:
@@ -423,7 +442,7 @@ def test_one_snapshot_at_a_time_though_answers_to_earlier_messages_come_meanwhil
 
 def test_streams_are_closed_when_leadership_ends() -> None:
     node = leader()
-    node.ask(AppendEntriesRequest(9, peer("B")))
+    node.ask(AppendEntriesRequest(9, with_disk("B")))
     node = leader()
-    node.receive(AppendEntriesRequest(9, peer("B")))
+    node.receive(AppendEntriesRequest(9, with_disk("B")))
     assert {effect.to.id for effect in node.of(CloseStream)} == {"B", "C"}

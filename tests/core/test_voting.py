@@ -12,7 +12,7 @@ from pyraft_lite.core.messages import (
     RequestVoteRequest,
     RequestVoteResponse,
 )
-from tests.core.driver import Node, VoteRequest, candidate, follower, leader, members, peer, snapshot_of
+from tests.core.driver import Node, VoteRequest, candidate, follower, leader, members, peer, snapshot_of, with_disk
 
 VOTES = (RequestVoteRequest, RequestPreVoteRequest)
 
@@ -114,7 +114,7 @@ def test_a_newer_term_does_not_end_the_promise_to_a_live_leader() -> None:
     node = candidate()
     late, _ = node.sent(RequestPreVoteRequest, "C")[0]
     node.receive(AppendEntriesRequest(2, peer("B")))
-    node.answer(late, RequestPreVoteResponse(3, False))
+    node.answer(late, RequestPreVoteResponse(3, False, sender=with_disk("C")))
     assert (node.core.term, node.core.leader) == (3, None)
     assert not node.ask(vote(4, "C")).granted
     node.tick(after=1)
@@ -259,8 +259,16 @@ def test_answering_a_pre_vote_changes_nothing(who: str) -> None:
 def test_a_pre_vote_in_a_term_with_another_vote_is_refused() -> None:
     node = voter()
     node.ask(vote(who="B"))
-    assert not node.ask(RequestPreVoteRequest(4, peer("C"), 3, 3)).granted
-    assert node.ask(RequestPreVoteRequest(5, peer("C"), 3, 3)).granted
+    assert not node.ask(RequestPreVoteRequest(4, with_disk("C"), 3, 3)).granted
+    assert node.ask(RequestPreVoteRequest(5, with_disk("C"), 3, 3)).granted
+
+
+def test_go_gets_a_pre_vote_in_a_term_with_another_vote_but_no_vote() -> None:
+    """R2: hashicorp/raft would learn nothing from a refusal, and would ask for this term forever."""
+    node = voter()
+    node.ask(vote(who="B"))
+    assert node.ask(RequestPreVoteRequest(4, peer("C"), 3, 3)).granted
+    assert not node.ask(vote(who="C")).granted
 
 
 def test_with_lease_reads_a_restarted_node_gives_no_vote_for_a_heartbeat_timeout() -> None:

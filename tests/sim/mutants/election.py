@@ -31,7 +31,7 @@ def log_check_by_index_alone(patch: pytest.MonkeyPatch) -> None:
 @mutant("R2", "R3")
 def two_votes_in_a_term(patch: pytest.MonkeyPatch) -> None:
     """A vote in the current term is given again to another candidate."""
-    patch.setattr(voting, "_term_refusal", lambda node, term, candidate: "old" if term < node.term else "")
+    patch.setattr(voting, "_term_refusal", lambda node, request: "old" if request.term < node.term else "")
 
 
 @mutant("R3")

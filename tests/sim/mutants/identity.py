@@ -73,6 +73,7 @@ def a_returning_id_is_promoted_forever(patch):
 def a_new_disk_inherits_the_progress_of_a_go_node(patch):
     """The leader records an empty disk, since its predecessor had all entries."""
     edit(patch, Replication, "_is_same_disk", "not peer.match", "True")
+    edit(patch, Replication, "_note_implementation", "if peer.match:", "if False:")
 
 
 @mutant("R30", budget=300, kind=HistoryMutant)

@@ -40,7 +40,7 @@ def a_long_link_overrides_an_explicit_window(patch: pytest.MonkeyPatch) -> None:
 @mutant("R28", profile="one-sided")
 def heartbeats_keep_a_leader_that_cannot_commit(patch: pytest.MonkeyPatch) -> None:
     """A leader stays although none of its commands arrive."""
-    patch.setattr(Leader, "_give_way_if_stalled", lambda leader: None)
+    patch.setattr(Leader, "_explain_stall", lambda leader: "")
 
 
 @mutant("R28", profile="one-sided")

@@ -103,6 +103,8 @@ class Dispatcher:
                 self.hooks.snapshots_sent[effect.to.id] += 1
                 sending = self.requests.request(effect, partial(self.snapshots.send, effect))
                 self.hooks.supervise("sending a snapshot", sending)
+            case effects.TakeSnapshot():
+                self.snapshots.require(effect.index)
             case effects.ReceiveSnapshot():
                 self.hooks.supervise("receiving a snapshot", self.snapshots.receive(effect, effect.rpc.chunks))
             case effects.RestoreBackup():
