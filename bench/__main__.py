@@ -234,7 +234,7 @@ def describe_run() -> dict[str, str | int]:
         "cores": os.cpu_count() or 0,
         "Python": platform.python_version(),
         "PySyncObj": version("pysyncobj"),
-        "hashicorp/raft": subprocess.getoutput("dpkg-query -W -f '${Version}' golang-github-hashicorp-raft-dev"),
+        "hashicorp/raft": GoCluster.version(),
         "etcd": subprocess.getoutput("etcd --version | head -1"),
     }
 

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import re
 import socket
 import sys
 import urllib.request
@@ -21,6 +22,7 @@ from tests.support.example_cluster import ExampleCluster
 
 ROOT = Path(__file__).resolve().parents[2]
 GO_PROGRAMS = ROOT / "build" / "interop" / "bin"
+GO_MODULE = ROOT / "tests" / "interop" / "go" / "go.mod"
 
 NODES = ("nodeA", "nodeB", "nodeC")
 HTTP_TIMEOUT = 1.0
@@ -128,6 +130,12 @@ class GoCluster(BenchCluster):
     title = "hashicorp/raft"
     program = (str(GO_PROGRAMS / "peer"),)
     linearizable_read = None
+
+    @staticmethod
+    def version() -> str:
+        """Returns the version of hashicorp/raft that the nodes are built with."""
+        (pinned,) = re.findall(r"github\.com/hashicorp/raft v(\S+)", GO_MODULE.read_text())
+        return str(pinned)
 
 
 class EtcdCluster(BenchCluster):

@@ -19,7 +19,7 @@ from tests.support.example_cluster import ExampleCluster
 from tests.support.peer_programs import GO_PEER, LOG_NODE
 
 ROOT = Path(__file__).resolve().parent.parent.parent
-GO_ADMIN = ROOT / "build" / "interop" / "bin" / "admin"
+GO_ADMIN = ROOT / "build" / "interop" / "bin" / "go-raftadmin"
 
 PATIENT = (
     *("--heartbeat_timeout", "1s"),
@@ -83,8 +83,8 @@ class MixedCluster(ExampleCluster):
             *("--raft_id", node.name, "--address", node.address, "--raft_data_dir", str(self.directory)),
         ]
 
-    def start(self, name: str, *flags: str) -> None:
-        super().start(name, *self._of.get(name, ()), *flags)
+    def launch(self, name: str, *flags: str) -> None:
+        super().launch(name, *self._of.get(name, ()), *flags)
 
     def plan(self, name: str) -> LocalNode:
         """Adds a node that is not a member yet, to be started later."""

@@ -33,6 +33,8 @@ def test_a_run_saves_its_results(tmp_path: Path) -> None:
     saved = json.loads((tmp_path / "results.json").read_text())
     assert saved["streamed"]["4 streams"]["raft-example"]["ops/s"][0] > 0
     assert "| 4 streams | raft-example |" in result.stdout
+    linked = subprocess.run(["go", "version", "-m", *GoCluster.program], capture_output=True, text=True, check=True)
+    assert f"\tgithub.com/hashicorp/raft\tv{saved['run']['hashicorp/raft']}\t" in linked.stdout
 
 
 @pytest.mark.parametrize(

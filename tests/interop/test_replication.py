@@ -36,7 +36,8 @@ def test_a_leader_pipelines_to_a_follower_of_the_other_kind(tmp_path: Path, name
         writer.check(cluster.wait_for_words())
         go = next(name for name in names if is_go(name))
         log = cluster.nodes[go].log.read_text()
-        assert ("pipelining replication" if is_go(names[0]) else "append stream begins") in log
+        opened = "stream opened: /RaftTransport/AppendEntriesPipeline"
+        assert ("pipelining replication" if is_go(names[0]) else opened) in log
         assert ("aborting pipeline replication" if is_go(names[0]) else "append stream ends") not in log
 
 

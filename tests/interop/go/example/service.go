@@ -4,10 +4,9 @@ package example
 import (
 	"context"
 
+	"github.com/Jille/raft-grpc-leader-rpc/rafterrors"
 	"github.com/hashicorp/raft"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"raftpeer/pb"
 	"raftpeer/state"
@@ -27,23 +26,11 @@ type service struct {
 func (s *service) AddWord(_ context.Context, request *pb.AddWordRequest) (*pb.AddWordResponse, error) {
 	future := s.node.Apply([]byte(request.Word), 0)
 	if err := future.Error(); err != nil {
-		return nil, status.Error(code(err), err.Error())
+		return nil, rafterrors.MarkRetriable(err)
 	}
 	return &pb.AddWordResponse{CommitIndex: future.Index()}, nil
 }
 
 func (s *service) GetWords(context.Context, *pb.GetWordsRequest) (*pb.GetWordsResponse, error) {
 	return &pb.GetWordsResponse{ReadAtIndex: s.node.AppliedIndex(), BestWords: s.machine.Words()}, nil
-}
-
-// code tells clients whether to try again: at another node, or later, it may go well.
-func code(err error) codes.Code {
-	switch err {
-	case raft.ErrNotLeader, raft.ErrLeadershipLost, raft.ErrRaftShutdown, raft.ErrLeadershipTransferInProgress:
-		return codes.Unavailable
-	case raft.ErrAbortedByRestore:
-		return codes.Aborted
-	default:
-		return codes.Unknown
-	}
 }

@@ -1,4 +1,7 @@
 // Command peer is one node of a replicated service on hashicorp/raft, to be mixed with nodes of this project.
+//
+// It uses the same libraries as Jille/raft-grpc-example, and adds flags for Raft's settings, TLS, and a state machine
+// that keeps every word.
 package main
 
 import (
@@ -8,22 +11,30 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"time"
 
+	"github.com/Jille/raft-grpc-leader-rpc/leaderhealth"
+	transport "github.com/Jille/raft-grpc-transport"
+	"github.com/Jille/raftadmin"
 	"github.com/hashicorp/raft"
 	boltdb "github.com/hashicorp/raft-boltdb"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/reflection"
 
-	"raftpeer/admin"
 	"raftpeer/example"
 	"raftpeer/identity"
-	"raftpeer/leader"
 	"raftpeer/state"
-	"raftpeer/transport"
 )
 
 // keptSnapshots is how many snapshots stay on disk.
 const keptSnapshots = 3
+
+// reconnect finds a restarted peer within half a second. By default, gRPC's backoff grows to two minutes.
+var reconnect = grpc.WithConnectParams(grpc.ConnectParams{
+	Backoff:           backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 500 * time.Millisecond},
+	MinConnectTimeout: time.Second,
+})
 
 type options struct {
 	address   string
@@ -76,24 +87,28 @@ func run(o options) error {
 	if err != nil {
 		return err
 	}
-	leads := make(chan bool, 16)
-	o.raft.NotifyCh = leads
 	served, dialled, err := identity.Grpc()
 	if err != nil {
 		return err
 	}
-	peers := transport.New(raft.ServerAddress(o.address), dialled)
-	node, err := start(o, machine, peers)
+	peers := transport.New(raft.ServerAddress(o.address), []grpc.DialOption{dialled, reconnect})
+	node, err := start(o, machine, peers.Transport())
 	if err != nil {
 		return err
 	}
-	server := grpc.NewServer(served...)
+	server := grpc.NewServer(append(served, grpc.StreamInterceptor(logStream))...)
 	peers.Register(server)
-	admin.Register(server, node)
+	raftadmin.Register(server, node)
 	example.Register(server, node, machine)
-	go leader.Register(server).Follow(leads)
+	leaderhealth.Setup(node, server, []string{"Example"})
 	reflection.Register(server)
 	return server.Serve(listener)
+}
+
+// logStream logs the start of each stream, so that a test can tell whether a leader pipelines its appends.
+func logStream(service any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
+	log.Printf("stream opened: %s", info.FullMethod)
+	return handle(service, stream)
 }
 
 func newMachine(name string) (state.Machine, error) {
