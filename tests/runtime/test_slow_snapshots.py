@@ -42,6 +42,20 @@ async def test_a_leader_hands_over_before_a_slow_snapshot_and_a_new_leader_inter
         assert (await first.raft.apply(b"three")).response == 3
 
 
+async def test_a_leader_takes_the_snapshot_that_a_follower_waits_for_and_does_not_hand_over(tmp_path):
+    async with cluster(tmp_path) as members:
+        leader = await members.leader()
+        leader.journal.snapshot_time = 1.0
+        snapshots, term = leader.raft._snapshots, leader.raft.term
+        index = (await leader.raft.apply(b"one")).index + 1
+        snapshots.require(index)
+        await leader.raft.apply(b"two")
+        async with asyncio.timeout(30):
+            while snapshots.latest is None:
+                await asyncio.sleep(0.05)
+        assert (snapshots.latest.index, leader.raft.state, leader.raft.term) == (index, State.LEADER, term)
+
+
 async def test_a_node_that_shuts_down_gives_up_its_snapshot(tmp_path):
     begun = threading.Event()
 
