@@ -8,6 +8,7 @@ import pytest
 from pyraft_lite.core.errors import RaftError, ShutdownError
 from pyraft_lite.runtime import State
 from tests.runtime.raft_cluster import Journal, cluster
+from tests.support.timing import until
 
 
 def make_slow(journal: Journal) -> threading.Event:
@@ -50,9 +51,7 @@ async def test_a_leader_takes_the_snapshot_that_a_follower_waits_for_and_does_no
         index = (await leader.raft.apply(b"one")).index + 1
         snapshots.require(index)
         await leader.raft.apply(b"two")
-        async with asyncio.timeout(30):
-            while snapshots.latest is None:
-                await asyncio.sleep(0.05)
+        await until(lambda: snapshots.latest)
         assert (snapshots.latest.index, leader.raft.state, leader.raft.term) == (index, State.LEADER, term)
 
 
