@@ -8,6 +8,7 @@ from tests.sim.mutants import (
     election,
     fitness,
     forwarding,
+    go,
     guarantees,
     identity,
     links,
@@ -29,7 +30,7 @@ from tests.sim.mutants.mutant import Mutant
 
 _MODULES = (
     *(election, storage, replication, commit, membership, snapshots, reads, transfer, clusters, moves, links),
-    *(identity, recovery, stalls),
+    *(identity, recovery, stalls, go),
     *(nodes, guarantees, divergence, databases, replicas, sqlite, transactions, fitness, forwarding),
 )
 
