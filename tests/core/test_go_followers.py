@@ -3,8 +3,9 @@
 import pytest
 
 from pyraft_lite.core import Settings, State
+from pyraft_lite.core.configuration import Change, ChangeCommand
 from pyraft_lite.core.effects import LogMessage, SendSnapshot, TakeSnapshot
-from pyraft_lite.core.events import SnapshotTaken
+from pyraft_lite.core.events import ChangeMembership, SnapshotTaken
 from pyraft_lite.core.messages import AppendEntriesRequest, AppendEntriesResponse
 from tests.core.driver import AmongOurs, Node, elect, log_of, members, new_leader, snapshot_of, with_disk, with_disks
 
@@ -223,3 +224,14 @@ def test_a_leader_whose_quorum_must_wait_gives_way_if_the_others_can_elect_one_o
         node.tick(after=0.1)
     assert node.core.state is state
     assert ('see the runbook "Waiting Go node"' in node.milestones[-1][0]) == (state is State.FOLLOWER)
+
+
+@pytest.mark.parametrize(("removed", "voters"), [("C", "ABC"), ("B", "AC")])
+def test_a_removal_is_refused_if_the_quorum_would_need_a_waiting_follower(removed, voters):
+    node = leader_of_go()
+    compact(node, 20)
+    reject_all(node, end=30)
+    node.step(ChangeMembership("removal", Change(ChangeCommand.REMOVE_SERVER, removed)))
+    assert node.core.configurations.latest == members(voters)
+    if removed == "C":
+        assert "no quorum of the remaining voters" in node.error("removal")

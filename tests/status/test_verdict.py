@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from pyraft_lite.core.advice import SAVE_FIRST
+from pyraft_lite.core.advice import NEEDS_LATER_SNAPSHOT, SAVE_FIRST
 from pyraft_lite.pb.private.raft_status_pb2 import ClusterResponse, Member, NodeResponse
 from pyraft_lite.status.verdict import judge
 
@@ -217,3 +217,14 @@ def test_a_separated_member_is_recovered_or_saved(role):
     _, verdict = judge([member("a", role), member("b"), member("c", "Separated")][:: 1 if role == "Leader" else 2])
     assert "give the same peers.json to each survivor" in verdict
     assert "copy all of its volumes" in verdict
+
+
+def test_without_a_quorum_a_waiting_go_node_leaves_only_the_restart_of_the_others() -> None:
+    stalls = {"go": f"{NEEDS_LATER_SNAPSHOT} beyond entry 9"}
+    leader = Member(id="a", suffrage="Voter", node=NodeResponse(role="Leader", stalls=stalls))
+    health, verdict = judge([leader, Member(id="b", suffrage="Voter", error="refused"), member("go")])
+    assert health == ClusterResponse.UNAVAILABLE
+    assert verdict.endswith(
+        'restart b, or repair the network; if that fails, see the runbook "Lost quorum"; '
+        'see the runbook "Waiting Go node"'
+    )

@@ -17,7 +17,7 @@ CHECK_STALLS = 'its event loop probably stalls: see the runbook "Stalls"'
 
 NO_INODES = "the volume has no free inodes"
 
-NEEDS_LATER_SNAPSHOT = "its log conflicts with the leader's, and hashicorp/raft can repair that only with a snapshot"
+NEEDS_LATER_SNAPSHOT = "this Go node has uncommitted entries, and needs a snapshot"
 
 
 def advise_on_stall(error: str) -> str:
@@ -25,5 +25,5 @@ def advise_on_stall(error: str) -> str:
     if "PERMISSION_DENIED" in error:  # The heartbeats still use a connection with the previous certificate.
         return CORRECT_NAMES
     if NEEDS_LATER_SNAPSHOT in error:
-        return 'the leader sends that snapshot once it has applied enough entries: see the runbook "Waiting Go node"'
+        return 'see the runbook "Waiting Go node"'
     return "check the path MTU and the firewalls between these nodes"

@@ -100,7 +100,7 @@ async def test_an_empty_node_does_not_replace_a_voter_that_the_quorum_needs(tmp_
         async with running(Member(needed.id, new_address(), tmp_path / "empty")) as empty:
             await dead.stop()
             await asyncio.sleep(leader.settings.leader_lease_timeout)  # From now on the leader takes it for dead.
-            with pytest.raises(ConfigurationError, match=r"^no quorum of the remaining voters is alive: "):
+            with pytest.raises(ConfigurationError, match=r"^no quorum of the remaining voters is alive "):
                 await leader.raft.add_voter(empty.id, empty.address)
         assert leader.raft.configuration == before
         await leader.raft.apply(b"the cluster still works")

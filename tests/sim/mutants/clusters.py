@@ -111,7 +111,7 @@ def a_lost_disk_is_demoted_without_a_quorum(patch: pytest.MonkeyPatch) -> None:
         return majority_reached(heard) + node.settings.quorum_timeout
 
     patch.setattr(Leader, "_quorum_deadline", lease_end)
-    patch.setattr(Leader, "is_alive", lambda leader, configuration, without="": True)
+    patch.setattr(Leader, "can_commit", lambda leader, configuration, without="": True)
 
 
 @mutant("R22", "R21", profile="upgrades")
