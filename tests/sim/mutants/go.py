@@ -51,7 +51,7 @@ def a_go_follower_gets_a_snapshot_within_its_log(patch: pytest.MonkeyPatch) -> N
     edit(patch, Replication, "_send_snapshot_to_go", "node.log.snapshot_index > search.end", "node.snapshot")
 
 
-@go_mutant("R15")
+@go_mutant("R15", budget=100)
 def the_search_of_a_go_follower_ignores_lost_responses(patch: pytest.MonkeyPatch) -> None:
     """The search begins at the match index, which the follower has compacted after it stored more entries."""
     edit(patch, replication, "continue_search", "min(end, last_index)", "rejected_index")
@@ -69,13 +69,13 @@ def the_echoed_term_of_a_pre_vote_is_adopted(patch: pytest.MonkeyPatch) -> None:
     edit(patch, raw_node, "_term_of", "response.granted or may_be_echo", "response.granted")
 
 
-@go_mutant("R2")
+@go_mutant("R2", budget=100)
 def a_pre_vote_that_go_rejects_never_raises_the_term(patch: pytest.MonkeyPatch) -> None:
     """The only node that can win keeps asking for a term that has passed."""
     edit(patch, raw_node, "_term_of", " and response.term <= own_term + 1", "")
 
 
-@go_mutant("R2")
+@go_mutant("R2", budget=150)
 def a_vote_rules_out_the_pre_vote_of_a_go_candidate(patch: pytest.MonkeyPatch) -> None:
     """The candidate never learns the current term, although only it can win."""
     edit(patch, voting, "_term_refusal", "not candidate.disk_id", "False")

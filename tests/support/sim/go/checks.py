@@ -27,19 +27,9 @@ def _without_go(invariant):
     return type(invariant.__name__, (invariant,), {"on_step": on_step})
 
 
-class MatchIndex(invariants.MatchIndex):
-    """Lets the leader reset the match index of a member that a Go node has replaced under its recorded disk."""
-
-    def on_step(self, step):
-        for key, (peer, _) in [*self._last.items()]:
-            if not peer.match and peer.server.disk_id and self.simulation.node_of(peer.server).is_go:
-                del self._last[key]
-        super().on_step(step)
-
-
 INVARIANTS = (
     *(invariants.ElectionSafety, invariants.PreVoteChangesNothing, invariants.TransferEnds, invariants.MessageLimits),
-    *(invariants.StateMachineSafety, invariants.CommittedStays, MatchIndex),
+    *(invariants.StateMachineSafety, invariants.CommittedStays, invariants.MatchIndex),
     *(invariants.AcknowledgedWrites, invariants.Linearizability),
     *map(_without_go, (invariants.CommitQuorum, invariants.Durability, invariants.ConfigurationInForce)),
 )
