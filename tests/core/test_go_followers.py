@@ -235,3 +235,33 @@ def test_a_removal_is_refused_if_the_quorum_would_need_a_waiting_follower(remove
     assert node.core.configurations.latest == members(voters)
     if removed == "C":
         assert "no quorum of the remaining voters" in node.error("removal")
+
+
+def test_a_follower_is_no_longer_stalled_once_its_snapshot_needs_no_further_commit():
+    node = leader_of_go()
+    compact(node, 20)
+    reject_all(node, end=30)
+    commit(node, 10)
+    answer_heartbeat(node, end=30)
+    assert not node.core.role.replication.peers["B"].is_stalled
+
+
+def test_a_long_search_counts_as_the_progress_of_a_new_voter():
+    node = new_leader("AC", terms=[1] * 200)
+    node.settle()
+    node.step(ChangeMembership("addition", Change(ChangeCommand.ADD_VOTER, "B", "b:1")))
+    for _ in range(100):
+        node.tick(after=0.2)
+        node.answer_all("C")
+        reject(node, end=190)
+    node.settle()
+    node.tick_at_deadline()
+    assert node.core.configurations.latest.is_voter("B")
+
+
+def test_the_leader_does_not_poll_for_a_commit_notice_while_the_follower_catches_up():
+    node = leader_of_go(max_append_entries=2)
+    reject(node, end=3)
+    node.answer(node.appends("B")[0][0])
+    node.tick(after=0.05)
+    assert node.deadline > node.now + 0.05

@@ -29,10 +29,10 @@ class GoSearch:
     end: int
     has_met_gap: bool = False
 
-    def is_unlikely(self, prev_index: int) -> bool:
+    def omits_entries(self, prev_index: int) -> bool:
         """Returns whether a probe at this position should omit its entries, since thousands of probes may follow.
 
-        A request without a position and without entries would be a heartbeat.
+        The probe at the end usually succeeds. One at index 0 needs entries, or it would be a heartbeat.
         """
         return 0 < prev_index < self.end
 
@@ -48,8 +48,8 @@ def continue_search(
     """
     end = response.last_log
     if not response.no_retry_backoff:
-        # The position has matched, but the entries were not stored. Either the follower cannot find one that should be
-        # in its log, or its disk has failed, which may pass.
+        # The position has matched, but the entries were not stored. Below its end, the follower first looks up its own
+        # entries to compare them, and fails if one is missing. At its end, only its disk can fail, so we try again.
         return GoSearch(end, has_met_gap=rejected_index < end), rejected_index
     if search is None or search.end != end:
         # The first position may lie above the rejected one: if a response was lost, the follower has more of our
