@@ -224,7 +224,6 @@ class Store(Replicated):
 
 getattr(Store.get, METHOD).keeps_default = True
 getattr(Store.get_local, METHOD).keeps_default = True
-getattr(Store.get_local, METHOD).yields_name = True  # 0.13.0 lacked it.
 
 
 def _key_group(key: object) -> int:

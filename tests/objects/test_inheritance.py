@@ -300,7 +300,7 @@ def test_a_combined_client_avoids_the_nodes_of_a_base_that_it_hides():
     run(story, Dogs, size=1)
 
 
-def test_a_legacy_exception_arrives_from_the_module_of_its_base():
+def test_an_exception_in_a_legacy_response_arrives_from_the_module_of_its_base():
     error = unpack_exception(App, ExactResponse(error="NotFoundError", details=("a",)), flags.__name__)
     assert (type(error), error.args) == (flags.NotFoundError, ("a",))
 
@@ -447,11 +447,17 @@ def test_a_field_with_a_factory_hides_no_timed_command():
         assert methods_of(combine(cache, Leases))["expire"].every == 60
 
 
-def test_a_mixin_keeps_its_member_named_wait():
+def test_wait_must_not_hide_the_command_of_a_mixin():
     class Waiting:
         @command
         def wait(self, name: str) -> str:
             return name
 
-    with combine(Replicated, Waiting).in_memory() as line:
+    with pytest.raises(TypeError, match=r"Replicated\.wait hides Waiting\.wait: write wait = Waiting\.wait"):
+        combine(Replicated, Waiting)
+
+    class Line(Replicated, Waiting):
+        wait = Waiting.wait
+
+    with Line.in_memory() as line:
         assert line.wait("Ada") == "Ada"

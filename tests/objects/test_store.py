@@ -184,11 +184,13 @@ class Branches(Replicated):
         return f"{city} {number}"
 
 
-@pytest.mark.parametrize("bases", [(Store, Branches), (Branches, Store)])
-def test_get_local_of_a_different_base_wins_without_a_warning(bases):
+def test_get_local_must_not_hide_the_command_of_a_different_base():
+    with pytest.raises(TypeError, match=r"write get_local = Branches\.get_local in Shop"):
+        type("Shop", (Store, Branches), {})
+
     @dataclass
-    class Shop(*bases):
-        pass
+    class Shop(Store, Branches):
+        get_local = Branches.get_local
 
     @dataclass
     class App(Locks, Shop):

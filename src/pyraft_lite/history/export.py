@@ -1,4 +1,4 @@
-"""Writes a history as the first members of a backup's tar file. Previous releases ignore them."""
+"""Writes a history as the first members of a backup's tar file. A restore ignores them."""
 
 import os
 import tarfile

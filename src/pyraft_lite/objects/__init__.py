@@ -8,7 +8,7 @@ Each line imports only those below it:
 - ``client``, ``replica``: the two sides of a call
 - ``machine``: what a log entry does to the state
 - ``execution``: runs and inspects the application's methods
-- ``compat``: the formats of each cluster version, and of previous releases
+- ``compat``: the stored formats of each cluster version
 - ``inheritance``: several classes as the bases of one
 - ``methods``: commands and queries, which both sides know
 - ``codec``: how values are encoded

@@ -9,7 +9,7 @@ from pyraft_lite.objects.bytecode import is_at_raise
 STORED_KEY_CONFLICT = (
     "its idempotency key was used with a different command or different arguments: use one key per call"
 )
-"""Sessions store this text, so it must be the same in all releases. Callers get ``KEY_CONFLICT`` instead."""
+"""Sessions store this text, so it must never change. Callers get ``KEY_CONFLICT`` instead."""
 
 KEY_HAS_RUN = "a call with this idempotency key has already run"
 

@@ -15,21 +15,16 @@ from pyraft_lite.objects.methods import METHOD, Method, methods_of
 _IGNORED = {"renamed_fields", "removed_fields", "_abc_impl", "_is_protocol"}
 """The first two are merged from all bases. Python adds the others."""
 
-
-def yield_names(kind: type) -> None:
-    """Gives a new class the members of its later bases that a method with ``yields_name`` would hide."""
-    names = [name for base in kind.__mro__ for name, value in vars(base).items() if _yields_name(value)]
-    for name in names:
-        first, *others = (vars(base)[name] for base in kind.__mro__ if name in vars(base))
-        if others and _yields_name(first) and name not in vars(kind):
-            setattr(kind, name, others[0])
+_NEVER_HIDING = {("pyraft_lite.objects.replicated", "wait"), ("pyraft_lite.store", "get_local")}
+"""The library's methods, by module, that must not hide a base's member. A log may have commands that ran that member
+instead, and a replay would run the wrong code."""
 
 
 def check_bases(kind: type) -> None:
     """Warns of each name that one base of a new class hides from an unrelated one, unless the class defines it.
 
     Raises:
-        TypeError: The class is a model or a Struct.
+        TypeError: The class is a model or a Struct, or a method in ``_NEVER_HIDING`` hides a member.
     """
     info_of(kind).check_as_base()
     if len(kind.__bases__) < 2 or "__dataclass_fields__" in vars(kind):  # slots=True creates a class a second time.
@@ -38,6 +33,8 @@ def check_bases(kind: type) -> None:
     for base in kind.__bases__:
         for name, (winner, loser) in _hidden(kind, base).items():
             first, second = f"{winner.__name__}.{name}", f"{loser.__name__}.{name}"
+            if (winner.__module__, name) in _NEVER_HIDING and name in vars(loser) and name not in vars(kind):
+                raise TypeError(f"in {app}, {first} hides {second}: write {name} = {second} in {app}")
             if _is_timed(vars(loser).get(name)) and getattr(kind, name) is not vars(loser)[name]:
                 advice = f"rename one of them, or define a timed command {name} in {app} that calls {second}.on(self)"
                 advice += f" and {first}.on(self)" if _is_timed(vars(winner).get(name)) else ""
@@ -76,8 +73,6 @@ def _hidden(kind: type, base: type) -> dict[str, tuple[type, type]]:
         lost = members[loser][name]
         if getattr(lost, "__isabstractmethod__", False) or vars(loser).get("_is_protocol") or _is_library(loser):
             continue
-        if _yields_name(lost):
-            continue
         for each in (each for each in kind.__mro__ if name in members[each]):
             value = members[each][name]
             # ``count = Jobs.count`` in a subclass is still the method of Jobs.
@@ -111,10 +106,6 @@ def _is_library(kind: type) -> bool:
 
 def _is_timed(value: object) -> bool:
     return inspect.isfunction(value) and METHOD in vars(value) and vars(value)[METHOD].every > 0
-
-
-def _yields_name(value: object) -> bool:
-    return inspect.isfunction(value) and METHOD in vars(value) and vars(value)[METHOD].yields_name
 
 
 def _calls_super(value: object, name: str) -> bool:

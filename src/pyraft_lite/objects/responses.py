@@ -34,7 +34,7 @@ EXACT = ResponseFormat()
 
 
 def encode_brief_error(kind: type, error: BaseException) -> bytes:
-    """Returns the response with only the name and the arguments of an exception, which every client decodes."""
+    """Returns the response with only the name and the arguments of an exception."""
     return _encode(_summarize(kind, error))
 
 

@@ -118,7 +118,7 @@ async def test_a_looping_command_is_interrupted_and_reported(swallows):
     ("replays_to", "member", "is_interrupted"),
     [(0, ClusterVersion.EXACT_CALLS, True), (9, ClusterVersion.EXACT_CALLS, False), (0, ClusterVersion.TIMERS, False)],
 )
-async def test_a_command_that_0_11_may_have_acknowledged_finishes(replays_to, member, is_interrupted):
+async def test_a_command_before_version_4_finishes_if_it_may_have_been_acknowledged(replays_to, member, is_interrupted):
     log = Log(ObjectMachine(Tree, ClusterVersion.FIRST))
     log.machine.host.replays_to, log.machine.members["a"] = replays_to, Member("a", member, {})
     async with log.machine.runner.watching(0.02):

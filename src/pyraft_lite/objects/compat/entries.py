@@ -1,7 +1,7 @@
-"""The log entries of previous releases, which nodes still read, and write while a member needs them.
+"""The log entries of cluster versions 1 and 2.
 
-Nodes up to 0.11 store only the announcements that they know, and pass them on in snapshots. So until the cluster has
-version 4, all other facts about members travel inside those announcements; see ``pseudo_names.py``.
+These versions store a member as an ``Announcement``, which has only its commands. All other facts about the member are
+disguised as commands; see ``pseudo_names.py``. The RPC ``Announce`` has the same form in every cluster version.
 """
 
 import base64
@@ -14,14 +14,14 @@ from pyraft_lite.objects.compat import pseudo_names
 from pyraft_lite.objects.messages import Member
 
 _UNANNOUNCED_VERSION = 1
-"""The cluster version of a member whose release announces none."""
+"""The cluster version of a member whose announcement has none."""
 
 _ARRAY_OF_FIVE = b"\x95"
 _ARRAY_OF_SIX_WITH_TAG = b"\x96\x00"
 
 
 class Announcement(msgspec.Struct, array_like=True, frozen=True, forbid_unknown_fields=True, tag=1):
-    """A :class:`Member`, as every release accepts it."""
+    """A :class:`Member`, as every cluster version accepts it."""
 
     node: str
     commands: dict[str, int]
@@ -64,7 +64,7 @@ def _unpack_shapes(text: str) -> dict[str, bytes]:
 
 
 def add_tag(command: bytes) -> bytes:
-    """Returns an encoded command with a tag. The first release wrote five elements, without one."""
+    """Returns an encoded command with a tag. The oldest logs have commands of five elements, without one."""
     if command[:1] == _ARRAY_OF_FIVE:
         return _ARRAY_OF_SIX_WITH_TAG + command[1:]
     return command

@@ -1,7 +1,7 @@
 """The names under which data travels disguised as a command, a member or a timer. This list is frozen.
 
 A node passes on the commands, members and timers that it does not know, but drops or rejects any other addition to an
-announcement or a snapshot. Releases have therefore hidden new data there, under names that no method can have.
+announcement or a snapshot. New data has therefore been added there, under names that no method can have.
 
 Do not add a name. The next cluster version should give announcements and snapshots an extension map instead: a
 dictionary from names to encoded values, whose unknown items a node stores and passes on.

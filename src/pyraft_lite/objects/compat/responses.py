@@ -1,4 +1,7 @@
-"""The responses for clients up to 0.11, which decode a result by its annotation."""
+"""The responses to calls with legacy arguments, which encode a result by its annotation.
+
+Sessions and histories store responses, so the replay of such an entry must produce the same bytes as its first run.
+"""
 
 from typing import Any
 
@@ -26,7 +29,7 @@ _LEGACY = _LegacyFormat()
 
 
 def format_for(arguments: bytes) -> ResponseFormat:
-    """Returns the format that a caller decodes, which the format of its arguments shows."""
+    """Returns the format of a call's response, which depends on the format of its arguments."""
     if is_legacy(arguments):
         return _LEGACY
     return EXACT

@@ -70,7 +70,7 @@ class SnapshotLayout(ABC):
         return pack(self.head)
 
     def encode_cluster(self, cluster: ClusterData) -> bytes:
-        """Encodes the members and the timers as announcements, which nodes up to 0.11 pass on."""
+        """Encodes the members and the timers as announcements, as cluster versions 1 and 2 store them."""
         announcements = {node: to_announcement(member) for node, member in cluster.members.items()}
         timers = _join_timers(cluster)
         if timers:
@@ -184,7 +184,7 @@ class MarkedLayout(SnapshotLayout):
 
 
 def add_announcements(elements: list[msgspec.Raw]) -> list[msgspec.Raw]:
-    """Returns the elements of a snapshot with announcements, which the first release did not write."""
+    """Returns the elements of a snapshot with announcements, which the oldest snapshots lack."""
     if len(elements) != 4:
         return elements
     head, time, sessions, state = elements
@@ -192,7 +192,7 @@ def add_announcements(elements: list[msgspec.Raw]) -> list[msgspec.Raw]:
 
 
 def _join_timers(cluster: ClusterData) -> dict[str, int]:
-    """Returns the timers of a snapshot. They carry the ids of the copies, since 0.12.0 passes on unknown timers."""
+    """Returns the timers of a snapshot. They carry the ids of the copies, which have no element of their own."""
     stored = dict(cluster.timers)
     for field, copy_id in cluster.copy_ids.items():
         stored[pseudo_names.FILLED + field] = copy_id
@@ -229,7 +229,7 @@ def _possible_writers(kind: type, cluster: ClusterData) -> list[type]:
 
 
 def _announced_fields(members: Iterable[Member]) -> dict[str, set[str]]:
-    """Returns the fields of the classes in commands' arguments. Snapshots up to 0.13 list a model's nowhere else."""
+    """Returns the fields of the classes in commands' arguments. Without an appendix, only these list a model's."""
     found: dict[str, set[str]] = {}
     for shape in {shape for member in members for shape in member.shapes.values()}:
         try:

@@ -59,6 +59,6 @@ def test_an_attribute_that_is_code_is_omitted(name, tmp_path, monkeypatch):
     assert "unimported_canary" not in sys.modules
 
 
-def test_the_values_of_previous_releases_arrive():
+def test_awkward_values_arrive():
     values, names = [*awkward(), defaultdict(canary), partial(Canary, 1)], Names(Box)
     assert outcome(Box(DataDecoder(names, DataEncoder(names).encode(values)).decode()), Box(values)) == EQUAL

@@ -109,7 +109,7 @@ def test_a_restored_snapshot_invalidates_the_responses(host, shelf):
     assert not is_reused(host, shelf.look, partial(machine.restore, snapshot))
 
 
-def test_nothing_is_reused_under_a_host_of_a_previous_release(host, shelf):
+def test_nothing_is_reused_under_a_host_that_does_not_publish(host, shelf):
     host._roster.board[Field.IS_SERVING] = 1
     assert not is_reused(host, shelf.look)
 

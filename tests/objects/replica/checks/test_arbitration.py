@@ -155,7 +155,6 @@ def test_a_leader_that_differs_overwrites_no_better_state(own, reports, expected
         "a served copy with equal values": (leader(copy=UNSEEN), [voter(copy=70)], None),
         "a field that the voter's release may lack": (leader("tags", copy=UNSEEN), [voter(copy=70)], None),
         "two served copies": (leader(copy=90), [voter(tags=1, copy=70)], None),
-        "release 0.12.0": (leader(copy=UNSEEN), [Report(frozenset(), 0, 0, RELEASE, digests(0, 1))], None),
     }
 )
 def test_a_voter_is_richer_if_only_its_copy_was_served(own, reports, expected):

@@ -126,7 +126,7 @@ class AttrsInfo(ClassInfo):
 
     def fill(self, target: Any, attributes: Mapping[str, Any], unset: Collection[str] = ()) -> None:
         super().fill(target, attributes, unset)
-        if _HASH in attributes:  # 0.12.0 has logged hashes.
+        if _HASH in attributes:  # Entries of 0.12.0 have the cached hash, which differs between processes.
             object.__setattr__(target, _HASH, None)
 
 

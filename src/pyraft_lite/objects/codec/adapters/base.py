@@ -56,7 +56,7 @@ class ClassInfo:
         marker: The class attribute that the library assigns whenever it completes an existing class.
         is_record: Instances keep declared fields in attributes. A named tuple has fields, but is not a record.
         is_model: A validator chooses the classes of the fields' values.
-        lists_fields: Snapshots list the fields. Nodes up to 0.11 would reject those of other records.
+        lists_fields: Snapshots list the fields. The stored format has no such list for other records.
         is_fillable: An instance can be created empty, and then filled.
         internals: The attributes in which the library keeps data besides the fields. None stands for no data.
         given_slot: The internal attribute that names the fields that were set explicitly.
@@ -204,7 +204,7 @@ class ClassInfo:
 
     def check_as_state(self) -> None:
         """Raises TypeError if the declaration of a replicated class has a mistake."""
-        if self.is_frozen and not self.is_model:  # A frozen model ran on 0.11.
+        if self.is_frozen and not self.is_model:  # Stored states may be frozen models, and must still open.
             raise TypeError(f"{self.kind.__name__} must not be frozen, since commands change it")
 
     def _not_replicable(self, other: str) -> TypeError:

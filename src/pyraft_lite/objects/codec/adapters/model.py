@@ -69,7 +69,7 @@ class ModelInfo(ClassInfo):
         return [hint for each in own for name, hint in inspect.get_annotations(each).items() if name in names]
 
     def check_as_base(self) -> None:
-        # A model that accepts the field ``log`` ran on 0.11, so it must keep working.
+        # Only such a model accepts the field ``log``. Stored states may be of one, and must still open.
         if not self.kind.model_config.get("arbitrary_types_allowed"):
             raise self._not_replicable(MODEL)
 

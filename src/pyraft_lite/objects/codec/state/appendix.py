@@ -1,4 +1,4 @@
-"""The appendix: an optional part of an encoded state, to which no other part refers. Releases up to 0.13 ignore it."""
+"""The appendix: an optional part of an encoded state, to which no other part refers. States up to 0.13 lack it."""
 
 from collections.abc import Sequence
 

@@ -2,7 +2,7 @@
 
 The decoder imports nothing, and calls no function or constructor that the data names, except those of standard data
 types. It is no sandbox: it still runs hooks of imported classes, such as ``__new__``, ``__setstate__`` and
-``__hash__``, on attributes that the data chooses. Released programs send any such object, so a client trusts its nodes.
+``__hash__``, on attributes that the data chooses. Exceptions may hold any such object, so a client trusts its nodes.
 """
 
 import re
@@ -27,7 +27,7 @@ _INERT = (*SCALARS, tuple, dict)
 
 
 class DataEncoder(Encoder):
-    """Encodes the values that :class:`DataDecoder` accepts, with the same bytes as previous releases."""
+    """Encodes the values that :class:`DataDecoder` accepts. Responses store these bytes, so they must not change."""
 
     def _is_stored_by_attributes(self, value: object) -> bool:
         return has_only_attributes(value)

@@ -176,7 +176,7 @@ def may_succeed(own: OwnState, report: Report) -> bool:
     """
     if not report.differs:
         return True
-    if report.release != own.release and report.filled is not None:  # Its release may lack the fields that it omits.
+    if report.release != own.release:  # Its release may lack the fields that it omits.
         listed = FieldCopies(FieldCopies.from_report(report.filled).ids, unlisted=UNSEEN)
         report = msgspec.structs.replace(report, filled=listed.to_report())
     return _compare_copies(own, report) in (Relation.POORER, Relation.CONFLICT)
@@ -253,7 +253,7 @@ def _would_lose_copy(own: OwnState, report: Report) -> bool:
 
 def _compare_copies(own: OwnState, report: Report) -> Relation:
     """Compares this node's copies with a voter's, in the fields whose values differ."""
-    if own.latest_slice is None or report.filled is None:
+    if own.latest_slice is None:
         return Relation.SAME
     if INTERRUPTION in own.wrong or INTERRUPTION in report.wrong:  # A finished command matters more than any copy.
         return Relation.SAME

@@ -84,7 +84,7 @@ class Succession:
         return self._may_succeed(report)
 
     def _has_same_code(self, report: Report) -> bool:
-        return report.release == self._comparison.release and report.version in (None, self._comparison.version)
+        return report.release == self._comparison.release and report.version == self._comparison.version
 
     def _has_run_same_code(self, report: Report) -> bool:
         return self._has_same_code(report) and not report.has_other_past
