@@ -137,7 +137,7 @@ groups:
           runbook: runbooks.md#full-disk
 
       - alert: RaftIdempotencyKeysNearLimit
-        # Responses fill the memory before the keys reach their limit. Nodes of 0.13 report only the keys.
+        # Responses fill the memory before the keys reach their limit.
         expr: max by (job) (raft_idempotency_bytes / raft_idempotency_limit_bytes or raft_idempotency_keys / raft_idempotency_keys_limit) > 0.8
         labels: {severity: warning}
         annotations:

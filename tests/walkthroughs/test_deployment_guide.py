@@ -210,7 +210,7 @@ def test_the_user_of_the_service_reads_its_settings_but_cannot_change_them():
     with tempfile.TemporaryDirectory() as directory:  # Other users cannot enter tmp_path.
         settings = Path(directory, "node1.env")
         settings.touch(0o600)
-        for path in (directory, settings):  # As the guide of release 0.11 left them.
+        for path in (directory, settings):  # The commands must also take them from the service's user.
             shutil.chown(path, SERVICE_ID)
         for command in printed(GUIDE, r"^(ch(?:own|mod) .+) /etc/pyraft-lite$"):
             subprocess.run([*command.replace("pyraft-lite", str(SERVICE_ID)).split(), directory], check=True)
