@@ -16,8 +16,6 @@ from pyraft_lite.core import errors
 from tests.clients.test_leader_channel import healthy
 from tests.clients.test_refused_clients import refusing
 from tests.grpc_lite.h2_peer import OK, answer
-from tests.parity import servers
-from tests.parity.servicers import Generators, Token
 from tests.parity.test_channels import UNARY, WAIT_TIMEOUT, Service, start
 
 PATH = "/Echo/Unary"
@@ -174,13 +172,9 @@ def test_errors_survive_pickling_and_copying(error):
         assert (type(other), str(other), vars(other)) == (type(error), str(error), vars(error))
 
 
-async def test_stubs_call_an_overridden_attempt(tmp_path):
-    class WithToken(LeaderChannel):
-        async def attempt(self, method, request, timeout, metadata=(), deserialize=bytes):
-            return await super().attempt(method, request, timeout, (*metadata, ("token", "ada")), deserialize)
+def test_a_subclass_cannot_override_attempt():
+    with pytest.raises(TypeError, match=r"stubs do not call WithToken\.attempt"):
 
-    def add(node):
-        node.add_service(servers.NAME, Generators(node.raft), servers.register, interceptors=[Token()])
-
-    async with servers.two_nodes(tmp_path, add) as cluster, WithToken(cluster.leader) as channel:
-        assert (await servers.start(channel, "Call", "succeed")).value == "edited succeed"
+        class WithToken(LeaderChannel):
+            async def attempt(self, *arguments):
+                return await super().attempt(*arguments)

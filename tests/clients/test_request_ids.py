@@ -27,13 +27,6 @@ class FailsOnce:
         return StringValue(value=str(context.time_remaining()))
 
 
-class OwnAttempt(LeaderChannel):
-    """Uses the retry loop for channels that override ``attempt``."""
-
-    async def attempt(self, *arguments):
-        return await super().attempt(*arguments)
-
-
 @pytest.fixture
 async def cluster(tmp_path):
     seen = []
@@ -46,10 +39,9 @@ async def cluster(tmp_path):
         yield nodes
 
 
-@pytest.mark.parametrize("kind", [LeaderChannel, OwnAttempt])
-async def test_attempts_share_an_id_and_calls_do_not(cluster, kind):
+async def test_attempts_share_an_id_and_calls_do_not(cluster):
     metadata = [("tenant", "blue")]
-    async with kind(cluster.leader, request_ids=True) as channel:
+    async with LeaderChannel(cluster.leader, request_ids=True) as channel:
         default = await Stub(channel).Call(StringValue(), metadata=metadata)
         longer = await Stub(channel).Call(StringValue(), metadata=metadata, timeout=600)
         await Stub(channel).Call(StringValue(), metadata={"Raft-Request-Id": OWN_ID})

@@ -68,7 +68,7 @@ def test_three_nodes_stop_at_the_floor_and_an_operator_deletes_rows(volumes, met
             db.execute("VACUUM INTO ?", [str(volumes / "copy.db")])
         assert (volumes / "copy.db").stat().st_size > rows * 200_000
 
-        write = cluster.addresses, "sql", "--write", "--first_transaction"
+        write = cluster.addresses, "sql", "--write"
         assert "full" in admin(*write, f"DELETE FROM postings WHERE rowid < {rows // 2}").stderr
         # Small steps, as in the runbook: each node starts a snapshot once it fits, which leaves little room.
         for surplus in range(rows - 10, 0, -10):

@@ -124,7 +124,7 @@ def test_the_threads_of_flask_read_and_write(flask_cluster):
             return connection.getresponse().status
 
     insert = f"INSERT INTO accounts VALUES (1, 'ada', x'', x'{hash_password('secret', b'').hex()}', 0)"
-    command = ("sql", "--write", "--first_transaction", insert)
+    command = ("sql", "--write", insert)
     inserted = run_program("raftadmin", "--leader", flask_cluster.addresses, *command)
     assert inserted.returncode == 0, inserted.stderr
     leader = flask_cluster.leader()

@@ -111,16 +111,15 @@ async def test_a_plain_method_works_only_if_it_returns_a_coroutine(tmp_path, cap
 
 
 @pytest.mark.parametrize("keywords", [{}, {"forward": Stub}])
-async def test_assigning_code_and_details_sets_the_status(tmp_path, keywords):
+async def test_assigning_a_code_fails_the_call(tmp_path, keywords):
     async def act(self, request, context):
-        context.code, context.details = StatusCode.NOT_FOUND, "gone"
-        context.set_trailing_metadata({"id": "7"})
+        context.code = StatusCode.NOT_FOUND
         return request
 
     async with two_nodes(tmp_path, adding(acting(act), **keywords)) as cluster:
         for method in ("Call", "List"):
             outcome = await call(cluster.follower, method)
-            assert (outcome["status"], outcome["trailers"]) == ((StatusCode.NOT_FOUND, "gone"), [("id", "7")])
+            assert outcome["status"][0] is StatusCode.UNKNOWN
 
 
 @on_both_engines

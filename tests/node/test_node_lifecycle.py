@@ -47,10 +47,9 @@ async def test_run_needs_the_context_and_runs_once(tmp_path):
         await node.run()
 
 
-async def test_entering_warns_of_options_and_of_a_used_state_machine(tmp_path, caplog):
-    node = Node(new_options(tmp_path, grpc_engine="grpc"), Journal())
+async def test_entering_warns_of_a_used_state_machine(tmp_path, caplog):
+    node = Node(new_options(tmp_path), Journal())
     async with node:
-        assert "using asyncio" in caplog.text
         assert "entered again" not in caplog.text
     async with node:
         assert "entered again" in caplog.text

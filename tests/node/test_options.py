@@ -20,8 +20,6 @@ OPTIONS = NodeOptions(raft=CONFIG, directory=Path("data"), listen="a:1")
         ("peers", "a:1, b:1", ("a:1", "b:1")),
         ("peers", iter(["a:1"]), ("a:1",)),
         ("join", None, ()),
-        ("bootstrap", "False", False),
-        ("nonvoter", "0", False),
     ],
 )
 def test_natural_form_is_converted(name, given, expected):
@@ -35,6 +33,9 @@ def test_natural_form_is_converted(name, given, expected):
         (OPTIONS, "listen", 50051),
         (OPTIONS, "security", None),
         (OPTIONS, "peers", [("a", 1)]),
+        (OPTIONS, "grpc_engine", "grpc"),
+        (OPTIONS, "state_checks", "fix"),
+        (OPTIONS, "bootstrap", "false"),
         (CONFIG, "local_id", 1),
         (CONFIG, "local_address", ("a", 1)),
         (CONFIG, "snapshot_threshold", "100"),
@@ -46,14 +47,16 @@ def test_error_names_the_option(owner, name, value):
         replace(owner, **{name: value})
 
 
+def test_a_string_that_spells_false_is_rejected_in_the_settings():
+    with pytest.raises(TypeError, match="lease_reads is the string 'false', must be a bool"):
+        replace(OPTIONS, raft=replace(CONFIG, settings=Settings(lease_reads="false")))
+
+
 @pytest.mark.parametrize(
     ("changes", "text"),
     [
-        ({"grpc_engine": "grpc"}, "using asyncio"),
-        ({"state_checks": "fix"}, "using report"),
         ({"bootstrap": True, "peers": ("a:1", "b:1")}, "forms its own cluster"),
         ({"join": ("b:1",), "peers": ("a:1",)}, "ignores join"),
-        ({"raft": replace(CONFIG, settings=Settings(lease_reads="false"))}, "lease_reads is the string"),
     ],
 )
 def test_doubtful_option_warns(changes, text, caplog):

@@ -17,8 +17,8 @@ class ContextView:
         return getattr(self._context, name)
 
     # Assigning to these two sets the status, as on the underlying context.
-    code = property(lambda self: self._context.code, lambda self, code: self.set_code(code))
-    details = property(lambda self: self._context.details, lambda self, details: self.set_details(details))
+    code = property(lambda self: self._context.code)
+    details = property(lambda self: self._context.details)
 
     def add_done_callback(self, callback: Callable[[Self], object]) -> None:
         self._context.add_done_callback(lambda _: callback(self))

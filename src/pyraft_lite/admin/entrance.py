@@ -50,7 +50,7 @@ async def reach(member: Member, target: Target) -> GrpcConnection:
             except CallError as error:
                 failure = error
                 continue
-            if (found.id, found.cluster_id) == (member.node.id, member.node.cluster_id):  # Legacy nodes do not forward.
+            if (found.id, found.cluster_id) == (member.node.id, member.node.cluster_id):  # It may be a stranger.
                 undo.pop_all()
                 return connection
     raise failure

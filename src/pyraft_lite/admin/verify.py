@@ -30,7 +30,7 @@ from pyraft_lite.status.phrases import GO_VERSION
 INTERVAL = 0.2
 """Seconds between two status requests."""
 
-_REQUIREMENTS = "a class needs pyraft-lite 0.12; a service needs 0.16, and must call Node.compare_replicas"
+_REQUIREMENTS = "a service must call Node.compare_replicas"
 
 
 @click.command("raftadmin TARGET verify")
@@ -147,7 +147,7 @@ def _explain_leader(leader: Member, members: Sequence[Member], target: Target) -
 
 
 def _never_compares(member: Member, leader: Member) -> bool:
-    """Returns whether a member of a service has answered without findings, as Go nodes and previous releases do."""
+    """Returns whether a member of a service has answered without findings, as Go nodes do."""
     return (
         leader.node.findings.HasField("rounds") and bool(member.node.version) and not member.node.HasField("findings")
     )

@@ -52,7 +52,7 @@ class Entry(NamedTuple):
         data: The command, or the encoded configuration.
         extensions: Additional bytes for the state machine, like ``Log.Extensions`` in hashicorp/raft.
         appended_at: The time at which the leader appended the entry, in nanoseconds since the Unix epoch. It never
-            decreases along the log, unless a leader runs hashicorp/raft or an older release of this library.
+            decreases along the log, except under a leader on hashicorp/raft, and in old data.
     """
 
     index: int  # type: ignore[assignment]  # hides tuple.index, which nobody needs

@@ -24,7 +24,7 @@ class LogReader(Protocol):
     def log_start(self) -> Position:
         """Returns the position before the first entry. A snapshot must hold all entries up to it.
 
-        Its term is 0 if an earlier version of the store wrote the log.
+        Its term is 0 if the log was converted from a format that lacks it.
         """
 
     def last_index(self) -> int:

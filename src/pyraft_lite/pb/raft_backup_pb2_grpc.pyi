@@ -19,9 +19,7 @@ class RaftBackupStub:
     Read: _aio.UnaryStreamMultiCallable[_raft_backup_pb2.BackupRequest, _raft_backup_pb2.BackupPart]
     """Takes a snapshot if the newest one lacks an entry, and sends it as a tar file."""
     ReadResponses: _aio.UnaryStreamMultiCallable[_raft_backup_pb2.ResponsesRequest, _raft_backup_pb2.ResponsesPart]
-    """Sends the responses that this node has recorded as the leader, as files for the export of another node's history.
-    Releases up to 0.14 lack this method.
-    """
+    """Sends the responses that this node has recorded as the leader, as files for the export of another node's history."""
 
 class RaftBackupServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -38,8 +36,6 @@ class RaftBackupServicer(metaclass=_abc_1.ABCMeta):
         request: _raft_backup_pb2.ResponsesRequest,
         context: _aio.ServicerContext[_raft_backup_pb2.ResponsesRequest, _abc.AsyncIterator[_raft_backup_pb2.ResponsesPart]],
     ) -> _abc.AsyncIterator[_raft_backup_pb2.ResponsesPart]:
-        """Sends the responses that this node has recorded as the leader, as files for the export of another node's history.
-        Releases up to 0.14 lack this method.
-        """
+        """Sends the responses that this node has recorded as the leader, as files for the export of another node's history."""
 
 def add_RaftBackupServicer_to_server(servicer: RaftBackupServicer, server: _interface.HandlerRegistry) -> None: ...

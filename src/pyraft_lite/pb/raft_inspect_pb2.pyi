@@ -55,7 +55,7 @@ class LogRequest(_message.Message):
     json: _builtins.bool
     """Send each command as a JSON object."""
     start: _builtins.float
-    """Omit commands before this Unix time, unless it is 0. Nodes before 0.19 ignore it, and use `since` instead."""
+    """Omit commands before this Unix time, unless it is 0."""
     def __init__(
         self,
         *,

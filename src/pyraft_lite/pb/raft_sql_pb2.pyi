@@ -145,7 +145,7 @@ class SqlWriteRequest(_message.Message):
     expect_rows: _builtins.int
     """Roll back unless changed_rows has this value."""
     first_transaction: _builtins.bool
-    """The write may be the cluster's first transaction, after which pyraft-lite 0.16.0 rejects the data."""
+    """Always set, since a leader of 0.22 otherwise rejects a cluster's first transaction."""
     def __init__(
         self,
         *,

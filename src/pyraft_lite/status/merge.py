@@ -1,6 +1,6 @@
 """Merges the answers of several nodes into one status.
 
-Released nodes send their verdict only as text, so this module parses and edits the sentences of ``verdict.py``.
+Nodes send their verdict only as text, so this module parses and edits the sentences of ``verdict.py``.
 """
 
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""Parts of verdicts that nodes and ``raftadmin`` share. ``raftadmin`` also finds them in verdicts of 0.11."""
+"""Parts of verdicts that nodes and ``raftadmin`` share."""
 
 NO_CLUSTER = "no cluster: "
 CANNOT_JOIN = "cannot join the cluster"

@@ -11,7 +11,7 @@ from grpc_lite.status import CallError
 from pyraft_lite.core.configuration import Server
 from pyraft_lite.core.entry import Entry
 from pyraft_lite.core.messages import Peer
-from pyraft_lite.node.replicas.tally import REVISED_VERSION, Answer
+from pyraft_lite.node.replicas.tally import Answer
 from pyraft_lite.pb.private.raft_status_pb2 import Findings
 from pyraft_lite.pb.private.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.runtime import Raft
@@ -71,8 +71,10 @@ class Exchange:
         if response.state == Findings.Digests.PENDING:
             return self._is_progressing(server.id, response.progress)
         if response.state == Findings.Digests.FINISHED and response.term == self._marker.term:
-            version = response.version.removesuffix(REVISED_VERSION)
-            self.answers[server.id] = Answer(version, dict(response.parts), response.is_outvoted)
+            # For some tables, a node of 0.22 adds an empty part and a suffix. Neither describes its data.
+            parts = {name: digest for name, digest in response.parts.items() if not name.startswith("\0revised ")}
+            version = response.version.removesuffix(" (revised digests)")
+            self.answers[server.id] = Answer(version, parts, response.is_outvoted)
             self.seconds = max(self.seconds, response.seconds)
         return False
 

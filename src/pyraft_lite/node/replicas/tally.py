@@ -9,12 +9,6 @@ from pyraft_lite.runtime.guard import Outcome
 MAX_LISTED = 5
 """The number of parts or nodes that a text names."""
 
-REVISED = "\0revised "
-"""With the name of a part, names an empty part which says that release 0.16 computes the former differently."""
-
-REVISED_VERSION = " (revised digests)"
-"""Follows the version in an answer with such parts, so that release 0.16 does not take them for a divergence."""
-
 
 class Answer(NamedTuple):
     """The digests of a node by part, and the version of the application that has computed them."""
@@ -22,12 +16,6 @@ class Answer(NamedTuple):
     version: str
     parts: Mapping[str, bytes]
     is_outvoted: bool = False
-
-    @property
-    def announced_version(self) -> str:
-        """The version as it is sent to other nodes."""
-        is_revised = any(part.startswith(REVISED) for part in self.parts)
-        return self.version + REVISED_VERSION if is_revised else self.version
 
 
 class Judgment(NamedTuple):
@@ -49,8 +37,6 @@ def judge(own: Answer, others: Mapping[str, Answer], members: int, schema_part: 
     It differs if, for some part, no majority of the answers of its version agrees with it. Other versions cannot
     outvote it, since they may encode or store equal data differently. Within a version, a missing part is an empty one.
 
-    For a ``REVISED`` part, only answers that compute it in the same way can disagree.
-
     It is equal if, for each part, a majority of the members agrees with it. Any two equal nodes therefore agree.
 
     Args:
@@ -62,14 +48,14 @@ def judge(own: Answer, others: Mapping[str, Answer], members: int, schema_part: 
     peers = {name: answer for name, answer in others.items() if answer.version == own.version}
     wrong = [part for part in _all_parts(own, peers) if _is_disputed(part, own, peers)]
     if wrong:
-        votes = Counter((part, x.parts.get(part)) for part in wrong for x in _comparable(part, own, peers).values())
+        votes = Counter((part, x.parts.get(part)) for part in wrong for x in peers.values())
         return _differ(wrong, own, peers, members, is_outvoted=2 * max(votes.values()) > members)
     alike = peers | {name: answer for name, answer in others.items() if schema_part in answer.parts}
     parts = _all_parts(own, alike)
     if split := [part for part in parts if _is_disputed(part, own, alike)]:
         return _differ(split, own, alike, members, is_outvoted=False)
     unconfirmed = [part for part in parts if not _has_majority(part, own, others, members)]
-    other_versions = {name: x for name, x in others.items() if x.announced_version != own.announced_version}
+    other_versions = {name: x for name, x in others.items() if x.version != own.version}
     if strangers := _disagreeing(unconfirmed, own, other_versions):
         reason = (
             f"its version differs from that of {_list(strangers)}, and so does its digest of {_name_parts(unconfirmed)}"
@@ -84,7 +70,7 @@ def _differ(
     parts: Sequence[str], own: Answer, others: Mapping[str, Answer], members: int, *, is_outvoted: bool
 ) -> Judgment:
     """Returns the outcome for a node on whose ``parts`` no majority of these answers agrees."""
-    names = sorted({name for part in parts for name in _disagreeing([part], own, _comparable(part, own, others))})
+    names = _disagreeing(parts, own, others)
     if not is_outvoted and all(others[name].is_outvoted for name in names):  # It must remain fit to lead.
         return Judgment(Outcome.NOT_COMPARED, f"it differs only from {_list(names)}, which a majority has outvoted")
     reason = f"{_name_parts(parts)} {'differs' if len(parts) == 1 else 'differ'} from {_list(names)}"
@@ -96,19 +82,11 @@ def _differ(
 
 
 def _all_parts(own: Answer, others: Mapping[str, Answer]) -> list[str]:
-    parts = set(own.parts).union(*(answer.parts for answer in others.values()))
-    return sorted(part for part in parts if not part.startswith(REVISED))
-
-
-def _comparable(part: str, own: Answer, others: Mapping[str, Answer]) -> dict[str, Answer]:
-    """Returns the answers that compute this part as ``own`` does."""
-    flag = REVISED + part
-    return {name: answer for name, answer in others.items() if (flag in answer.parts) == (flag in own.parts)}
+    return sorted(set(own.parts).union(*(answer.parts for answer in others.values())))
 
 
 def _is_disputed(part: str, own: Answer, others: Mapping[str, Answer]) -> bool:
-    comparable = _comparable(part, own, others)
-    return not _has_majority(part, own, comparable, len(comparable) + 1)
+    return not _has_majority(part, own, others, len(others) + 1)
 
 
 def _has_majority(part: str, own: Answer, others: Mapping[str, Answer], total: int) -> bool:

@@ -41,7 +41,6 @@ class RaftBackupServicer:
 
     def ReadResponses(self, request, context):
         """Sends the responses that this node has recorded as the leader, as files for the export of another node's history.
-        Releases up to 0.14 lack this method.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

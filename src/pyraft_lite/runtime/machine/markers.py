@@ -1,7 +1,7 @@
 """The log entries at which the nodes of a service digest their states (G24).
 
-A marker is a barrier with fixed extensions. Previous releases and hashicorp/raft pass no barrier to the state machine,
-whereas a new entry type would make hashicorp/raft panic.
+A marker is a barrier with fixed extensions. hashicorp/raft passes no barrier to the state machine, whereas a new entry
+type would make it panic.
 """
 
 from collections.abc import Sequence

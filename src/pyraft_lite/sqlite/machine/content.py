@@ -9,7 +9,6 @@ import json
 import sqlite3
 from collections.abc import Iterator, Sequence
 
-from pyraft_lite.node.replicas.tally import REVISED
 from pyraft_lite.sqlite.db import tables
 from pyraft_lite.sqlite.db.authorizer import RESERVED
 from pyraft_lite.sqlite.db.connection import Handle
@@ -40,8 +39,6 @@ def read_content(handle: Handle) -> Iterator[tuple[str, bytes]]:
         # The other tables of a virtual table are indexes, whose layout depends on batches.
         is_compared = table.endswith("_content") if kind == "shadow" else kind == "table"
         if is_compared and (table == "sqlite_sequence" or not _is_internal(table)):
-            if is_without_rowid and _is_revised(_primary_key(handle, table)):
-                yield REVISED + table[:MAX_NAME], b""
             for item in _read_table(handle, table, is_without_rowid=is_without_rowid):
                 yield table[:MAX_NAME], item
 
@@ -54,11 +51,6 @@ def _primary_key(handle: Handle, table: str) -> list[tuple[str, str, bool]]:
     """Returns the name and the collation of each column in the key, and whether it descends."""
     index = "SELECT name FROM pragma_index_list(?) WHERE origin = 'pk'"
     return handle.sql(f"SELECT name, coll, desc FROM pragma_index_xinfo(({index})) WHERE key", (table,))
-
-
-def _is_revised(key: Sequence[tuple[str, str, bool]]) -> bool:
-    """Returns whether release 0.16 sorts such a table by the alias ``line`` instead of its column, and skips rows."""
-    return any(name.lower() == "line" for name, _, _ in key) and not any(desc for _, _, desc in key)
 
 
 def _read_table(handle: Handle, table: str, *, is_without_rowid: bool) -> Iterator[bytes]:
