@@ -1,7 +1,7 @@
 """Stores each program file of the recorded releases once, and assembles their complete folders for the tests.
 
-A folder in ``releases`` has the data of its release, and the program files that were new in it. Each line of
-``releases/copies.txt`` names an omitted file, and the stored file that it equals. Symbolic links would not work:
+A folder in ``releases`` has the data of its release, and the new files of the programs that open this data. Each line
+of ``releases/copies.txt`` names an omitted file, and the stored file that it equals. Symbolic links would not work:
 Python resolves the path of a script, which would then import the modules of a different release.
 """
 

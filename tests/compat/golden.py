@@ -1,4 +1,4 @@
-"""The steps of a golden log. The recorder runs them on a release, and the test runs them on the current source."""
+"""The steps of a golden log. The recorder runs them at each release, and the test replays them."""
 
 import json
 from hashlib import sha256
@@ -8,25 +8,16 @@ from typing import NamedTuple
 
 import msgspec
 
-RELEASES = (
-    "7531531",
-    "ecb1cbf",
-    "1a09c4d",
-    "053da39",
-    "a88ae20",
-    "3dd708b",
-    "48d8362",
-    "d908cee",
-    "a4e02b4",
-    "262f608",
-    "3f58b43",
-    "db52c3f",
-    "6c2a5eb",
-    "df5ad7c",
-    "1401228",
-)
-"""The first replicated classes, the first with announcements, 0.11.0, 0.12.0, the first with a state thread, 0.13.0,
-0.14.0, 0.15.0, 0.16.0, 0.17.0, 0.18.0, 0.19.0, 0.20.0, 0.21.0, 0.22.0."""
+from pyraft_lite.core.entry import Entry
+from pyraft_lite.objects.codec.state.digests import Round
+from pyraft_lite.objects.compat.formats import ClusterVersion
+from pyraft_lite.objects.machine.machine import ObjectMachine
+from tests.compat.ledger import Ledger
+from tests.support.recorded_releases import RECORDED_RELEASES
+
+COMMITS = ("7531531", "ecb1cbf", "a88ae20", *(release.commit for release in RECORDED_RELEASES))
+"""The commits that have recorded golden bytes. The first three are between releases: the first with replicated classes,
+the first with announcements, and the first with a state thread."""
 
 MAX_BYTES = 4096
 """Longer outputs are recorded as hashes."""
@@ -49,16 +40,16 @@ class Step(NamedTuple):
 
 
 class Player:
-    """Runs steps on an ``ObjectMachine``, given the ``Entry`` and ``Round`` classes of the same release."""
+    """Runs steps on a new ``ObjectMachine``."""
 
-    def __init__(self, machine, entry_class, round_class):
-        self.machine, self._entry_class, self._round_class = machine, entry_class, round_class
+    def __init__(self):
+        self.machine = ObjectMachine(Ledger, ClusterVersion.FIRST)
 
     def play(self, action, inputs):
         return getattr(self, action)(*inputs)
 
     def apply(self, index, seconds, data):
-        entry = self._entry_class(index, 1, 0, bytes.fromhex(data), appended_at=int(seconds * 10**9))
+        entry = Entry(index, 1, 0, bytes.fromhex(data), appended_at=int(seconds * 10**9))
         return _to_text(_mask_trace(self.machine.apply(entry)))
 
     def query(self, name, arguments):
@@ -86,19 +77,19 @@ class Player:
 
     def digests(self, share):
         """Returns the slices of one round."""
-        walk, slices = self._round_class(self.machine.state), []
+        walk, slices = Round(self.machine.state), []
         while not walk.is_done:
             slices.append(_to_text(_encode(walk.advance(share))))
         return " ".join(slices)
 
 
-def path_of(release):
-    return Path(__file__).with_name(f"golden_{release}.json")
+def path_of(commit):
+    return Path(__file__).with_name(f"golden_{commit}.json")
 
 
-def read_logs(release):
-    """Returns the steps of each log that a release has recorded, by the name of the log."""
-    logs = json.loads(path_of(release).read_text())["logs"]
+def read_logs(commit):
+    """Returns the steps of each log that a commit has recorded, by the name of the log."""
+    logs = json.loads(path_of(commit).read_text())["logs"]
     return {name: [Step(*each) for each in steps] for name, steps in logs.items()}
 
 

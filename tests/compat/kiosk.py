@@ -1,4 +1,4 @@
-"""Programs whose methods depend on where they run. ``Kiosk`` ran on 0.12.0, and ``Importer`` on a88ae20d."""
+"""Classes whose methods depend on where they run. Recorded logs name this module and these classes."""
 
 import asyncio
 import contextvars

@@ -1,4 +1,4 @@
-"""The replicated class of the golden bytes. Every release can run it. Its names and definitions are in the bytes."""
+"""The replicated class of the golden bytes. Its names and definitions are in the bytes."""
 
 from dataclasses import dataclass, field
 from typing import Any
@@ -43,7 +43,7 @@ class Ledger(Replicated):
 
     @command
     def tick(self) -> None:
-        """Entries without a session run it as a timed command. The first releases lack ``every``."""
+        """Entries without a session run it as a timed command."""
         self.runs.append((self.log.index, self.log.time))
 
     @command

@@ -1,50 +1,21 @@
-"""Records the golden bytes of a release. Never record them from the working tree.
-
-For each commit in ``golden.RELEASES``, in order, with an empty directory DIR::
-
-    git archive COMMIT src | tar -x -C DIR && PYTHONPATH=DIR/src python -m tests.compat.record_golden COMMIT
-"""
+"""Records the golden bytes of a release for ``record.py``."""
 
 import json
-import sys
-from importlib import import_module
 
 import msgspec
 
-from pyraft_lite.core.entry import Entry
-from tests.compat.golden import RELEASES, Player, Step, path_of, read_logs
-from tests.compat.ledger import Ledger, Payment
+from pyraft_lite.objects import messages
+from pyraft_lite.objects.codec.calls.encoder import CallEncoder
+from pyraft_lite.objects.compat.entries import Announcement, to_announcement
+from tests.compat.golden import COMMITS, Player, Step, path_of, read_logs
+from tests.compat.ledger import Payment
 
-RELEASE = sys.argv[1]
-HAS_TAGS, HAS_VERSION_2, HAS_VERSION_4 = (RELEASES.index(RELEASE) >= each for each in (1, 2, 3))
-HAS_CODEC_PACKAGES = HAS_FILLED = RELEASES.index(RELEASE) >= 4
-HAS_COMPAT = RELEASES.index(RELEASE) >= 5
-HAS_MACHINE_PACKAGE = RELEASES.index(RELEASE) >= 6
-
-
-def load(name):
-    return import_module(f"pyraft_lite.objects.{name}")
-
-
-if HAS_MACHINE_PACKAGE:
-    machines = load("machine.machine")
-else:
-    machines = load("server.machine" if HAS_VERSION_4 else "object_machine" if HAS_VERSION_2 else "machine")
-messages = load("messages") if HAS_VERSION_2 else machines
-formats = load("compat.formats") if HAS_MACHINE_PACKAGE else messages
-legacy = load("compat.entries" if HAS_COMPAT else "server.legacy") if HAS_VERSION_4 else messages
 encode = msgspec.msgpack.encode
 
-FORMATS = ("legacy", "compatible", "exact") if HAS_VERSION_4 else ("legacy",)
+FORMATS = "legacy", "compatible", "exact"
+VERSIONS = 1, 2, 4
 SWITCHES = {2: "(rules 2)", 4: "(cluster version 4)"}
 HOUR, DAY, MIB = 3600, 24 * 3600, 2**20
-
-
-def new_player():
-    first = [formats.ClusterVersion.FIRST] if HAS_VERSION_4 else [1] if HAS_VERSION_2 else []
-    digests = "codec.state.digests" if HAS_CODEC_PACKAGES else "codec.digests"
-    round_class = load(digests).Round if HAS_VERSION_4 else None
-    return Player(machines.ObjectMachine(Ledger, *first), Entry, round_class)
 
 
 def head_of(form, count):
@@ -62,7 +33,7 @@ class Log:
     """Writes entries with the messages of the release, and records what its state machine makes of them."""
 
     def __init__(self, version):
-        self.player, self.steps = new_player(), []
+        self.player, self.steps = Player(), []
         self.index, self.time, self.version = 0, 1_800_000_000.5, 1
         self.opened, self.numbers = {}, {}
         if version > 1:
@@ -93,11 +64,8 @@ class Log:
     def arguments(self, form, method, values):
         if form == "exact":
             schema = self.player.machine.methods[method].arguments.schema
-            encoder = load("codec.calls.encoder").CallEncoder if HAS_CODEC_PACKAGES else load("codec.packing").Packer
-            return head_of(form, len(values)) + b"".join(encoder(schema).encode(values))
-        if HAS_VERSION_4:
-            return plain(form, *values)
-        return self.player.machine.methods[method].encode_arguments(values, {})
+            return head_of(form, len(values)) + b"".join(CallEncoder(schema).encode(values))
+        return plain(form, *values)
 
     def command(self, session, method, *values, form="legacy", confirm=True):
         """Returns the next command of a session."""
@@ -162,17 +130,14 @@ def large_responses(log):
 
 
 def members(log):
-    log.apply("announcement without a version", legacy.Announcement("a", {"add": 2}))
-    if HAS_VERSION_2:
-        log.apply("announcement of 0.11", legacy.Announcement("b", {"add": 2, "(rules)": 3}))
-        for name, period in ("timer", 60_000), ("timer in the same period", 60_000), ("next timer", 120_000):
-            log.apply(name, messages.Command(0, period, 0, "tick"))
-    if HAS_VERSION_4:
-        log.apply("announcement of 0.12", legacy.to_announcement(log.member("c")))
+    log.apply("announcement without a version", Announcement("a", {"add": 2}))
+    log.apply("announcement of 0.11", Announcement("b", {"add": 2, "(rules)": 3}))
+    for name, period in ("timer", 60_000), ("timer in the same period", 60_000), ("next timer", 120_000):
+        log.apply(name, messages.Command(0, period, 0, "tick"))
+    log.apply("announcement of 0.12", to_announcement(log.member("c")))
     log.snapshot("with members")
-    log.apply("second announcement", legacy.Announcement("a", {"add": 2, "tick": 0}))
-    if HAS_VERSION_2:
-        log.apply("late timer", messages.Command(0, 60_000, 0, "tick"))
+    log.apply("second announcement", Announcement("a", {"add": 2, "tick": 0}))
+    log.apply("late timer", messages.Command(0, 60_000, 0, "tick"))
     log.snapshot("at the end")
 
 
@@ -198,9 +163,8 @@ def calls(log):
             "no annotation": ("echo", {"a": (1, None)}),
         }.items():
             log.step(f"{form} query {name}", "query", method, log.arguments(form, method, values).hex())
-    if HAS_VERSION_4:
-        log.apply("before the position", log.command(7, "tick"))
-        log.step("position", "query", "position", plain("compatible").hex())
+    log.apply("before the position", log.command(7, "tick"))
+    log.step("position", "query", "position", plain("compatible").hex())
 
 
 def requests(log):
@@ -224,9 +188,8 @@ def requests(log):
         }.items():
             log.step(f"{form} {name}", "check", method, arguments.hex(), is_command)
     log.step("no array", "check", "add", "c0", True)
-    if HAS_VERSION_4:
-        for method, *values in ("add", "a"), ("tick",), ("book", Payment("a", 2)), ("echo", [1]):
-            log.step(f"arguments of {method}", "encode", method, plain("legacy", *values).hex())
+    for method, *values in ("add", "a"), ("tick",), ("book", Payment("a", 2)), ("echo", [1]):
+        log.step(f"arguments of {method}", "encode", method, plain("legacy", *values).hex())
 
 
 def upgrade(log):
@@ -234,7 +197,7 @@ def upgrade(log):
     log.open("open", 7)
     log.apply("before the switches", old := log.command(7, "add", "a"))
     payment = plain("legacy", Payment("a"))
-    for version in (1, 2, 4) if HAS_VERSION_4 else (1, 2):
+    for version in VERSIONS:
         if version > 1:
             log.switch(version)
             # Not in version 1, whose snapshots lose the shared reference, so that a restore changes later snapshots.
@@ -248,24 +211,21 @@ def upgrade(log):
             "garbage": b"\xc1",
             "unknown tag": encode([99]),
         }
-        if HAS_VERSION_4:
-            digests = bytes.fromhex(log.player.digests(50_000))
-            entries |= {
-                "keyed": log.keyed("k", "add", "k"),
-                "member": log.member("a"),
-                "check": messages.Check(50_000, 0),
-                "logged digests": messages.Digests(log.index + len(entries) + 3, digests, 1),
-                "overrule": messages.Overrule(1, "add"),
-            }
-        if HAS_FILLED:
-            entries["digests with filled fields"] = messages.Digests(log.index, digests, 1, {"payments": 7})
+        digests = bytes.fromhex(log.player.digests(50_000))
+        entries |= {
+            "keyed": log.keyed("k", "add", "k"),
+            "member": log.member("a"),
+            "check": messages.Check(50_000, 0),
+            "logged digests": messages.Digests(log.index + len(entries) + 3, digests, 1),
+            "overrule": messages.Overrule(1, "add"),
+        }
+        entries["digests with filled fields"] = messages.Digests(log.index, digests, 1, {"payments": 7})
         for name, entry in entries.items():
             log.apply(f"{name} in version {version}", entry)
         log.snapshot(f"in version {version}")
     log.apply("late switch to 2", messages.Command(7, 40, 40, SWITCHES[2]))
-    if HAS_VERSION_4:
-        log.apply("check that leaves the clock alone", messages.Check(1, None, is_urgent=True), wait=2 * HOUR)
-        log.step("digests in slices", "digests", 100)
+    log.apply("check that leaves the clock alone", messages.Check(1, None, is_urgent=True), wait=2 * HOUR)
+    log.step("digests in slices", "digests", 100)
     log.snapshot("at the end")
 
 
@@ -290,18 +250,10 @@ def keys(log):
     log.snapshot("after expiry")
 
 
-def record():
-    """Returns the steps of each log that the release can write."""
-    versions = [1, 2, 4][: 1 + HAS_VERSION_2 + HAS_VERSION_4]
-    scripts = {
-        sessions: versions,
-        large_responses: versions,
-        calls: versions,
-        members: versions if HAS_TAGS else [],
-        requests: versions[-1:] if HAS_VERSION_2 else [],
-        upgrade: [1] if HAS_VERSION_2 else [],
-        keys: [4] if HAS_VERSION_4 else [],
-    }
+def write_logs():
+    """Returns the steps of each log, by the name of the log."""
+    scripts = dict.fromkeys((sessions, large_responses, calls, members), VERSIONS)
+    scripts |= {requests: VERSIONS[-1:], upgrade: [1], keys: [4]}
     logs = {}
     for script, starts in scripts.items():
         for version in starts:
@@ -311,21 +263,20 @@ def record():
 
 
 def without_recorded(logs):
-    """Returns the logs that no previous release has recorded with the same bytes."""
-    previous = RELEASES[: RELEASES.index(RELEASE)]
-    recorded = {json.dumps(steps) for release in previous for steps in read_logs(release).values()}
+    """Returns the logs that no older release has recorded with the same bytes."""
+    recorded = {json.dumps(steps) for commit in COMMITS[:-1] for steps in read_logs(commit).values()}
     return {name: steps for name, steps in logs.items() if json.dumps(steps) not in recorded}
 
 
 def find_changes():
-    """Returns the steps of previous releases for which this one has a different output, with that output."""
+    """Returns the steps of older releases for which this one has a different output, with that output."""
     changes = {}
-    for release in RELEASES[:-1]:
-        for name, steps in read_logs(release).items():
-            player = new_player()
+    for commit in COMMITS[:-1]:
+        for name, steps in read_logs(commit).items():
+            player = Player()
             outputs = [(each, player.play(each.action, each.inputs)) for each in steps]
             if rows := [(each.name, output) for each, output in outputs if output != each.output]:
-                changes[f"{release} {name}"] = rows
+                changes[f"{commit} {name}"] = rows
     return changes
 
 
@@ -335,6 +286,7 @@ def format_section(title, tables):
     return f'"{title}": {{\n' + ",\n".join(f'"{name}": [\n{body}\n]' for name, body in bodies.items()) + "\n}"
 
 
-if __name__ == "__main__":
-    sections = {"logs": without_recorded(record())} | ({"changes": find_changes()} if RELEASES[-1] == RELEASE else {})
-    path_of(RELEASE).write_text("{" + ",\n".join(format_section(*each) for each in sections.items()) + "}\n")
+def record_golden():
+    """Writes the file of the last commit in ``COMMITS``."""
+    sections = {"logs": without_recorded(write_logs()), "changes": find_changes()}
+    path_of(COMMITS[-1]).write_text("{" + ",\n".join(format_section(*each) for each in sections.items()) + "}\n")

@@ -30,6 +30,9 @@ from tests.support.example_cluster import program
 
 Calls = list[tuple[str, Message]]
 
+UNUSED_FILES = ".*", "__pycache__", "*.md", "*.pyi", "*.js", "package*.json", "node_modules", "test_*.py", "*.mako"
+"""The files of an example that its stored data does not need."""
+
 CENTURY = 100 * 365 * 24 * 3600
 
 FUTURE_CLOCK = f"""
@@ -41,7 +44,7 @@ time.clock_gettime = lambda clock: read_clock(clock) + ({CENTURY} if clock == ti
 
 
 def record_sqlite(release: Path) -> None:
-    unused = shutil.ignore_patterns(".*", "__pycache__", "*.md", "*.pyi", "*.js", "package*.json", "node_modules")
+    unused = shutil.ignore_patterns(*UNUSED_FILES)
     for name in ("sqlite_kv", "sqlite_shop", "sqlite_orm"):
         shutil.copytree(EXAMPLES / name, release / name, ignore=unused)
     record_commands(release)

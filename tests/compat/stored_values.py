@@ -1,7 +1,9 @@
-"""Stores and digests the corpus of everyday values. Both previous releases and today's code run this module."""
+"""Stores and digests the corpus of everyday values. The previous release runs this module too."""
 
 import io
+import os
 import pickle
+import subprocess
 import sys
 from dataclasses import dataclass
 from typing import Any
@@ -10,14 +12,13 @@ import msgspec
 
 from pyraft_lite import Replicated
 from pyraft_lite.objects.codec.state.digests import Round, choose_share, compare
+from pyraft_lite.objects.machine.machine import ObjectMachine
 from tests.objects.codec.state.corpus import BEYOND_PICKLE, LIKE_PICKLE
 
-try:
-    from pyraft_lite.objects.machine.machine import ObjectMachine
-except ModuleNotFoundError:
-    from pyraft_lite.objects.server.machine import ObjectMachine  # In 0.13.0.
-
 CORPUS = LIKE_PICKLE + BEYOND_PICKLE
+
+ROWS = 60
+"""Enough rows for a restore to defer their hooks."""
 
 
 @dataclass
@@ -55,36 +56,39 @@ def read(case, snapshot):
     return case.read(ObjectMachine(Box).load(snapshot)[0].state.value)
 
 
-def store_rows(case, count):
+def store_rows(case):
     catalog = [0] * 5000
-    return store([Row(catalog, case.make()) for _ in range(count)])
+    return store([Row(catalog, case.make()) for _ in range(ROWS)])
 
 
 def read_rows(case, snapshot):
     return [case.read(row.value) for row in ObjectMachine(Box).load(snapshot)[0].state.value]
 
 
-def answer_with_rows(count):
-    """Writes a snapshot with ``count`` instances of each value to stdout, with this release's restore of it."""
-    snapshots = [store_rows(case, count) for case in CORPUS]
-    results = [(each, attempt(read_rows, case, each)) for case, each in zip(CORPUS, snapshots, strict=True)]
-    pickle.dump(results, sys.stdout.buffer)
-
-
-def attempt(function, *arguments):
-    """Returns None for a value that this release cannot store or load."""
-    try:
-        return function(*arguments)
-    except Exception:
-        return None
-
-
-def answer():
-    """Reads the snapshots and digests of the other release from stdin, and writes this release's results."""
+def exchange():
+    """Reads the other side's snapshots and digests from stdin, and writes its own, with what it has made of those."""
     results = []
-    for case, (their_snapshot, their_digests) in zip(CORPUS, pickle.load(sys.stdin.buffer), strict=True):
-        snapshot, digests = attempt(snapshot_of, case), digests_of(case)
+    for case, (snapshot, rows, their_digests) in zip(CORPUS, pickle.load(sys.stdin.buffer), strict=True):
+        digests = digests_of(case)
         different, _ = compare(digests, their_digests, Box)
-        after_restart, after_rollback = attempt(read, case, snapshot), attempt(read, case, their_snapshot)
-        results.append((snapshot, digests, different, after_restart, after_rollback))
+        results.append((snapshot_of(case), digests, different, read(case, snapshot), read_rows(case, rows)))
     pickle.dump(results, sys.stdout.buffer)
+
+
+def check_exchange(python, *paths):
+    """Checks that this process and another one restore each other's snapshots, and that their digests agree.
+
+    Args:
+        python: The interpreter of the other process.
+        paths: Its ``PYTHONPATH``.
+    """
+    ours = [(snapshot_of(case), store_rows(case), digests_of(case)) for case in CORPUS]
+    command = [python, "-c", "from tests.compat.stored_values import exchange; exchange()"]
+    environment = os.environ | {"PYTHONPATH": os.pathsep.join(map(str, paths))}
+    results = pickle.loads(subprocess.check_output(command, input=pickle.dumps(ours), env=environment))
+    for case, (_, _, digests), result in zip(CORPUS, ours, results, strict=True):
+        their_snapshot, their_digests, their_verdict, their_value, their_rows = result
+        expected = case.read(case.make())
+        assert compare(digests, their_digests, Box)[0] == their_verdict == [], case
+        assert read(case, their_snapshot) == their_value == expected, case
+        assert their_rows == [expected] * ROWS, case

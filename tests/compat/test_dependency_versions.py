@@ -5,7 +5,6 @@
 
 import json
 import os
-import pickle
 import subprocess
 import sys
 
@@ -13,13 +12,11 @@ import pytest
 from click.testing import CliRunner
 
 from pyraft_lite.admin import raftadmin
-from pyraft_lite.objects.codec.state.digests import compare
 from pyraft_lite.testing import LocalCluster
 from tests.compat.mixed_cluster import NEWEST_PYTHON, PATIENT, MixedCluster
 from tests.compat.orders import Order, Shop
 from tests.compat.recorded import export_history
-from tests.compat.stored_values import CORPUS, Box, digests_of, read, snapshot_of
-from tests.compat.test_stored_values import PROGRAM
+from tests.compat.stored_values import check_exchange
 from tests.compat.values import MAKERS, checksums
 from tests.docs.walk_through import ROOT
 
@@ -34,9 +31,9 @@ print(report.commands, report.unknown, report.unverified)
 """
 
 
-def run(python, program, *arguments, stdin=b""):
+def run(python, program, *arguments):
     environment = os.environ | {"PYTHONPATH": str(ROOT)}
-    return subprocess.check_output([python, "-c", program, *arguments], input=stdin, env=environment)
+    return subprocess.check_output([python, "-c", program, *arguments], env=environment)
 
 
 class TwoEnvironments(MixedCluster):
@@ -84,12 +81,7 @@ def test_nodes_of_a_mixed_cluster_agree_and_swap_their_versions(tmp_path):
 
 
 def test_everyday_values_keep_their_snapshots_and_digests():
-    ours = [(snapshot_of(case), digests_of(case)) for case in CORPUS]
-    results = pickle.loads(run(NEWEST_PYTHON, PROGRAM, stdin=pickle.dumps(ours)))
-    for case, (_, digests), result in zip(CORPUS, ours, results, strict=True):
-        snapshot, their_digests, their_verdict, _, read_there = result
-        assert compare(digests, their_digests, Box)[0] == their_verdict == [], case
-        assert read(case, snapshot) == read_there == case.read(case.make()), case
+    check_exchange(NEWEST_PYTHON, ROOT)
 
 
 def test_calls_have_the_same_encodings():

@@ -1,4 +1,4 @@
-"""The program files of previous releases are stored once."""
+"""The program files that recorded data needs are stored once."""
 
 from tests.compat.frozen import stored_programs
 

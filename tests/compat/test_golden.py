@@ -1,6 +1,7 @@
 """The state machine produces the bytes that the releases recorded; see ``record_golden.py``.
 
-Nodes of different releases share clusters and logs, so any other output would make replicas diverge.
+A node replays the logs of any release, and shares a cluster with nodes of the previous one. Any other output would make
+replicas diverge.
 """
 
 import json
@@ -8,28 +9,19 @@ from io import BytesIO
 
 import pytest
 
-from pyraft_lite.core.entry import Entry
-from pyraft_lite.objects.codec.state.digests import Round
-from pyraft_lite.objects.compat.formats import ClusterVersion
-from pyraft_lite.objects.machine.machine import ObjectMachine
-from tests.compat.golden import RELEASES, Player, path_of, read_logs
-from tests.compat.ledger import Ledger
+from tests.compat.golden import COMMITS, Player, path_of, read_logs
+from tests.support.recorded_releases import PREVIOUS_RELEASE
 
+LOGS = {f"{commit} {name}": steps for commit in COMMITS for name, steps in read_logs(commit).items()}
 
-def new_player():
-    return Player(ObjectMachine(Ledger, ClusterVersion.FIRST), Entry, Round)
-
-
-LOGS = {f"{release} {name}": steps for release in RELEASES for name, steps in read_logs(release).items()}
-
-# Where the latest release differs from the one that wrote a log, its output counts:
+# Where the previous release differs from the one that wrote a log, its output counts:
 # - Snapshots have a 32-bit length, announcements, and each session's ``opened``, which version 2 needs. An announcement
 #   without a version gets "(rules)": 1, since nodes store it as a ``Member``.
 # - ``End`` returns the numbers of the commands that ran, so that the client learns their fate.
 # - Errors have clearer texts: for too many parameters, an unencodable result, and a nested call in the first release.
 # - The rejection of too few arguments names the missing parameter. No released client matches on that text,
 #   and no log or snapshot stores it.
-CHANGES = json.loads(path_of(RELEASES[-1]).read_text())["changes"]
+CHANGES = json.loads(path_of(PREVIOUS_RELEASE.commit).read_text())["changes"]
 
 SNAPSHOTS = [
     pytest.param(log, at, id=f"{log}: {step.name}")
@@ -48,11 +40,11 @@ def assert_outputs(player, log, start=0):
 
 @pytest.mark.parametrize("log", LOGS)
 def test_a_replayed_log_yields_the_recorded_bytes(log):
-    assert_outputs(new_player(), log)
+    assert_outputs(Player(), log)
 
 
 @pytest.mark.parametrize(("log", "at"), SNAPSHOTS)
 def test_a_restored_snapshot_continues_with_the_recorded_bytes(log, at):
-    player = new_player()
+    player = Player()
     player.machine.restore(BytesIO(bytes.fromhex(LOGS[log][at].output)))
     assert_outputs(player, log, start=at)

@@ -1,136 +1,95 @@
-"""Programs that ran on a previous release, and that a later change broke."""
+"""The examples of the previous release, and the programs that its manual prints, run unchanged.
 
-from dataclasses import dataclass
-from typing import TypedDict
+``record_programs.py`` has recorded them.
+"""
+
+import os
+import subprocess
+import sys
+import tarfile
+from pathlib import PurePosixPath
 
 import pytest
 
-from pyraft_lite import Replicated, command, query
-from pyraft_lite.locks import Locks
+from pyraft_lite.testing import LocalCluster
+from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
+from tests.compat.mixed_cluster import NEWEST_PYTHON
+from tests.compat.recorded import PREVIOUS_PROGRAMS, RELEASES
+from tests.support.archives import unpack
+from tests.support.recorded_releases import PREVIOUS_RELEASE
+
+pytestmark = pytest.mark.timeout(300)
 
 
-@pytest.mark.parametrize("name", ["_client", "_call_replicated"])
-def test_a_private_name_of_the_class_is_not_one_of_ours(name):
-    @command
-    def swap(self, value: str) -> str:
-        previous = getattr(self, name)
-        setattr(self, name, value)
-        return previous
-
-    members = {"__annotations__": {name: str}, name: "", "swap": swap}
-    with dataclass(type("Desk", (Locks,), members)).in_memory() as desk, desk.hold("desk"):
-        assert [desk.swap("first"), desk.swap("second")] == ["", "first"]
-        assert desk.wait(Locks.holder, "desk")
+def each_file(pattern):
+    """Runs a test with each path in the archive that matches the pattern."""
+    with tarfile.open(PREVIOUS_PROGRAMS) as archive:
+        paths = [name for name in archive.getnames() if PurePosixPath("/", name).match(f"/{pattern}")]
+    assert paths, f"no recorded program matches {pattern}"
+    return pytest.mark.parametrize("path", paths)
 
 
-class Profile(TypedDict):
-    name: str
+@pytest.fixture
+def programs(tmp_path, monkeypatch):
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    unpack(PREVIOUS_PROGRAMS, tmp_path / "programs")
+    return tmp_path / "programs"
 
 
-class Account(Profile):
-    secret: str
+def run_python(directory, *arguments, **variables):
+    """Returns the output of an interpreter, which must succeed."""
+    command, environment = [sys.executable, *arguments], os.environ | variables
+    result = subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stdout + result.stderr
+    return result.stdout
 
 
-@dataclass
-class Person:
-    name: str
+@each_file("examples/*/test_*.py")
+def test_an_example_passes_its_own_tests(programs, path):
+    file = programs / path
+    run_python(file.parent, "-m", "pytest", file.name)
 
 
-@dataclass
-class Guest(Person):
-    pass
+@each_file("examples/*.py")
+def test_an_example_in_one_file_defines_its_classes(programs, path):
+    file, address = programs / path, f"127.0.0.1:{free_ports(1)[0]}"
+    run_python(file.parent, "-c", f"import {file.stem}", NODE=address, NODES=address)
 
 
-@dataclass
-class Member(Person):
-    secret: str
+def test_the_example_with_its_own_state_machine_serves_calls(programs, tmp_path):
+    cluster = LocalCluster(programs / "examples/grpc_kv_store.py", tmp_path / "nodes", size=2)
+    with cluster, cluster.channel(cluster.leader()) as channel:
+        write, read = (channel.unary_unary(f"/KeyValue/{name}", bytes, bytes) for name in ("Write", "Read"))
+        assert write(b'["put", "key", "value"]', timeout=WAIT_TIMEOUT) == b"null"
+        assert read(b'"key"', timeout=WAIT_TIMEOUT) == b'"value"'
 
 
-@dataclass
-class Team:
-    lead: Person
-
-    def __post_init__(self):
-        self.size = 1
+@each_file("printed/test_*.py")
+def test_the_tests_of_a_guide_pass(programs, path):
+    file = programs / path
+    run_python(file.parent, "-m", "pytest", file.name, "-k", "not test_all_seats_are_sold or [0]")  # One seed of 20.
 
 
-def returning(annotation, value):
-    class Source(Replicated):
-        @command
-        def get(self) -> annotation:
-            return value
-
-    return Source
-
-
-@pytest.mark.parametrize(
-    ("annotation", "value", "expected"),
-    [
-        (Profile, Account(name="a", secret="s"), {"name": "a"}),
-        (Profile, Member("a", "s"), {"name": "a"}),
-        (list[Person | None], [None, Member("a", "s")], [None, Person("a")]),
-        (dict[str, Person], {"k": {"name": "a", "secret": "s"}}, {"k": Person("a")}),
-        (Team, Team(Member("a", "s")), Team(Person("a"))),
-    ],
-)
-def test_a_result_is_narrowed_to_its_annotation_with_a_warning(annotation, value, expected):
-    warning = r"in the result of get, ('secret' is dropped|only the fields are sent)"
-    with returning(annotation, value).in_memory() as source, pytest.warns(RuntimeWarning, match=warning):
-        assert source.get() == expected
-    assert "secret" in repr(value)
+@pytest.mark.skipif(bool(NEWEST_PYTHON), reason="grpcio-tools needs newer dependencies than the lowest")
+def test_the_service_of_the_readme_takes_an_order(programs, tmp_path):
+    printed = programs / "printed"
+    run_python(printed, "-m", "grpc_tools.protoc", "-I.", "--python_out=.", "--grpc_python_out=.", "shop.proto")
+    client = (printed / "order.py").read_text()
+    assert "localhost:50051" in client
+    with LocalCluster(printed / "shop.py", tmp_path / "nodes", size=1) as cluster:
+        assert run_python(printed, "-c", client.replace("localhost:50051", cluster.addresses)) == "id: 1\n"
 
 
-@pytest.mark.filterwarnings("error", "ignore::ResourceWarning")
-@pytest.mark.parametrize(
-    ("annotation", "value", "expected"),
-    [
-        (Person, Guest("a"), Person("a")),
-        (Person | Member, Member("a", "s"), Member("a", "s")),
-        (Profile | Account, Account(name="a", secret="s"), {"name": "a", "secret": "s"}),
-    ],
-)
-def test_a_result_that_loses_nothing_causes_no_warning(annotation, value, expected):
-    with returning(annotation, value).in_memory() as source:
-        assert source.get() == expected
+def test_the_client_of_the_tutorial_books_all_seats(programs, tmp_path):
+    printed, address = programs / "printed", f"127.0.0.1:{free_ports(1)[0]}"
+    command = [sys.executable, "theatre.py", address, "--data", tmp_path / "node", "--bootstrap"]
+    with subprocess.Popen(command, cwd=printed) as node:
+        try:
+            assert run_python(printed, "book.py", "Ada", NODES=address) == "1000 seats are booked\n"
+        finally:
+            node.kill()
 
 
-def test_a_mixin_may_override_a_timed_command():
-    @dataclass
-    class Cache(Replicated):
-        swept_by: str = ""
-
-        @command(every=60)
-        def sweep(self) -> None:
-            self.swept_by = "Cache"
-
-        @query
-        def sweeper(self) -> str:
-            return self.swept_by
-
-    class Eager(Replicated):
-        @command(every=1)
-        def sweep(self) -> None:
-            self.swept_by = "Eager"
-
-    with pytest.warns(RuntimeWarning, match=r"Eager\.sweep hides the timed command Cache\.sweep"):
-
-        class EagerCache(Eager, Cache):
-            pass
-
-    with EagerCache.in_memory() as cache:
-        assert cache.sweeper() == "Eager"
-
-
-def test_an_internal_property_may_have_an_annotation_that_only_type_checkers_know():
-    class Cart(Replicated):
-        @property
-        @query
-        def total(self) -> "Money":  # noqa: F821
-            return 5
-
-        @command
-        def pay(self) -> int:
-            return self.total
-
-    with Cart.in_memory() as cart:
-        assert cart.pay() == 5
+def test_a_program_with_embedded_nodes_watches_and_locks_runs(tmp_path):
+    program = RELEASES / PREVIOUS_RELEASE.folder / "reminders.py"
+    run_python(tmp_path, program, f"127.0.0.1:{free_ports(1)[0]}", tmp_path)

@@ -1,169 +1,40 @@
-"""A method sees the thread, event loop, context and stack that it saw in previous releases, also in a replay."""
+"""Logged commands that depend on their thread, event loop or context replay as they first ran.
 
-import asyncio
-import subprocess
-import sys
-import threading
-from contextlib import contextmanager
-from dataclasses import dataclass
+The recorded nodes were killed before their first snapshot.
+"""
 
-import pytest
-
-from pyraft_lite import Replicated, command, query
-from pyraft_lite.node import Node, NodeOptions
-from pyraft_lite.runtime import Config, State
-from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
+from pyraft_lite.testing.processes import WAIT_TIMEOUT
 from tests.compat.kiosk import Importer, Kiosk
-from tests.compat.mixed_cluster import MixedCluster, sources_of
-from tests.objects.harness import simulate_briefly
+from tests.compat.recorded import ADDRESS, at_recorded_address, object_cluster, releases
+from tests.support.archives import unpack
+from tests.support.platforms import needs_loopback_range
+
+RECORDED_SURROUNDINGS = {
+    "thread": "MainThread",
+    "starts daemons": "False",
+    "loop runs": "True",
+    "precision": 28,
+    "handler": "SIG_DFL",
+    "blocked signals": 0,
+}
+
+pytestmark = [needs_loopback_range, at_recorded_address]
 
 
-@contextmanager
-def running(release, kind, directory):
-    with (
-        MixedCluster(directory, sources_of(release, directory), kind, size=1) as cluster,
-        kind.connect(cluster.addresses, timeout=WAIT_TIMEOUT) as proxy,
-    ):
-        yield cluster, proxy
-
-
-def crash_and_upgrade(cluster):
-    cluster.kill("a")
-    cluster.old.clear()
-    cluster.start("a")
-
-
-def test_methods_that_use_the_loop_and_the_main_thread_replay(tmp_path):
-    with running("053da39", Kiosk, tmp_path) as (cluster, kiosk):
-        for _ in range(20):
-            kiosk.sell("tea")
-        before = kiosk.surroundings()
-        crash_and_upgrade(cluster)
+@releases("kiosk.tar.xz")
+def test_commands_that_use_the_loop_and_the_main_thread_replay(tmp_path, file):
+    unpack(file, tmp_path)
+    with object_cluster(Kiosk, tmp_path) as cluster, Kiosk.connect(ADDRESS, timeout=WAIT_TIMEOUT) as kiosk:
         kiosk.sell("cake")
         assert kiosk.all() == [257] * 20 + [407]
-        assert kiosk.surroundings() == before
+        assert kiosk.surroundings() == RECORDED_SURROUNDINGS
         cluster.wait_for(lambda: kiosk.notifications() >= {"task cake", "timer cake"}, "the task and the timer ran")
 
 
-def test_methods_that_run_their_own_loop_replay(tmp_path):
-    with running("a88ae20d", Importer, tmp_path) as (cluster, importer):
-        assert importer.add("20") == 20
-        (log := cluster.nodes["a"].log).unlink()
-        crash_and_upgrade(cluster)
+@releases("importer.tar.xz")
+def test_commands_that_run_their_own_loop_replay(tmp_path, file):
+    unpack(file, tmp_path)
+    with object_cluster(Importer, tmp_path) as cluster, Importer.connect(ADDRESS, timeout=WAIT_TIMEOUT) as importer:
         assert importer.add("1") == 21
-        assert "use self.log.time" not in log.read_text()
+        assert "use self.log.time" not in cluster.nodes["a"].log.read_text()
         assert importer.announce() == (True, "north")
-
-
-PROXIES, TIMER_RAN = [], threading.Event()
-
-
-@dataclass
-class Shop(Replicated):
-    audits: int = 0
-
-    @command
-    def audit(self) -> int:
-        asyncio.get_running_loop().call_later(0.01, TIMER_RAN.set)
-        self.audits += 1
-        return self.audits
-
-    @command
-    def from_command(self) -> None:
-        PROXIES[-1].audit()
-
-    @query
-    def from_query(self) -> None:
-        PROXIES[-1].audit()
-
-    @command
-    def from_own_loop(self) -> None:
-        async def call():
-            await PROXIES[-1].audit()
-
-        asyncio.run(call())
-
-
-def embedded(directory):
-    address = f"127.0.0.1:{free_ports(1)[0]}"
-    return Shop.node(address, data=directory, peers=[address], timeout=WAIT_TIMEOUT)
-
-
-def test_a_blocking_call_to_the_own_node_fails_without_an_effect(tmp_path):
-    TIMER_RAN.clear()
-    with embedded(tmp_path) as shop:
-        PROXIES.append(shop)
-        for call in (shop.from_command, shop.from_query):
-            with pytest.raises(RuntimeError, match="would wait for itself"):
-                call()
-        assert shop.audit() == 1
-        assert TIMER_RAN.wait(WAIT_TIMEOUT)
-
-
-async def test_a_call_to_the_own_node_fails_inside_asyncio_run(tmp_path):
-    async with embedded(tmp_path) as shop:
-        PROXIES.append(shop)
-        with pytest.raises(RuntimeError, match="would wait for itself"):
-            await shop.from_own_loop()
-        assert await shop.audit() == 1
-
-
-def test_a_simulated_method_has_a_loop():
-    async def client(shop, random):
-        await shop.audit()
-
-    TIMER_RAN.clear()
-    assert simulate_briefly(Shop, client, 1, 1).audits
-    assert TIMER_RAN.is_set()
-
-
-DEEP = """
-import os, sys
-from pyraft_lite import Replicated, command, serve
-
-def depth(levels):
-    return 1 + max(map(depth, [levels - 1])) if levels else 0
-
-class Tree(Replicated):
-    @command
-    def measure(self) -> int:
-        return depth(6000)
-
-async def measure(tree, token):
-    os._exit(await tree.measure() // 1000)
-
-sys.setrecursionlimit(50_000)
-if sys.argv.pop() == "serve":
-    serve(Tree, on_leader=measure)
-with Tree.node(sys.argv[1], data=sys.argv[3], peers=sys.argv[1], timeout=30) as tree:
-    os._exit(tree.measure() // 1000)
-"""
-
-
-@pytest.mark.usefixtures("may_lift_stack_limit")
-@pytest.mark.skipif((3, 12) <= sys.version_info < (3, 14), reason="these versions limit the depth of C calls")
-@pytest.mark.parametrize("way", ["serve", "node"])
-def test_an_unlimited_stack_is_no_smaller_than_the_default(tmp_path, way):
-    program = [sys.executable, "-c", DEEP, f"127.0.0.1:{free_ports(1)[0]}", "--data", tmp_path, "--bootstrap", way]
-    line = ["sh", "-c", 'ulimit -s unlimited && exec "$@"', "sh", *program]
-    assert subprocess.run(line, timeout=2 * WAIT_TIMEOUT, check=False).returncode == 6
-
-
-async def test_a_state_machine_may_have_its_own_state_thread(tmp_path):
-    class Echo:
-        state_thread = threading.current_thread()
-
-        def apply(self, entry):
-            return entry.data
-
-    address = f"127.0.0.1:{free_ports(1)[0]}"
-    config = Config(local_id="a", local_address=address)
-    options = NodeOptions(raft=config, listen=address, directory=tmp_path, bootstrap=True, owns_process=False)
-    async with Node(options, Echo()) as node:
-        leads = asyncio.Event()
-        node.raft.observe(lambda change: change.state is State.LEADER and leads.set())
-        serving = asyncio.create_task(node.run())
-        await leads.wait()
-        assert (await node.raft.apply(b"7")).response == b"7"
-        node.stop()
-        await serving

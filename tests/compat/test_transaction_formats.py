@@ -154,7 +154,7 @@ def test_format_2_opens_with_its_mark_fence_and_results(tmp_path, recorded):
 
 
 def test_the_same_functions_give_the_recorded_bytes(tmp_path, recorded):
-    """Followers on a previous release must understand them."""
+    """Followers on the previous release must understand them."""
     assert migrations.Migration(migrations.FENCE, "", 0, 0).encode() == FENCE
     with opened(Scripts(SCHEMA), tmp_path) as machine:
         assert write_entries(machine) == recorded["entries"]

@@ -1,4 +1,4 @@
-"""Values have the same bytes, fingerprints and digests as in 0.12.0, whose nodes may share a cluster with these."""
+"""Values keep the bytes, fingerprints and digests that logs and snapshots of cluster version 4 have for them."""
 
 import json
 from pathlib import Path
@@ -11,5 +11,5 @@ RECORDED = json.loads(Path(__file__).with_name("values_053da39.json").read_text(
 
 
 @pytest.mark.parametrize("name", MAKERS)
-def test_a_value_is_encoded_as_in_0_12(name):
+def test_a_value_has_the_recorded_encodings(name):
     assert checksums(name) == RECORDED[name]

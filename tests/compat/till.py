@@ -1,4 +1,4 @@
-"""A class that 0.11.0 can run, too."""
+"""The replicated class of the upgrade tests. Recorded logs name its module and its definitions."""
 
 from dataclasses import dataclass, field
 

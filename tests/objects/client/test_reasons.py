@@ -5,7 +5,6 @@ from dataclasses import dataclass
 from functools import partial
 from unittest.mock import patch
 
-import grpc
 import msgspec
 import pytest
 
@@ -156,12 +155,3 @@ def test_a_follower_forwards_the_reason_of_the_leader():
                 assert (failed.value.reason in NO_EFFECT) is failure.had_no_effect
 
     with_tally(story)
-
-
-def test_a_subclass_of_call_error_keeps_its_own_reason():
-    class DeniedError(CallError):
-        def __init__(self, reason):
-            self.reason = reason
-            super().__init__(grpc.StatusCode.PERMISSION_DENIED, "denied")
-
-    assert DeniedError("expired").reason == "expired"

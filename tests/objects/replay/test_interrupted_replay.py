@@ -1,4 +1,4 @@
-"""A replay finishes although a node has interrupted one of its commands. As in 0.14.0, a fixed version runs it."""
+"""A replay finishes although a node has interrupted one of its commands. A fixed version runs it."""
 
 import re
 import time
@@ -9,6 +9,7 @@ import pytest
 from pyraft_lite import CommandError, RaftError, Replicated, command, query
 from pyraft_lite.history.blocks import UNKNOWN
 from pyraft_lite.history.reader import open_history
+from pyraft_lite.objects.replay.interrupted import InterruptedCommands
 from pyraft_lite.testing import check_replay
 from pyraft_lite.testing.processes import free_ports
 from tests.support.programs import run_program
@@ -72,8 +73,6 @@ def test_a_fixed_version_runs_the_interrupted_call(history, monkeypatch):
 
 
 def test_the_log_shows_an_interruption_whose_response_is_lost(history):
-    from pyraft_lite.objects.replay.interrupted import InterruptedCommands  # The other tests also run on 0.14.0.
-
     with open_history(history) as opened:
         interrupted, entries = InterruptedCommands(opened, 1), [*opened.entries(1)]
         (index,) = [entry.index for entry, response in entries if interrupted.include(entry.index, response)]

@@ -1,4 +1,4 @@
-"""Programs whose stored classes have hooks. Each test names the release on which it ran."""
+"""When a real node runs the hooks of stored classes, and what those hooks may change."""
 
 import socket
 from collections import UserDict
@@ -120,13 +120,13 @@ def node(tmp_path):
 
 
 @pytest.mark.parametrize("name", ["state", "new", "hash", "items"])
-def test_a_node_runs_no_hook_before_a_restore(node, capsys, name):  # 0.13.0
+def test_a_node_runs_no_hook_before_a_restore(node, capsys, name):
     with node as shop:
         shop.fill(name)
     assert capsys.readouterr().out.endswith("filled\n")
 
 
-def test_a_restore_runs_each_struct_hook_once(node, capsys):  # 0.13.0
+def test_a_restore_runs_each_struct_hook_once(node, capsys):
     with node as shop:
         shop.fill("rules")
     capsys.readouterr()
@@ -136,14 +136,14 @@ def test_a_restore_runs_each_struct_hook_once(node, capsys):  # 0.13.0
     assert Rule.__subclasses__() == []
 
 
-def test_a_struct_hook_neither_changes_nor_rejects_stored_values(node):  # 0.14.0
+def test_a_struct_hook_neither_changes_nor_rejects_stored_values(node):
     with node as shop:
         shop.fill("stocks")
     with node as shop:
         assert shop.stocks() == "[3, (2, True), (0, True)]"
 
 
-def test_a_view_that_a_struct_hook_adds_follows_its_field(node):  # 0.13.0 and 0.14.0
+def test_a_view_that_a_struct_hook_adds_follows_its_field(node):
     with node as shop:
         shop.fill("prices")
     with node as shop:

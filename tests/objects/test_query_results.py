@@ -1,4 +1,4 @@
-"""Programs that rely on fresh, unshared query results. Each uses only public names, and passes on its release."""
+"""Each call of a query gets a fresh result, which it shares with no other call."""
 
 import random
 import socket
@@ -12,7 +12,7 @@ import pytest
 from pyraft_lite import command, query
 from pyraft_lite.store import Store
 
-GETTERS = [name for name in ("get", "get_local") if hasattr(Store, name)]  # 0.13.0 lacks the second.
+GETTERS = "get", "get_local"
 TIMEOUT = 60
 
 
@@ -84,13 +84,13 @@ def fill(cart):
     assert cart == {"items": ["tea"], "saved": [["jam"]]}
 
 
-def test_0_13_each_call_of_a_worker_runs_the_local_query(node):
+def test_each_call_of_a_worker_runs_the_local_query(node):
     with node(Registry), node(Registry) as registry:
         registry.add("api")
         assert len({registry.pick("api") for _ in range(20)}) == 20
 
 
-def test_0_13_a_caller_may_change_the_returned_default(open_store):
+def test_a_caller_may_change_the_returned_default(open_store):
     default = empty_cart()
     with open_store() as store:
         for name in GETTERS:
@@ -101,7 +101,7 @@ def test_0_13_a_caller_may_change_the_returned_default(open_store):
     assert default == empty_cart()
 
 
-async def test_0_13_a_task_gets_the_default_as_it_was_at_the_call(open_store):
+async def test_a_task_gets_the_default_as_it_was_at_the_call(open_store):
     async with open_store() as store:
         for name in GETTERS:
             default = empty_cart()
@@ -112,14 +112,14 @@ async def test_0_13_a_task_gets_the_default_as_it_was_at_the_call(open_store):
             fill(await call)
 
 
-def test_0_14_an_override_of_get_local_is_not_cached(node):
+def test_an_override_of_get_local_is_not_cached(node):
     with node(Lottery), node(Lottery) as lottery:
         lottery.set("stake", 1.0)
         assert len({lottery.get_local("stake") for _ in range(20)}) == 20
 
 
 @pytest.mark.parametrize("name", GETTERS)
-def test_0_14_a_default_may_hold_any_object_and_itself(name):
+def test_a_default_may_hold_any_object_and_itself(name):
     default = {"objects": [object(), Decimal(0), defaultdict(list)], "tags": {"new"}}
     default["root"] = [default]
     with Store.in_memory() as store:

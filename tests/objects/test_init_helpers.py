@@ -1,4 +1,4 @@
-"""Attributes that a plain class builds in ``__init__``: 0.13.0 rebuilt helpers, and 0.14.0 stored changed data."""
+"""A plain class stores the attributes that it builds in ``__init__``, except for those in ``removed_fields``."""
 
 import socket
 

@@ -1,140 +1,42 @@
-"""The data of all releases opens, and the programs of the last one run. ``record.py`` records a new release."""
+"""The data directories, backups and secrets of all releases open intact. ``record.py`` records a new release."""
 
 import json
 import shutil
-import subprocess
-import sys
-from contextlib import ExitStack
-from http import HTTPStatus
-from http.client import HTTPConnection
+from contextlib import ExitStack, closing
+from functools import partial
 from importlib import import_module
 from pathlib import Path
 from uuid import UUID
 
 import pytest
 
-from examples.kv_store import KeyValueStore
 from pyraft_lite import idempotency_key
 from pyraft_lite.locks import Locks
+from pyraft_lite.objects.hosting.workers.board import Board
+from pyraft_lite.storage import JournaledStore
 from pyraft_lite.store import Store
 from pyraft_lite.testing import LocalCluster
-from pyraft_lite.testing.processes import LocalNode, free_ports
+from pyraft_lite.testing.processes import free_ports
 from tests.compat.recorded import (
     ADDRESS,
-    EXAMPLES,
     HOLDER,
     IN_DATABASE,
     IN_JOURNAL,
     IN_SNAPSHOT,
-    RELEASES,
     STORED,
-    SURFACE,
     WAITERS,
     WORDS,
+    at_recorded_address,
     increment,
     object_cluster,
+    releases,
     sqlite_cluster,
 )
-from tests.compat.surface import gone, is_kept
 from tests.e2e.harness import ALONE
 from tests.support.archives import unpack
-from tests.support.certificates import Authority
 from tests.support.example_cluster import ExampleCluster
 from tests.support.platforms import needs_loopback_range
 from tests.support.programs import run_program
-
-
-def test_nothing_public_is_gone_or_changed() -> None:
-    """To break a recorded line on purpose, delete it, and add an upgrade step to the changelog."""
-    lost = sorted(gone(SURFACE.read_text().splitlines()))
-    if lost:
-        pytest.fail("\n".join(lost), pytrace=False)
-
-
-@pytest.mark.parametrize(
-    ("recorded", "today", "kept"),
-    [
-        ("f(a, b=1, *, c=2)", "f(a, b=1, *, c=2)", True),
-        ("f(a, b=1, *, c=2)", "f(a=0, b=1, *, d=3, c=2, **others)", True),
-        ("f(*, a, **others)", "f(*, a, b=1, **others)", True),
-        ("f(*, a, **others)", "f(*, a, b=1)", False),
-        ("f(a, b=1, *, c=2)", "f(a, b=1)", False),
-        ("f(a, b=1, *, c=2)", "f(a, b=2, *, c=2)", False),
-        ("f(a, b=1, *, c=2)", "f(b=1, a=0, *, c=2)", False),
-        ("f(a, b=1, *, c=2)", "f(a, b=1, *, c=2, d)", False),
-        ("f(a, b=1, *, c=2)", "g(a, b=1, *, c=2)", False),
-        ("f(a, b)", "f(a, b=1, *, c)", False),
-        ("f(a, /)", "f(b)", True),
-        ("f(a, /)", "f(*, a)", False),
-        ("f(a)", "f(a, /)", False),
-        ("program --size min 2", "program --size min 1", True),
-        ("program --size min 2", "program --size min 3", False),
-        ("program --size max 2", "program --size max 3", True),
-        ("program --size max 2", "program --size max 1", False),
-        ("program --size max 2", "program --size VALUE", True),
-        ("program needs ['--a', '--b']", "program needs ['--b']", True),
-        ("program needs ['--a']", "program needs ['--a', '--b']", False),
-        ("program --flag", "program --other", False),
-    ],
-)
-def test_functions_and_flags_may_accept_more(recorded: str, today: str, kept: bool) -> None:
-    assert is_kept(recorded, {today}) == kept
-
-
-@pytest.mark.parametrize(
-    ("program", "kind"),
-    [
-        pytest.param(KeyValueStore, "class", id="class"),
-        pytest.param(KeyValueStore, "tls", id="tls"),
-        pytest.param([sys.executable, str(EXAMPLES / "sqlite_shop/server.py")], "sqlite", id="sqlite"),
-    ],
-)
-def test_a_node_serves_the_recorded_paths_and_metrics(program, kind, tmp_path: Path, monkeypatch) -> None:
-    recorded = SURFACE.read_text().splitlines()
-    metrics = {line.split()[1] for line in recorded if line.startswith("metric ")}
-    database_metrics = {name for name in metrics if name.startswith(("raft_database_", "raft_transaction_"))}
-    ca_metrics = {name for name in metrics if name.startswith("tls_ca_")}
-    expected = {"class": metrics - database_metrics - ca_metrics, "tls": ca_metrics, "sqlite": database_metrics}[kind]
-    if kind == "tls":
-        monkeypatch.setenv("RAFT_TLS_PEER_NAMES", "127.0.0.1")
-        for name, value in Authority(tmp_path).variables("127.0.0.1").items():
-            monkeypatch.setenv(name, value)
-    (port,) = free_ports(1)
-    cluster = LocalCluster(program, tmp_path, size=1)
-    cluster.flags = *ALONE, "--http_address", f"127.0.0.1:{port}"
-    with cluster:
-        cluster.leader()
-        lost = []
-        for path in (line.removeprefix("http ") for line in recorded if line.startswith("http ")):
-            connection = HTTPConnection("127.0.0.1", port, timeout=10)
-            connection.request("GET", path)
-            response = connection.getresponse()
-            if response.status != HTTPStatus.OK:
-                lost.append(path)
-            elif path == "/metrics":
-                served = response.read().decode()
-                lost += [name for name in sorted(expected) if f"\n# TYPE {name} " not in served]
-            connection.close()
-    assert not lost
-
-
-def releases(file: str) -> pytest.MarkDecorator:
-    """Runs a test with this file of each release that has one."""
-    found = sorted(RELEASES.glob(f"*/{file}"))
-    return pytest.mark.parametrize("file", found, ids=[path.parent.name for path in found])
-
-
-def version_of(file: Path) -> list[int]:
-    return [int(part) for part in file.parent.name.removeprefix("v").split("_")]
-
-
-def programs(*files: str) -> pytest.MarkDecorator:
-    """Like :func:`releases`, for tests without stored data, which take only the last release."""
-    found = [max(RELEASES.glob(f"v*/{file}"), key=version_of) for file in files]
-    return pytest.mark.parametrize("file", found, ids=[f"{path.parent.name}-{path.stem}" for path in found])
-
-
-at_recorded_address = pytest.mark.xdist_group("the address of the recorded nodes")
 
 
 @releases("words.tar.xz")
@@ -147,6 +49,14 @@ def test_words_are_still_there(tmp_path: Path, file: Path) -> None:
             cluster.operate("a", "Barrier")
             assert cluster.words("a") == [*WORDS]
             cluster.kill("a")
+
+
+@releases("locks.tar.xz")
+def test_the_commit_file_counts_beside_its_disk_id(tmp_path, file):
+    """A node silently ignores a commit file whose checksum does not match, and that checksum covers the disk id."""
+    unpack(file, tmp_path)
+    with closing(JournaledStore(tmp_path / "a", ADDRESS)) as store:
+        assert 0 < store.commit_file.read().index <= store.last_index()
 
 
 @needs_loopback_range
@@ -228,6 +138,19 @@ def test_the_store_keeps_its_values_and_their_expiry(tmp_path, file):
             assert store.page(place).items == {f"{place}/counter": 3, f"{place}/value": STORED}
 
 
+@needs_loopback_range
+@at_recorded_address
+@releases("workers.tar.xz")
+def test_workers_continue_with_the_files_of_killed_workers(tmp_path, file):
+    unpack(file, tmp_path)
+    data = tmp_path / "a"
+    with closing(JournaledStore(data, ADDRESS)) as store, closing(Board(data / "workers/board")) as board:
+        assert board.acknowledged() == store.last_index()
+    join = partial(Store.node, ADDRESS, data=data, peers=ADDRESS, timeout=30)
+    with join() as host, join() as worker:
+        assert [host.get_local("worker"), worker.get_local("host")] == [2, 1]
+
+
 def orders_of(file):
     """Returns the module of the release that recorded ``file``, and the ids of its orders by name."""
     ids = json.loads(file.with_name("orders.json").read_text())
@@ -295,14 +218,6 @@ def test_raftadmin_checks_a_backup_and_the_data_of_nodes(tmp_path, file):
         assert "  member: " in result.stdout
 
 
-@programs("reminders.py")
-def test_a_program_with_embedded_nodes_watches_and_locks_runs(tmp_path, file):
-    (port,) = free_ports(1)
-    command = [sys.executable, file, f"127.0.0.1:{port}", tmp_path]
-    result = subprocess.run(command, capture_output=True, text=True, timeout=100, check=False)
-    assert result.returncode == 0, result.stderr
-
-
 @needs_loopback_range
 @at_recorded_address
 @releases("sqlite.tar.xz")
@@ -314,26 +229,3 @@ def test_a_disk_fsm_resumes_or_rebuilds_its_database(tmp_path, file, has_databas
     for expected in (3, 4):
         with sqlite_cluster(file.parent, tmp_path):
             assert increment(file.parent) == expected
-
-
-@programs(*sorted({folder.name for folder in RELEASES.glob("v*/sqlite_*/")}))
-def test_the_sqlite_service_passes_its_own_tests(tmp_path, monkeypatch, file):
-    monkeypatch.setenv("TMPDIR", str(tmp_path))
-    copy = shutil.copytree(file, tmp_path / "copy")
-    result = subprocess.run([sys.executable, "-m", "pytest"], cwd=copy, capture_output=True, text=True, check=False)
-    assert result.returncode == 0, result.stdout + result.stderr
-
-
-@programs("grpc_kv_store.py")
-def test_a_service_runs(tmp_path: Path, file: Path) -> None:
-    class Cluster(ExampleCluster):
-        def command(self, node: LocalNode) -> list[str]:
-            return [sys.executable, str(file), *super().command(node)[3:]]
-
-    with Cluster(tmp_path, ["a", "b"]) as cluster:
-        cluster.form()
-        with cluster.channel(cluster.leader()) as channel:
-            assert (
-                channel.unary_unary("/KeyValue/Write", bytes, bytes)(b'["put", "key", "value"]', timeout=5) == b"null"
-            )
-            assert channel.unary_unary("/KeyValue/Read", bytes, bytes)(b'"key"', timeout=5) == b'"value"'
