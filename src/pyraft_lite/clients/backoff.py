@@ -4,8 +4,6 @@ import random
 
 import grpc
 
-from grpc_lite.status import CallError
-
 SHORTEST_PAUSE, LONGEST_PAUSE = 0.02, 1.6
 """Seconds between two attempts. A leadership transfer takes about as long as the shortest pause."""
 
@@ -19,7 +17,7 @@ class Backoff:
     def __init__(self, first: float = SHORTEST_PAUSE) -> None:
         self._pause = first
 
-    def after(self, error: CallError | None = None) -> float:
+    def after(self, error: grpc.aio.AioRpcError | None = None) -> float:
         """Returns the seconds to wait after a failed attempt."""
         is_overloaded = error is not None and error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
         pause = max(self._pause, OVERLOAD_PAUSE) if is_overloaded else self._pause
