@@ -11,7 +11,7 @@ from grpc import StatusCode
 
 from grpc_lite.client.channel import Channel
 from grpc_lite.server.handlers import behaviour_of, handler_like
-from grpc_lite.status import NO_RETRY
+from grpc_lite.status import NO_RETRY, NOTHING_WRITTEN
 from pyraft_lite import CallError
 from pyraft_lite.core import errors
 from pyraft_lite.node.services.failures import PreconditionError
@@ -38,23 +38,26 @@ ERRORS = {
     "cancel": asyncio.CancelledError,
 }
 
+METHODS = "Call", "List"
+
 LISTINGS = {
-    "unlisted": (),
-    "listed": ("Call", "List"),
-    "says-yes": dict.fromkeys(("Call", "List"), lambda request, error: True),
-    "says-no": dict.fromkeys(("Call", "List"), lambda request, error: False),
+    "unlisted": {},
+    "repeatable": {"repeatable": METHODS},
+    "listed": {"unrepeatable": METHODS},
+    "says-yes": {"unrepeatable": dict.fromkeys(METHODS, lambda request, error: True)},
+    "says-no": {"unrepeatable": dict.fromkeys(METHODS, lambda request, error: False)},
 }
 
 PLACES = "method", "inner", "before", "after"
-SITUATIONS = "follower", "leader", "written"
+SITUATIONS = "follower", "leader", "with-id", "written"
 
 
 async def act(raft, context, *places):
     """Fails at one of these places, if the metadata says so."""
     wanted = dict(context.invocation_metadata())
     is_place = wanted["place"] in places
-    if wanted["situation"] == "written" and ("method" in places or (is_place and "before" in places)):
-        await raft.apply(encode_word("word"))
+    if wanted["situation"] in ("with-id", "written") and ("method" in places or (is_place and "before" in places)):
+        await raft.apply(encode_word("word"), b"id" if wanted["situation"] == "with-id" else b"")
     if is_place:
         raise ERRORS[wanted["error"]]()
 
@@ -98,7 +101,7 @@ def add_services(node):
             name,
             Failing(node.raft),
             partial(register, name=name),
-            unrepeatable=LISTINGS[listing],
+            **LISTINGS[listing],
             reason_for=lambda error: type(error).__name__,
             interceptors=[Around(node.raft)] if has_interceptor else None,
         )
@@ -115,31 +118,39 @@ async def outcome(channel, method, place, situation, listing, error):
         raised = ERRORS[error]()
         assert caught.value.details() == (raised.details() if isinstance(raised, CallError) else str(raised))
         assert caught.value.reason == type(raised).__name__
-    return caught.value.code().name[:7] + "!" * list(caught.value.trailing_metadata()).count(NO_RETRY)
+    trailers = list(caught.value.trailing_metadata())
+    return caught.value.code().name[:7] + "!" * trailers.count(NO_RETRY) + "+" * trailers.count(NOTHING_WRITTEN)
 
 
-async def test_each_failure_has_its_recorded_outcome(tmp_path):
-    rows = [["method", "place", "node", "listing", *ERRORS]]
+async def test_each_failure_has_its_recorded_outcome_wherever_it_happens(tmp_path):
+    header, *rows = (line.split() for line in TABLE.read_text().splitlines() if line and not line.startswith("#"))
+    assert header[2:] == list(ERRORS)
+    table = {(situation, listing): cells for situation, listing, *cells in rows}
     async with two_nodes(tmp_path, add_services) as cluster:
-        for case in product(("Call", "List"), PLACES, SITUATIONS, LISTINGS):
-            async with Channel(cluster.follower if "follower" in case else cluster.leader) as channel:
-                rows.append([*case, *[await outcome(channel, *case, error) for error in ERRORS]])
-    assert rows == [line.split() for line in TABLE.read_text().splitlines() if line and not line.startswith("#")]
+        for case in product(METHODS, PLACES, SITUATIONS, LISTINGS):
+            _, place, situation, listing = case
+            if place == "before" and listing.startswith("says"):  # The function needs the method's request.
+                listing = "listed"
+            async with Channel(cluster.follower if situation == "follower" else cluster.leader) as channel:
+                cells = [await outcome(channel, *case, error) for error in ERRORS]
+            assert cells == table[situation, listing], case
 
 
-@pytest.mark.parametrize(("listing", "code"), [("unlisted", StatusCode.UNAVAILABLE), ("says-no", StatusCode.UNKNOWN)])
+@pytest.mark.parametrize(("listing", "code"), [("unlisted", StatusCode.UNAVAILABLE), ("listed", StatusCode.UNKNOWN)])
 async def test_the_removal_of_its_node_ends_a_stream(tmp_path, listing, code):
     class Endless:
+        Call = Failing.Call
+
         async def List(self, request, context):
             yield request
             await asyncio.Event().wait()
 
     def add(node):
-        node.add_service(NAME, Endless(), register, forward=Stub, unrepeatable=LISTINGS[listing])
+        node.add_service(NAME, Endless(), register, forward=Stub, **LISTINGS[listing])
 
     async with two_nodes(tmp_path, add, stop_grace=0.1) as cluster, Channel(cluster.follower) as channel:
         call = start(channel, "List", "first", timeout=60)
         assert (await call.read()).value == "first"
         await cluster.nodes[0].raft.remove_server("b")
         assert (await call.code(), await call.details()) == (code, errors.NotLeaderError.message)
-        assert not await call.trailing_metadata()
+        assert NO_RETRY not in await call.trailing_metadata()

@@ -1,0 +1,294 @@
+"""A node refuses the writes that a retry could repeat, and tells the client what a failed attempt has written."""
+
+import asyncio
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+
+import pytest
+from google.protobuf.wrappers_pb2 import StringValue
+from grpc import StatusCode
+
+from grpc_lite.client.channel import Channel
+from grpc_lite.server.engines import ENGINES
+from grpc_lite.status import NO_RETRY, NOTHING_WRITTEN
+from pyraft_lite import CallError, Deduplicated, LeadershipLostError, NotLeaderError, request_id
+from pyraft_lite.clients.retry_marks import MARK
+from pyraft_lite.sqlite import SqliteFSM
+from tests.parity.servers import NAME, Stub, call, new_node, register, two_nodes
+from tests.runtime.raft_cluster import Journal
+from tests.support.timing import until
+
+ID = ("raft-request-id", "0123456789abcdef")
+
+
+class Store(SqliteFSM):
+    migrations = ("CREATE TABLE items (item)",)
+
+    def execute(self, db, entry):
+        insert(db, entry.data)
+
+
+def insert(db, item):
+    db.execute("INSERT INTO items VALUES (?)", [item])
+
+
+def count(db):
+    return db.execute("SELECT count(*) FROM items").fetchone()[0]
+
+
+@asynccontextmanager
+async def serving(tmp_path, act, new_fsm=Store, engine=ENGINES[0], **keywords):
+    """Yields two nodes whose methods call ``act(node, context)`` for each request, and the store of the leader."""
+    stores = []
+
+    class Service:
+        def __init__(self, node):
+            self.node = SimpleNamespace(raft=node.raft, store=stores[node.raft.id == "b"])
+
+        async def Call(self, request, context):
+            await act(self.node, context)
+            return request
+
+        async def Chat(self, requests, context):
+            async for request in requests:
+                yield await self.Call(request, context)
+
+    def add(node):
+        node.add_service(NAME, Service(node), register, forward=Stub, **keywords)
+
+    def create():
+        stores.append(new_fsm())
+        return stores[-1]
+
+    async with two_nodes(tmp_path, add, new_fsm=create, grpc_engine=engine) as cluster:
+        cluster.store = stores[0]
+        yield cluster
+
+
+WRITES = {
+    "transaction": lambda node, key=b"": node.store.transaction(insert, b"item", request_id=key),
+    "submit": lambda node, key=b"": node.store.submit(b"item", key),
+    "apply": lambda node, key=b"": node.raft.apply(b"item", key),
+    "apply_all": lambda node: node.raft.apply_all([b"item"]),
+    "thread": lambda node: asyncio.to_thread(asyncio.run, node.store.submit(b"item")),
+}
+
+
+# -- marked calls ----------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+@pytest.mark.parametrize("write", WRITES)
+async def test_a_marked_call_cannot_write_without_an_id(tmp_path, write, engine):
+    async with serving(tmp_path, lambda node, _: WRITES[write](node), engine=engine) as cluster:
+        for address in (cluster.leader, cluster.follower):
+            code, details = (await call(address, metadata=[MARK, ID]))["status"]
+            assert code is StatusCode.UNKNOWN
+            assert "request_id(context)" in details
+            assert "repeatable" in details
+        assert await cluster.store.read(count) == 0
+        assert (await call(cluster.follower))["raised"] is None
+        assert await cluster.store.read(count) == 1
+
+
+@pytest.mark.parametrize("write", ["transaction", "submit", "apply"])
+async def test_a_marked_call_writes_with_an_id_after_a_lookup(tmp_path, write):
+    async def act(node, context):
+        await node.store.transaction(count)
+        await WRITES[write](node, request_id(context))
+
+    async with serving(tmp_path, act) as cluster:
+        for _ in range(2):
+            assert (await call(cluster.follower, metadata=[MARK, ID]))["raised"] is None
+        assert await cluster.store.read(count) == 1
+
+
+@pytest.mark.parametrize(
+    ("keywords", "rows"),
+    [
+        ({"repeatable": ["Call"]}, 1),
+        ({"repeatable": ["Chat"]}, 0),
+        ({"unrepeatable": ["Call"]}, 0),
+        ({"unrepeatable": {"Call": lambda request, error: request.value != "succeed"}}, 1),
+        ({"unrepeatable": {"Call": lambda request, error: not error.had_no_effect}}, 0),
+        ({"unrepeatable": {"Call": lambda request, error: 1 / 0}}, 0),
+    ],
+)
+async def test_the_application_can_allow_the_write_of_a_marked_call(tmp_path, keywords, rows):
+    async with serving(tmp_path, lambda node, _: WRITES["transaction"](node), **keywords) as cluster:
+        await call(cluster.leader, metadata=[MARK])
+        assert await cluster.store.read(count) == rows
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+async def test_the_mark_covers_the_cleanup_after_an_abort_but_not_a_worker_that_outlives_the_call(tmp_path, engine):
+    call_is_over, workers = asyncio.Event(), []
+
+    async def work(node):
+        await call_is_over.wait()
+        await node.store.submit(b"worker")
+
+    async def act(node, context):
+        workers.append(asyncio.create_task(work(node)))
+        try:
+            await context.abort(StatusCode.NOT_FOUND, "gone")
+        finally:
+            try:
+                await node.store.submit(b"cleanup")
+            finally:
+                asyncio.get_running_loop().call_later(0.1, call_is_over.set)
+
+    async with serving(tmp_path, act, engine=engine) as cluster:
+        await call(cluster.leader, metadata=[MARK])
+        await asyncio.gather(*workers)
+        assert await cluster.store.query("SELECT item FROM items") == [(b"worker",)]
+
+
+@pytest.mark.parametrize("keywords", [{"repeatable": ["Cal"]}, {"repeatable": ["Call"], "unrepeatable": ["Call"]}])
+async def test_a_wrong_name_in_repeatable_is_rejected(tmp_path, keywords):
+    async with new_node(tmp_path / "a") as node:
+        with pytest.raises(ValueError, match=r"repeatable.*'?Cal"):
+            node.add_service(NAME, SimpleNamespace(Call=print), register, **keywords)
+
+
+# -- trailers --------------------------------------------------------------------------------------------------------
+
+
+async def abort(context, trailers):
+    await context.abort(StatusCode.UNAVAILABLE, "busy", trailers)
+
+
+async def set_code(context, trailers):
+    context.set_code(StatusCode.UNAVAILABLE)
+    context.set_trailing_metadata(trailers)
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+@pytest.mark.parametrize("fail", [abort, set_code])
+async def test_the_trailers_describe_this_call_even_if_the_method_copies_others(tmp_path, fail, engine):
+    async def act(node, context):
+        await node.store.transaction(count)
+        if (key := dict(context.invocation_metadata()).get("write")) is not None:
+            await WRITES["transaction"](node, key.encode())
+        await fail(context, (("own", "1"), NOTHING_WRITTEN))
+
+    cases = ([], [NOTHING_WRITTEN]), ([("write", "")], [NO_RETRY]), ([("write", "key")], [])
+    async with serving(tmp_path, act, engine=engine) as cluster:
+        for metadata, added in cases:
+            async with Channel(cluster.follower if added else cluster.leader) as channel:
+                with pytest.raises(CallError) as caught:
+                    await Stub(channel).Call(StringValue(), metadata=metadata)
+            assert caught.value.code() is StatusCode.UNAVAILABLE
+            assert sorted(caught.value.trailing_metadata()) == sorted([("own", "1"), *added])
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+async def test_a_call_beyond_the_limit_has_written_nothing(tmp_path, engine):
+    started, release = asyncio.Event(), asyncio.Event()
+
+    async def act(node, context):
+        started.set()
+        await release.wait()
+
+    async with serving(tmp_path, act, engine=engine, calls=1) as cluster:
+        first = asyncio.create_task(call(cluster.leader))
+        await started.wait()
+        refused = await call(cluster.leader)
+        release.set()
+        await first
+    assert refused["raised"] is StatusCode.RESOURCE_EXHAUSTED
+    assert NOTHING_WRITTEN in refused["trailers"]
+
+
+async def test_a_follower_does_not_vouch_for_a_forwarded_call_that_has_broken_off(tmp_path):
+    connections = []
+
+    async def act(node, context):
+        await WRITES["transaction"](node)
+        connections.append(context._connection)
+        await asyncio.Event().wait()
+
+    async with serving(tmp_path, act) as cluster:
+        broken_off = asyncio.create_task(call(cluster.follower))
+        await until(lambda: connections)
+        connections[0]._transport.abort()
+        assert ((await broken_off)["raised"], broken_off.result()["trailers"]) == (StatusCode.UNAVAILABLE, [])
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+@pytest.mark.parametrize("via", ["leader", "follower"])
+@pytest.mark.parametrize(
+    ("last", "code", "trailer"),
+    [(NotLeaderError, StatusCode.UNAVAILABLE, NOTHING_WRITTEN), (LeadershipLostError, StatusCode.UNKNOWN, NO_RETRY)],
+)
+async def test_only_the_unanswered_writes_of_a_stream_count(tmp_path, last, code, trailer, via, engine):
+    async def act(node, context):
+        rows = await node.store.read(count)
+        if rows < 2 or last is LeadershipLostError:
+            await WRITES["transaction"](node)
+        if rows == 2:
+            raise last
+
+    async with serving(tmp_path, act, engine=engine) as cluster, Channel(getattr(cluster, via)) as channel:
+        stream = Stub(channel).Chat(iter([StringValue()] * 3))
+        assert (await stream.read(), await stream.read()) == (StringValue(), StringValue())
+        assert (await stream.code(), list(await stream.trailing_metadata())) == (code, [trailer])
+
+
+async def test_a_pipelined_write_counts_until_its_own_request_is_answered(tmp_path):
+    class ReadsAhead:
+        def __init__(self, raft):
+            self.raft = raft
+
+        async def Chat(self, requests, context):
+            first = await anext(requests)
+            await anext(requests)
+            await self.raft.apply(b"second")
+            yield first
+            raise NotLeaderError
+
+    def add(node):
+        node.add_service(NAME, ReadsAhead(node.raft), register)
+
+    async with two_nodes(tmp_path, add, new_fsm=Journal) as cluster:
+        assert (await call(cluster.leader, "Chat"))["raised"] is StatusCode.UNKNOWN
+
+
+# -- one id for two writes -------------------------------------------------------------------------------------------
+
+deduplicating = pytest.mark.parametrize("new_fsm", [Store, lambda: Deduplicated(Journal())], ids=["sqlite", "memory"])
+
+
+@deduplicating
+@pytest.mark.parametrize("is_concurrent", [False, True])
+async def test_a_second_different_command_with_the_id_of_its_call_fails(tmp_path, new_fsm, is_concurrent):
+    async def act(node, context):
+        debit, credit = (node.raft.apply(each, request_id(context, prefix=b"a/")) for each in (b"debit", b"credit"))
+        await (asyncio.gather(debit, credit) if is_concurrent else debit)
+        if not is_concurrent:
+            await credit
+
+    async with serving(tmp_path, act, new_fsm) as cluster:
+        code, details = (await call(cluster.leader, metadata=[ID]))["status"]
+    assert code is StatusCode.UNKNOWN
+    assert "already used its request id for a different write" in details
+
+
+@deduplicating
+async def test_a_call_may_repeat_a_command_or_a_key_of_its_own(tmp_path, new_fsm):
+    async def act(node, context):
+        for stamp in (b"1", b"2"):
+            await node.raft.apply(b"same", request_id(context))
+            await node.raft.apply(stamp, b"event")
+
+    async with serving(tmp_path, act, new_fsm) as cluster:
+        assert (await call(cluster.leader, metadata=[ID]))["raised"] is None
+
+
+async def test_a_plain_state_machine_may_get_the_id_of_a_call_twice(tmp_path):
+    async def act(node, context):
+        for command in (b"debit", b"credit"):
+            await node.raft.apply(command, request_id(context))
+
+    async with serving(tmp_path, act, Journal) as cluster:
+        assert (await call(cluster.leader, metadata=[ID]))["raised"] is None
