@@ -16,7 +16,7 @@ class ContextView:
     def __getattr__(self, name: str) -> Any:
         return getattr(self._context, name)
 
-    # Assigning to these two sets the status, as on the underlying context.
+    # As properties, these methods reject an assignment, which would not set the status.
     code = property(lambda self: self._context.code)
     details = property(lambda self: self._context.details)
 
