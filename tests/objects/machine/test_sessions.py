@@ -6,12 +6,13 @@ import threading
 from dataclasses import dataclass, field
 from types import SimpleNamespace
 
+import grpc
 import msgspec
 import pytest
 
 from grpc_lite.status import CallError
 from pyraft_lite import CommandError, OutcomeUnknownError, Replicated, UpgradeNeededError, command, query
-from pyraft_lite.core.errors import NotLeaderError
+from pyraft_lite.clients.reasons import Reason
 from pyraft_lite.objects.client.calls import ObjectClient
 from pyraft_lite.objects.client.proxy import make_proxy
 from pyraft_lite.objects.compat.formats import ClusterVersion
@@ -153,18 +154,12 @@ async def connected(machine, *outcomes):
     return make_proxy(type(machine.state), client)
 
 
-def unavailable(details):
-    import grpc
-
-    return CallError(grpc.StatusCode.UNAVAILABLE, details)
-
-
-@pytest.mark.parametrize(("details", "is_certain"), [(NotLeaderError.message, True), ("the connection broke", False)])
-async def test_a_command_that_never_ran_is_sent_again_in_a_new_session(details, is_certain):
+@pytest.mark.parametrize(("reason", "is_certain"), [(Reason.NOT_ACCEPTED, True), ("", False)])
+async def test_a_command_that_never_ran_is_sent_again_in_a_new_session(reason, is_certain):
     machine = ObjectMachine(Account)
     account = await connected(machine)
     assert await account.deposit(5) == 5
-    account.__replicated_client__._own.channel.outcomes = [unavailable(details)]
+    account.__replicated_client__._own.channel.outcomes = [CallError(grpc.StatusCode.UNAVAILABLE, "failed", reason)]
     machine._sessions.by_token.clear()
     if is_certain:
         assert await account.deposit(5) == 10
