@@ -144,11 +144,14 @@ def test_the_store_keeps_its_values_and_their_expiry(tmp_path, file):
 def test_workers_continue_with_the_files_of_killed_workers(tmp_path, file):
     unpack(file, tmp_path)
     data = tmp_path / "a"
-    with closing(JournaledStore(data, ADDRESS)) as store, closing(Board(data / "workers/board")) as board:
-        assert board.acknowledged() == store.last_index()
-    join = partial(Store.node, ADDRESS, data=data, peers=ADDRESS, timeout=30)
+    with closing(Board(data / "workers/board")) as board:
+        acknowledged = board.acknowledged()
+    join = partial(reminders_of(file).node, ADDRESS, data=data, peers=ADDRESS, timeout=30)
     with join() as host, join() as worker:
-        assert [host.get_local("worker"), worker.get_local("host")] == [2, 1]
+        indexes = host.waiting()
+        assert [*indexes] == ["host", "worker"]
+        assert worker.waiting() == indexes
+        assert acknowledged == indexes["worker"]
 
 
 def orders_of(file):
