@@ -138,7 +138,7 @@ groups:
 
       - alert: RaftIdempotencyKeysNearLimit
         # Responses fill the memory before the keys reach their limit.
-        expr: max by (job) (raft_idempotency_bytes / raft_idempotency_limit_bytes or raft_idempotency_keys / raft_idempotency_keys_limit) > 0.8
+        expr: max by (job) (raft_idempotency_bytes / raft_idempotency_limit_bytes) > 0.8
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} has reached {{ $value | humanizePercentage }} of its limit on idempotency keys"

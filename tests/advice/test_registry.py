@@ -7,9 +7,9 @@ from pathlib import Path
 from pyraft_lite.admin.raftadmin import SERVICE, command_name
 from tests.admin import test_backup, test_no_effect, test_raftadmin
 from tests.advice import test_commands
-from tests.compat import test_interrupted_replay
 from tests.e2e import test_first_run, test_secret
 from tests.history import test_recorder
+from tests.objects.replay import test_interrupted_replay
 from tests.sqlite.recovery import test_commands as test_recovery
 from tests.stories import test_moves
 

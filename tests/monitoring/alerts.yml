@@ -16,8 +16,6 @@ tests:
       - {series: 'raft_link_faults_total{job="raft", instance="b", peer="c", kind="stalls"}', values: 0x24 1x5}
       - {series: 'raft_busy_seconds{job="raft", instance="a"}', values: 9x10 10x20}
       - {series: 'raft_disk_full{job="raft", instance="a"}', values: 0x10 1x20}
-      - {series: 'raft_idempotency_keys{job="raft", instance="a"}', values: 80x10 81x20}
-      - {series: 'raft_idempotency_keys_limit{job="raft", instance="a"}', values: 100x30}
       - {series: 'raft_idempotency_bytes{job="raft-large", instance="a"}', values: 80x10 81x20}
       - {series: 'raft_idempotency_limit_bytes{job="raft-large", instance="a"}', values: 100x30}
       - {series: 'raft_idempotency_keys{job="raft-large", instance="a"}', values: 1x30}
@@ -53,7 +51,7 @@ tests:
           - {labels: '{alertname="RaftLeaderStalls"}', value: 1}
           - {labels: '{alertname="RaftNodeStuck"}', value: 1}
           - {labels: '{alertname="RaftDiskFull"}', value: 1}
-          - {labels: '{alertname="RaftIdempotencyKeysNearLimit"}', value: 2}
+          - {labels: '{alertname="RaftIdempotencyKeysNearLimit"}', value: 1}
           - {labels: '{alertname="RaftTaskFails"}', value: 1}
           - {labels: '{alertname="RaftDiskHangs"}', value: 1}
           - {labels: '{alertname="RaftDiskSlow"}', value: 1}
