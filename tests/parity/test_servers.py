@@ -16,6 +16,7 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 
 from grpc_lite.server.context import ServicerContext
 from grpc_lite.server.engines import ENGINES
+from grpc_lite.status import NOTHING_WRITTEN
 from pyraft_lite import Security
 from tests.parity.servers import KINDS, NAME, Stub, call, plain_server, register, start, two_nodes
 from tests.parity.servicers import ACTS, PAIRS, Editor, Generators, ReadersAndWriters, Token, rich_status
@@ -56,6 +57,15 @@ async def compare(places, observe, *arguments):
     return expected
 
 
+def without_own_trailer(value):
+    """Removes the one trailer that a node adds, wherever it occurs in an observation."""
+    if isinstance(value, dict):
+        return {key: without_own_trailer(each) for key, each in value.items()}
+    if isinstance(value, list | tuple):
+        return [without_own_trailer(each) for each in value if each != NOTHING_WRITTEN]
+    return value
+
+
 SETUPS = {
     "no forwarding": (Generators, None, None),
     "generators": (Generators, None, Stub),
@@ -70,7 +80,7 @@ async def test_caller_and_servicer_see_the_same_everywhere(everywhere, setup):
     async def observe(address, servicer, method, act, headers):
         metadata = (*PAIRS, ("token", "ada"), ("raft-tenant", "north"), ("headers", headers))
         outcome = await call(address, method, act, metadata=metadata, timeout=100 if headers == "method" else None)
-        return outcome | await servicer.seen.get()
+        return without_own_trailer(outcome | await servicer.seen.get())
 
     async with everywhere(*SETUPS[setup]) as places:
         for method in KINDS:

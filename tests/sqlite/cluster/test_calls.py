@@ -64,15 +64,27 @@ async def test_a_missing_id_stays_empty_with_the_keywords_and_is_reported_once_o
 
 @pytest.mark.parametrize("first", ["submit", "transaction"])
 @pytest.mark.parametrize("second", ["submit", "transaction"])
-async def test_one_id_for_two_writes_is_reported(cluster, caplog, first, second):
-    def write(kind, context):
+async def test_a_method_cannot_reuse_the_id_of_an_interceptor(cluster, first, second):
+    def write(kind, sql, context):
         if kind == "submit":
-            return store.submit(script(INSERT), request_id(context))
-        return store.transaction(run, INSERT, request_id=request_id(context))
+            return store.submit(script(sql), request_id(context))
+        return store.transaction(run, sql, request_id=request_id(context))
 
-    cluster.interceptors = [Before(partial(write, first))]
+    cluster.interceptors = [Before(partial(write, first, INSERT))]
     store = await cluster.form("a")
-    assert await status_of(cluster, lambda _, context: write(second, context), WITH_ID) == OK
+    code, details = await status_of(cluster, lambda _, context: write(second, f"{INSERT} -- second", context), WITH_ID)
+    assert code is grpc.StatusCode.UNKNOWN
+    assert "already used its request id for a different write" in details
+    assert await store.query(COUNT) == [(1,)]
+
+
+async def test_a_key_of_the_program_for_two_different_writes_is_only_reported(cluster, caplog):
+    async def method(store, context):
+        for sql in (INSERT, f"{INSERT} -- second"):
+            await store.submit(script(sql), b"event")
+
+    await cluster.form("a")
+    assert await status_of(cluster, method, WITH_ID) == OK
     assert "Call used one request id for two writes" in caplog.text
 
 
