@@ -1,13 +1,16 @@
 """A mistake in a state machine is reported, and an unusual state machine that works keeps working."""
 
 import asyncio
+import threading
 from functools import wraps
 
 import pytest
 
-from pyraft_lite import FSM, RaftError
+from pyraft_lite import FSM, Deduplicated, RaftError
+from pyraft_lite.node.replicas.digest import Digest, Digester
 from tests.runtime.raft_cluster import Journal
 from tests.runtime.single_node import single_node
+from tests.support.timing import WAIT_TIMEOUT, until
 
 
 def journal(**members):
@@ -54,7 +57,9 @@ async def test_coroutine_as_response_warns_once(tmp_path, caplog):
     assert caplog.text.count("which no node runs") == 1
 
 
-@pytest.mark.parametrize("restore", [hidden, classmethod(lambda kind, _: kind()), FSM.restore])
+@pytest.mark.parametrize(
+    "restore", [hidden, classmethod(lambda kind, _: kind()), FSM.restore, lambda *_: [b"kept"], lambda *_: 1]
+)
 async def test_restore_without_effect_fails_the_start(tmp_path, restore):
     async with single_node(tmp_path, Journal()) as raft:
         await raft.apply(b"kept")
@@ -88,10 +93,65 @@ async def test_node_without_apply_leads_but_rejects_commands(tmp_path, caplog):
         await raft.barrier()
 
 
-async def test_snapshot_of_the_live_state_warns(tmp_path, caplog):
-    async with single_node(tmp_path, journal(snapshot=lambda self: self, persist=lambda *_: None)) as raft:
-        await raft.snapshot()
-    assert "return a copy" in caplog.text
+class Live(Journal):
+    """Its view is the state machine itself, and blocks until ``may_read`` is set."""
+
+    def __init__(self):
+        super().__init__()
+        self.is_read, self.may_read = threading.Event(), threading.Event()
+        self.seen = None
+
+    def snapshot(self):
+        return self
+
+    def read(self):
+        self.is_read.set()
+        self.may_read.wait(WAIT_TIMEOUT)
+        self.seen = list(self.commands)
+
+    def persist(self, sink):
+        self.read()
+        super().snapshot().persist(sink)
+
+
+async def apply_while_read(raft, fsm):
+    """Commits a command while the view is in use, and returns once it is applied."""
+    await until(fsm.is_read.is_set)
+    index = raft.last_index + 1
+    applying = asyncio.ensure_future(raft.apply(b"later"))
+    await until(lambda: raft.commit_index >= index)
+    await asyncio.wait([applying], timeout=0.1)
+    fsm.may_read.set()
+    await applying
+
+
+@pytest.mark.parametrize("on_loop", [False, True])
+@pytest.mark.parametrize("wrap", [lambda fsm: fsm, Deduplicated], ids=["plain", "deduplicated"])
+async def test_commands_wait_for_a_snapshot_of_the_live_state(tmp_path, wrap, on_loop):
+    fsm, restarted = Live(), Live()
+    async with single_node(tmp_path, wrap(fsm), apply_on_loop=on_loop) as raft:
+        await raft.apply(b"first", b"id")
+        await asyncio.gather(raft.snapshot(), apply_while_read(raft, fsm))
+    async with single_node(tmp_path, wrap(restarted)):
+        assert restarted.commands == [b"first", b"later"]
+
+
+@pytest.mark.parametrize("wrap", [lambda fsm: fsm, Deduplicated], ids=["plain", "deduplicated"])
+async def test_commands_wait_for_a_comparison_of_the_live_state(tmp_path, wrap):
+    fsm = Live()
+    async with single_node(tmp_path, wrap(fsm)) as raft:
+        digester = Digester(raft.runner, lambda view: view.read() or ())
+        raft.runner.on_marker = lambda marker: digester.start(Digest(marker))
+        await asyncio.gather(raft.append_marker(), apply_while_read(raft, fsm))
+        await digester.close()
+    assert (fsm.seen, fsm.commands) == ([], [b"later"])
+
+
+async def test_commands_continue_after_a_failed_snapshot_of_the_live_state(tmp_path):
+    async with single_node(tmp_path, journal(snapshot=lambda self: self, persist=lambda *_: 1 / 0)) as raft:
+        with pytest.raises(RaftError, match="ZeroDivisionError"):
+            await raft.snapshot()
+        assert await asyncio.wait_for(raft.apply(b"next"), WAIT_TIMEOUT)
 
 
 async def test_unrelated_snapshot_time_is_ignored(tmp_path):

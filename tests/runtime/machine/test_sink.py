@@ -6,6 +6,7 @@ import pickle
 import tarfile
 import zipfile
 from concurrent.futures import Future
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -102,6 +103,14 @@ def close_and_fail(sink):
     raise OSError("too late")
 
 
+def write_header(error, sink):
+    sink.write(b"header")
+    rest = Future()
+    if error is not None:
+        rest.set_exception(error)
+    return rest
+
+
 def keep_wrapper(sink):
     keep_wrapper.text = io.TextIOWrapper(sink, "utf-8")
     keep_wrapper.text.write("buffered")
@@ -112,6 +121,8 @@ def keep_wrapper(sink):
     [
         (write_async, "plain def"),
         (lambda sink: Future(), "unfinished future"),
+        (partial(write_header, None), "unfinished future"),
+        (partial(write_header, OSError("the writer failed")), "the writer failed"),
         (yield_data, "plain def"),
         (lambda sink: DATA, "returned bytes and wrote nothing"),
         (lambda sink: sink.write("text"), "encode the text"),
