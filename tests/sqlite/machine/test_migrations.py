@@ -1,5 +1,6 @@
 """A migration is atomic, has the same outcome in a replay, and cannot be rolled back unnoticed."""
 
+import re
 import shutil
 import sqlite3
 from concurrent.futures import ThreadPoolExecutor
@@ -74,8 +75,8 @@ def test_a_failed_migration_changes_nothing(sql, message):
             database.submit(script("INSERT INTO child (parent) VALUES (9)"))
 
 
-def test_a_command_sees_the_version_as_of_its_entry_and_a_replay_runs_the_logged_text(tmp_path, caplog):
-    store = Scripts(FAMILY, "CREATE TABLE edited (x)")
+def test_a_command_sees_the_version_as_of_its_entry(tmp_path):
+    store = Scripts(FAMILY, "CREATE TABLE logged (x)")
     store.execute = lambda db, entry: b"%d" % store.version
     machine = store._pyraft_machine()
     machine.open(tmp_path)
@@ -86,9 +87,33 @@ def test_a_command_sees_the_version_as_of_its_entry_and_a_replay_runs_the_logged
     assert rows(machine, "SELECT * FROM child") == []
     assert rows(machine, "SELECT * FROM logged") == []
     machine.close()
-    assert caplog.text.count("migration 2 was edited") == 1
-    with opened(Scripts(FAMILY.lower() + " -- A remark.", "CREATE TABLE edited (x)"), tmp_path):
-        assert (caplog.text.count("migration 1 was edited"), caplog.text.count("migration 2 was edited")) == (0, 2)
+
+
+@pytest.mark.parametrize("number", [1, 2])
+def test_a_program_with_an_edited_migration_refuses_to_run(tmp_path, number):
+    scripts = [FAMILY, "CREATE TABLE logged (x)"]
+    with opened(Scripts(*scripts), tmp_path / "a") as machine:
+        save(machine.snapshot(), tmp_path / "snapshot")
+    edited = [*scripts]
+    edited[number - 1] += "; CREATE TABLE added (x)"
+    refusal = f"migration {number} was edited .*{re.escape(repr(scripts[number - 1]))}"
+    with pytest.raises(IncompatibleError, match=refusal), opened(Scripts(*edited), tmp_path / "a"):
+        pass
+    with (
+        pytest.raises(IncompatibleError, match=refusal),
+        LocalDatabase(Scripts(*edited), restore=tmp_path / "snapshot"),
+    ):
+        pass
+    with opened(Scripts(FAMILY.lower() + " -- A remark.", scripts[1]), tmp_path / "a") as machine:
+        assert rows(machine, "SELECT * FROM logged") == []
+
+
+def test_a_replay_stops_before_a_migration_that_was_edited(tmp_path):
+    with closing(Scripts(FAMILY, "CREATE TABLE edited (x)")._pyraft_machine()) as machine:
+        machine.open(tmp_path)
+        with pytest.raises(IncompatibleError, match="migration 2 was edited"):
+            machine.apply_batch([migration(2, "CREATE TABLE logged (x)")], "mark")
+        assert machine.version == 1
 
 
 def test_a_program_without_a_migration_of_its_data_refuses_to_run(tmp_path):
@@ -108,7 +133,7 @@ def test_a_program_without_a_migration_of_its_data_refuses_to_run(tmp_path):
 
 @pytest.mark.parametrize("entry", [migration(2, "SELECT only_on_the_leader()"), migration(3, "")])
 def test_a_node_that_cannot_follow_the_leader_stops(tmp_path, entry):
-    with closing(Scripts(FAMILY, "", "")._pyraft_machine()) as machine:
+    with closing(Scripts(FAMILY, "SELECT only_on_the_leader()", "")._pyraft_machine()) as machine:
         machine.open(tmp_path)
         with pytest.raises(IncompatibleError, match=r"cannot run migration \d, unlike the leader"):
             machine.apply_batch([entry], "mark")

@@ -47,11 +47,10 @@ def cluster(cluster, new_store):
     return cluster
 
 
-def test_an_import_gets_its_batch_operations_and_data_migrations(new_store, tmp_path, caplog):
+def test_an_import_gets_its_batch_operations_and_data_migrations(new_store, tmp_path):
     with closing(sqlite3.connect(tmp_path / "app.db")) as db:
         db.executescript(f"{FAMILY}; INSERT INTO parent VALUES (1, 'ada'); INSERT INTO child VALUES (1, 1)")
         db.executescript("CREATE TABLE history (version_num); INSERT INTO history VALUES ('r1')")
-        db.execute("CREATE TRIGGER noted AFTER DELETE ON parent BEGIN SELECT 1; END")
     rebuild = """
         with op.get_context().autocommit_block():
             op.execute("PRAGMA foreign_keys=OFF")
@@ -70,7 +69,34 @@ def test_an_import_gets_its_batch_operations_and_data_migrations(new_store, tmp_
     store.revision_options = {"version_table": "history"}
     with LocalDatabase(store, restore=tmp_path / "app.db") as database:
         assert database.query("SELECT title, child.id, version_num FROM parent, child, history") == [("Ada", 1, "r3")]
-    assert "drop the triggers noted" in caplog.text
+
+
+REBUILD = "with op.batch_alter_table('users', recreate='always') as batch: batch.add_column(sa.Column('age', sa.Text))"
+DEPENDENTS = {
+    "trigger": "op.execute('CREATE TRIGGER Noted AFTER DELETE ON users BEGIN SELECT 1; END')",
+    "index": "op.execute('CREATE UNIQUE INDEX Noted ON users (lower(name))')",
+}
+
+
+@pytest.mark.filterwarnings("ignore:Skipped unsupported reflection")
+@pytest.mark.parametrize("kind", DEPENDENTS)
+def test_a_rebuild_must_not_lose_a_dependent_object_silently(new_store, kind):
+    history = CREATE, DEPENDENTS[kind], REBUILD
+    with pytest.raises(ValueError, match=f"has dropped the {kind} noted"), LocalDatabase(new_store(*history)):
+        pass
+    confirm = f"op.execute('DROP {kind} IF EXISTS [Noted];')"
+    for remedy, count in (DEPENDENTS[kind], 1), (confirm, 0), ("op.drop_table('users')", 0):
+        with LocalDatabase(new_store(*history, remedy)) as database:
+            assert database.query("SELECT count(*) FROM sqlite_schema WHERE name = 'Noted'") == [(count,)]
+
+
+async def test_a_revision_that_would_lose_a_trigger_is_rolled_back(cluster):
+    store = await cluster.form("a", CREATE, DEPENDENTS["trigger"])
+    await store.query("SELECT * FROM users")
+    await cluster.restart("a", CREATE, DEPENDENTS["trigger"], REBUILD)
+    await until(lambda: "the trigger noted" in cluster.nodes["a"].raft.managed.revisions.error)
+    store = await cluster.restart("a", CREATE, DEPENDENTS["trigger"])
+    assert await store.query("SELECT name FROM sqlite_schema WHERE type = 'trigger'", local=True) == [("Noted",)]
 
 
 def test_a_local_database_raises_the_error_of_a_revision(new_store):

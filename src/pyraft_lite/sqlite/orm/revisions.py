@@ -1,6 +1,5 @@
 """Reads and runs an application's Alembic revisions. Never runs its ``env.py``, which opens a different database."""
 
-import logging
 import sqlite3
 import threading
 import warnings
@@ -8,8 +7,11 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from sqlalchemy import event
+
 from pyraft_lite.sqlite.db.statements import quote
 from pyraft_lite.sqlite.orm.connection import OrmConnection
+from pyraft_lite.sqlite.orm.rebuilds import RebuildCheck
 
 try:
     from alembic.config import Config
@@ -22,8 +24,6 @@ except ModuleNotFoundError as error:
 
 _running = threading.Lock()
 """Alembic keeps its context in global variables, and a process may have several nodes."""
-
-logger = logging.getLogger("node")
 
 
 class Revisions:
@@ -77,16 +77,11 @@ class Revisions:
             return
         steps = [MigrationStep.upgrade_from_script(self._scripts.revision_map, each) for each in scripts]
         environment = EnvironmentContext(Config(), self._scripts, fn=lambda *_: steps)
-        triggers = _read_triggers(db)
+        check = RebuildCheck(db)
         with _running, environment, db.engine.connect() as connection:
+            event.listen(connection, "before_cursor_execute", check.before_statement, named=True)
             environment.configure(connection, **self._options)
             with environment.begin_transaction():
                 environment.run_migrations()
             connection.commit()
-        if dropped := sorted(triggers - _read_triggers(db)):
-            text = "the revisions drop the triggers %s: if batch mode has rebuilt their table, create them again"
-            logger.warning(text, ", ".join(dropped))
-
-
-def _read_triggers(db: sqlite3.Connection) -> set[str]:
-    return {name for (name,) in db.execute("SELECT name FROM sqlite_schema WHERE type = 'trigger'")}
+        check.require_no_loss()

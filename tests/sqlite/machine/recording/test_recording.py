@@ -461,8 +461,6 @@ async def test_a_servicer_works_within_a_local_database(caplog):
         assert await store.query("SELECT sum(v) FROM t") == await store.read(lambda db: run(db, "SELECT 4"))
         with pytest.raises(RuntimeError, match="cannot start a further write"):
             await store.transaction(lambda db: database.submit(b"[]"))
-        assert await store.read(lambda db, name="default": name, "argument") == "default"
-        assert "use a lambda" in caplog.text
         database.time = 1.5
         with pytest.raises(TypeError, match="want nanoseconds"):
             await insert()

@@ -1,0 +1,41 @@
+"""Detects the triggers and expression indexes that revisions lose when they rebuild a table.
+
+Alembic's batch mode copies a table, and drops the original. It does not copy these objects, so later writes would skip
+their audit rows or unique constraints without an error.
+"""
+
+import sqlite3
+
+from pyraft_lite.sqlite.db.statements import tokens
+
+_AT_RISK = """
+    SELECT type, name, tbl_name FROM sqlite_schema AS object
+    WHERE type = 'trigger' OR type = 'index' AND EXISTS (SELECT 1 FROM pragma_index_xinfo(object.name) WHERE cid = -2)
+"""
+"""The column number -2 stands for an expression."""
+
+
+class RebuildCheck:
+    """Watches the statements of one upgrade, which may consist of several revisions."""
+
+    def __init__(self, db: sqlite3.Connection) -> None:
+        self._db = db
+        self._expected: dict[tuple[str, str], str] = {}  # The table of each object, by its type and name.
+
+    def before_statement(self, statement: str, **_: object) -> None:
+        """Notes the objects that exist before a table changes, and forgets those that are dropped by name."""
+        match tokens(statement):
+            case ["drop" | "alter", "table", *_]:
+                for kind, name, table in self._db.execute(_AT_RISK).fetchall():
+                    self._expected.setdefault((kind, name.lower()), table.lower())
+            case ["drop", "trigger" | "index" as kind, *_, name, ";"] | ["drop", "trigger" | "index" as kind, *_, name]:
+                self._expected.pop((kind, name), None)
+
+    def require_no_loss(self) -> None:
+        """Raises ValueError if an object is missing, although its table still exists."""
+        schema = {(kind, name.lower()) for kind, name in self._db.execute("SELECT type, name FROM sqlite_schema")}
+        lost = [each for each, table in self._expected.items() if each not in schema and ("table", table) in schema]
+        if lost:
+            names = ", ".join(f"the {kind} {name}" for kind, name in lost)
+            step = "create each again after the rebuild, or confirm its loss with DROP TRIGGER or DROP INDEX IF EXISTS"
+            raise ValueError(f"rebuilding a table has dropped {names}: {step}")
