@@ -176,4 +176,5 @@ async def test_a_backup_comes_from_a_member_that_matches(nodes, tmp_path):
     leader.differ(difference())
     assert await back_up() == ["node-c"]
     await third.stop()
-    assert await back_up() == ["node-b", f"warning: only node-b could send a backup, and it has diverged: {TEXT}"]
+    code, _, errors = await run("raftadmin", leader.address, "backup", str(tmp_path / "file"))
+    assert (code, "only members that have diverged can send a backup" in errors) == (1, True)

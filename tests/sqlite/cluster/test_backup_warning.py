@@ -1,14 +1,15 @@
-"""A backup warns if its source should have been found equal, but was not."""
+"""A backup rejects a diverged source, and warns if its source should have been found equal, but was not."""
 
 import pytest
 
+from pyraft_lite import RaftError
 from pyraft_lite.admin import backup
 from pyraft_lite.admin.entrance import Target
 from pyraft_lite.pb.private.raft_status_pb2 import ClusterResponse
-from pyraft_lite.status.comparison import compare
+from pyraft_lite.status.comparison import DIFFERENT, compare
 from tests.sqlite.cluster.test_fitness import INSERT, run_round
 from tests.sqlite.stores import Scripts
-from tests.support.timing import WAIT_TIMEOUT
+from tests.support.timing import WAIT_TIMEOUT, until
 
 
 @pytest.fixture
@@ -27,9 +28,18 @@ async def test_a_backup_warns_unless_its_source_is_equal(cluster, warning_of, sa
     assert "which was not compared: it has not finished a round" in await warning_of(save)
     await run_round(cluster)
     assert await warning_of(save) == ""
+
+
+async def test_only_a_stale_backup_comes_from_a_diverged_member(cluster, warning_of):
+    await cluster.form("ab")
     cluster.edit("a", INSERT)
     await run_round(cluster)
-    assert "which has diverged: the part 'parent' differs" in await warning_of(save)
+    await until(lambda: all(each.raft.guard.findings().outcome == DIFFERENT for each in cluster.nodes.values()))
+    (cluster.directory / "backup").write_text("previous")
+    with pytest.raises(RaftError, match=r"only members that have diverged .* ADDRESS backup --stale"):
+        await warning_of(backup.save)
+    assert (cluster.directory / "backup").read_text() == "previous"
+    assert "which has diverged: the part 'parent' differs" in await warning_of(backup.save_stale)
 
 
 @pytest.mark.parametrize(("names", "interval"), [("a", 3600), ("ab", None)])
