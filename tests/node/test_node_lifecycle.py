@@ -47,12 +47,14 @@ async def test_run_needs_the_context_and_runs_once(tmp_path):
         await node.run()
 
 
-async def test_entering_warns_of_a_used_state_machine(tmp_path, caplog):
+async def test_a_node_cannot_be_entered_twice(tmp_path):
     node = Node(new_options(tmp_path), Journal())
     async with node:
-        assert "entered again" not in caplog.text
-    async with node:
-        assert "entered again" in caplog.text
+        with pytest.raises(RuntimeError, match="create a new Node"):
+            await node.__aenter__()
+        assert node.raft.state is not State.SHUTDOWN
+    with pytest.raises(RuntimeError, match="create a new Node"):
+        await node.__aenter__()
 
 
 async def test_different_thread_stops_a_node_with_a_plain_before_stop(tmp_path):

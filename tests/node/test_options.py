@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 
 from pyraft_lite import Config, NodeOptions, Settings
-from pyraft_lite.node.options import warn_of_options
 
 CONFIG = Config(local_id="a", local_address="a:1")
 OPTIONS = NodeOptions(raft=CONFIG, directory=Path("data"), listen="a:1")
@@ -50,16 +49,3 @@ def test_error_names_the_option(owner, name, value):
 def test_a_string_that_spells_false_is_rejected_in_the_settings():
     with pytest.raises(TypeError, match="lease_reads is the string 'false', must be a bool"):
         replace(OPTIONS, raft=replace(CONFIG, settings=Settings(lease_reads="false")))
-
-
-@pytest.mark.parametrize(
-    ("changes", "text"),
-    [
-        ({"bootstrap": True, "peers": ("a:1", "b:1")}, "forms its own cluster"),
-        ({"join": ("b:1",), "peers": ("a:1",)}, "ignores join"),
-    ],
-)
-def test_doubtful_option_warns(changes, text, caplog):
-    warn_of_options(replace(OPTIONS, **changes))
-    (message,) = caplog.messages
-    assert text in message
