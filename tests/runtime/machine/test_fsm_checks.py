@@ -6,7 +6,7 @@ from functools import wraps
 
 import pytest
 
-from pyraft_lite import FSM, Deduplicated, RaftError
+from pyraft_lite import FSM, Deduplicated, DiskFSM, RaftError
 from pyraft_lite.node.replicas.digest import Digest, Digester
 from tests.runtime.raft_cluster import Journal
 from tests.runtime.single_node import single_node
@@ -144,6 +144,32 @@ async def test_commands_wait_for_a_comparison_of_the_live_state(tmp_path, wrap):
         raft.runner.on_marker = lambda marker: digester.start(Digest(marker))
         await asyncio.gather(raft.append_marker(), apply_while_read(raft, fsm))
         await digester.close()
+    assert (fsm.seen, fsm.commands) == ([], [b"later"])
+
+
+class LiveDatabase(Live, DiskFSM):
+    mark = ""
+
+    def open(self, directory):
+        return self.mark
+
+    def apply_batch(self, entries, mark):
+        self.mark = mark
+        return [self.apply(each) for each in entries]
+
+    def restore(self, source, mark):
+        self.mark = mark
+
+    def release(self):
+        pass
+
+    close = release
+
+
+async def test_commands_wait_for_a_snapshot_of_a_live_database(tmp_path):
+    fsm = LiveDatabase()
+    async with single_node(tmp_path, fsm) as raft, asyncio.timeout(WAIT_TIMEOUT):
+        await asyncio.gather(raft.snapshot(), apply_while_read(raft, fsm))
     assert (fsm.seen, fsm.commands) == ([], [b"later"])
 
 
