@@ -2,6 +2,7 @@
 
 Run a node on each of three machines, and any number of workers::
 
+    export RAFT_TLS_SECRET_FILE=raft.secret  # The same on all machines; see docs/operations/security.md.
     export NODES=10.0.0.1:7000,10.0.0.2:7000,10.0.0.3:7000
     python back_office.py 10.0.0.1:7000 --data data --peers $NODES
     python back_office.py worker

@@ -2,6 +2,7 @@
 
 Run one on each machine, with the address of its node and the list of all nodes in the environment::
 
+    export RAFT_TLS_SECRET_FILE=raft.secret  # The same on all machines; see docs/operations/security.md.
     NODE=10.0.0.1:7000 NODES=10.0.0.1:7000,10.0.0.2:7000,10.0.0.3:7000 uvicorn box_office:app --host 0.0.0.0
 """
 

@@ -2,6 +2,7 @@
 
 Install ``fastapi``, ``uvicorn`` and ``apscheduler<4``, and run this on each machine::
 
+    export RAFT_TLS_SECRET_FILE=raft.secret  # The same on all machines; see docs/operations/security.md.
     NODE=10.0.0.1:7000 NODES=10.0.0.1:7000,10.0.0.2:7000,10.0.0.3:7000 uvicorn scheduler:app --workers 3
 
 Across a failover, "once" means that the job starts at most once for each period. A run is lost if its leader crashes

@@ -2,6 +2,7 @@
 
 Run them on any machine, with the addresses of the nodes in the environment::
 
+    export RAFT_TLS_SECRET_FILE=raft.secret  # The same on all machines; see docs/operations/security.md.
     NODES=10.0.0.1:7000,10.0.0.2:7000,10.0.0.3:7000 gunicorn --workers 4 workers:app
     NODES=10.0.0.1:7000,10.0.0.2:7000,10.0.0.3:7000 python workers.py
 """

@@ -59,9 +59,11 @@ def network(
 def on_network(system: Any, hosts: SimulatedNetwork, directory: Path) -> BenchCluster:
     """Returns a cluster of ``system`` in which each node runs on the host with its name."""
 
+    plaintext = () if issubclass(system, GoCluster) else ("--tls_mode=off",)
+
     class Variant(system):
         def launch(self, name: str, *flags: str) -> None:
-            hosts.run_on(name, partial(super().launch, name, *flags))
+            hosts.run_on(name, partial(super().launch, name, *plaintext, *flags))
 
     cluster = Variant(directory, NODES)
     for name, node in cluster.nodes.items():

@@ -6,11 +6,11 @@ import click
 
 import bank_pb2 as pb
 from bank_pb2_grpc import BankStub
-from pyraft_lite import CallError, LeaderChannel, tls_from_environment
+from pyraft_lite import CallError, LeaderChannel
 
 
 async def run(nodes: str, words: tuple[str, ...]) -> pb.Balance:
-    async with LeaderChannel(nodes, tls=tls_from_environment(), request_ids=True) as channel:
+    async with LeaderChannel(nodes, request_ids=True) as channel:
         stub = BankStub(channel)
         match words:
             case ["deposit", account, cents]:

@@ -7,7 +7,7 @@ import grpc
 
 import kv_pb2 as pb
 from kv_pb2_grpc import KeyValueStub
-from pyraft_lite import CallError, LeaderChannel, tls_from_environment
+from pyraft_lite import CallError, LeaderChannel
 
 # A proxy that resets an idle stream causes INTERNAL, and a node that stops may cause CANCELLED.
 INTERRUPTED = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.INTERNAL, grpc.StatusCode.CANCELLED)
@@ -15,7 +15,7 @@ INTERRUPTED = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.INTERNAL, grpc.Statu
 
 async def run(nodes: str, token: str, words: tuple[str, ...]) -> None:
     metadata = [("authorization", f"Bearer {token}")]
-    async with LeaderChannel(nodes, tls=tls_from_environment(), request_ids=True) as channel:
+    async with LeaderChannel(nodes, request_ids=True) as channel:
         stub = KeyValueStub(channel)
         match words:
             case ["increment", key]:

@@ -5,12 +5,12 @@ import asyncio
 import click
 
 import registry_pb2 as pb
-from pyraft_lite import CallError, LeaderChannel, tls_from_environment
+from pyraft_lite import CallError, LeaderChannel
 from registry_pb2_grpc import RegistryStub
 
 
 async def run(nodes: str, action: str, name: str) -> str:
-    async with LeaderChannel(nodes, tls=tls_from_environment(), request_ids=True) as channel:
+    async with LeaderChannel(nodes, request_ids=True) as channel:
         stub = RegistryStub(channel)
         method = stub.Register if action == "register" else stub.Find
         device = await method(pb.DeviceName(name=name), timeout=30)

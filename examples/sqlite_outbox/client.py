@@ -8,7 +8,7 @@ import grpc
 
 import prices_pb2 as pb
 from prices_pb2_grpc import PricesStub, ReceiverServicer, add_ReceiverServicer_to_server
-from pyraft_lite import CallError, LeaderChannel, tls_from_environment
+from pyraft_lite import CallError, LeaderChannel
 
 TEMPORARY = {"UNAVAILABLE", "DEADLINE_EXCEEDED", "RESOURCE_EXHAUSTED", "CANCELLED"}
 
@@ -54,7 +54,7 @@ async def receive(address: str) -> None:
 
 
 async def run(nodes: str, words: tuple[str, ...]) -> None:
-    async with LeaderChannel(nodes, tls=tls_from_environment(), request_ids=True) as channel:
+    async with LeaderChannel(nodes, request_ids=True) as channel:
         stub = PricesStub(channel)
         match words:
             case ["set", item, cents]:

@@ -5,12 +5,12 @@ import asyncio
 import click
 
 import shop_pb2 as pb
-from pyraft_lite import CallError, LeaderChannel, tls_from_environment
+from pyraft_lite import CallError, LeaderChannel
 from shop_pb2_grpc import ShopStub
 
 
 async def run(nodes: str, action: str, item: str, units: int) -> str:
-    async with LeaderChannel(nodes, tls=tls_from_environment(), request_ids=True) as channel:
+    async with LeaderChannel(nodes, request_ids=True) as channel:
         stub = ShopStub(channel)
         if action == "order":
             receipt = await stub.Place(pb.Order(item=item, units=units), timeout=30)

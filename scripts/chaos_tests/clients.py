@@ -256,7 +256,7 @@ class Words(Load):
 
     async def use(self, target: str, random: Random) -> None:
         client = next(self._clients)
-        async with LeaderChannel(target) as channel:
+        async with LeaderChannel(target, tls=False) as channel:
             for number in count():
                 if self.has_ended:
                     return

@@ -84,7 +84,7 @@ class Transfers(Load):
         }
 
     async def use(self, target: str, random: Random) -> None:
-        async with LeaderChannel(target) as channel:
+        async with LeaderChannel(target, tls=False) as channel:
             while not self.has_ended:
                 await asyncio.sleep(PAUSE)
                 if random.random() < QUERY_SHARE:

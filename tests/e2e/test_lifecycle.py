@@ -119,12 +119,13 @@ def test_a_port_in_use_is_named(tmp_path):
         assert address in fails_with_one_line(tmp_path, "--listen", address)
 
 
-def test_a_node_that_listens_beyond_the_loopback_warns(tmp_path):
+def test_a_node_listens_beyond_loopback_only_if_plaintext_is_chosen(tmp_path):
     port = free_ports(1)[0]
+    assert "--tls_mode=off" in fails_with_one_line(tmp_path, "--listen", f"0.0.0.0:{port}")
     with Cluster(tmp_path, names=["nodeA"], flags=ALONE) as cluster:
         cluster.nodes["nodeA"].address = f"127.0.0.1:{port}"
-        cluster.start("nodeA", "--listen", f"0.0.0.0:{port}")
-        assert "without TLS" in cluster.nodes["nodeA"].log.read_text()
+        cluster.start("nodeA", "--listen", f"0.0.0.0:{port}", "--tls_mode=off")
+        assert cluster.state("nodeA") is not None
 
 
 class ShellCluster(Cluster):

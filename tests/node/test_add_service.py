@@ -15,7 +15,7 @@ from grpc_interceptor import AsyncServerInterceptor, ExceptionToStatusIntercepto
 
 from grpc_lite.client.channel import Channel
 from grpc_lite.server.engines import ENGINES
-from pyraft_lite import CallError, LeaderChannel, Security, node_program, tls_from_environment
+from pyraft_lite import CallError, LeaderChannel, Security, node_program
 from raftexample.pb.example_pb2_grpc import ExampleServicer, add_ExampleServicer_to_server
 from tests.parity.servers import KINDS, NAME, Stub, call, new_node, register, start, two_nodes
 from tests.parity.servicers import Generators, Token
@@ -58,6 +58,7 @@ async def test_a_short_name_keeps_health_limits_and_authorization(tmp_path, capl
     [
         ({"peers_only": ["call"]}, ValueError, f"peers_only lists 'call', which is not a method of {NAME}"),
         ({"peers_only": [f"/{NAME}/Call"]}, ValueError, "without the service"),
+        ({"unrepeatable": ["Cal"]}, ValueError, "unrepeatable lists 'Cal'"),
         ({"interceptors": Token()}, TypeError, "want a list"),
         ({"interceptors": [Token]}, TypeError, "want an instance"),
         ({"interceptors": [ExceptionToStatusInterceptor()]}, TypeError, "grpc.aio.ServerInterceptor"),
@@ -72,10 +73,10 @@ async def test_harmful_arguments_are_rejected(tmp_path, keywords, error, text):
 
 @pytest.mark.parametrize("forward", [True, ExampleServicer])
 async def test_arguments_without_an_effect_cause_a_warning(tmp_path, caplog, forward):
-    async with two_nodes(tmp_path, adding(peers_only=["Old"], unrepeatable=["Cal"], forward=forward)) as cluster:
+    async with two_nodes(tmp_path, adding(peers_only=["Old"], forward=forward)) as cluster:
         assert (await call(cluster.leader))["responses"] == ["edited succeed"]
         assert (await call(cluster.follower))["raised"] is StatusCode.UNAVAILABLE
-    for text in ("peers_only lists 'Old'", "unrepeatable lists 'Cal'", f"forward is {forward}"):
+    for text in ("peers_only lists 'Old'", f"forward is {forward}"):
         assert text in caplog.text
 
 
@@ -248,14 +249,14 @@ async def test_only_the_certificate_of_a_node_can_vouch_for_a_client(tmp_path):
                 assert (await start(channel, "Call", "", metadata=[("raft-forwarded", "admin")])).value == name
 
 
-async def test_a_leader_channel_takes_the_tls_of_the_environment_on_request(tmp_path, monkeypatch):
+async def test_a_leader_channel_takes_the_tls_of_the_environment(tmp_path, monkeypatch):
     authority = Authority(tmp_path)
     for name, value in authority.variables("ada").items():
         monkeypatch.setenv(name, value)
     async with two_nodes(tmp_path, adding(), security=security_of(authority)) as cluster:
-        async with LeaderChannel(cluster.leader, tls=tls_from_environment()) as channel:
-            assert (await start(channel, "Call", "succeed")).value == "edited succeed"
         async with LeaderChannel(cluster.leader) as channel:
+            assert (await start(channel, "Call", "succeed")).value == "edited succeed"
+        async with LeaderChannel(cluster.leader, tls=False) as channel:
             await until(lambda: "TLS" in channel.failure)
             with pytest.raises(CallError) as failed:
                 await start(channel, "Call", "succeed", timeout=0.01)

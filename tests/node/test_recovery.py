@@ -16,7 +16,7 @@ from tests.support.platforms import needs_proc
 
 @needs_proc
 async def test_the_removal_of_peers_json_is_durable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    options = NodeOptions(raft=Config(local_id="nodeA", local_address="a:1"), listen="a:1", directory=tmp_path)
+    options = NodeOptions(raft=Config(local_id="nodeA", local_address="a:1"), listen="127.0.0.1:1", directory=tmp_path)
     store, snapshots = JournaledStore(options.directory, "nodeA"), FileSnapshotStore(options.directory)
     bootstrap_cluster(store, snapshots, Configuration((Server("nodeA", "a:1"),)))
     peers_json = options.directory / "peers.json"

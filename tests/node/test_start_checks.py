@@ -1,6 +1,5 @@
 """A starting node names the settings that are well-formed, but do not have the intended effect."""
 
-import asyncio
 import logging
 import re
 import shutil
@@ -15,12 +14,13 @@ from click.testing import CliRunner
 from examples.counter import Counter
 from grpc_lite.addresses import ListenError
 from grpc_lite.server.engines import ENGINES
-from pyraft_lite import RaftError
+from pyraft_lite import Config, Node, NodeOptions, RaftError
 from pyraft_lite.core.settings import Default
 from pyraft_lite.objects.hosting.command_line import read_arguments
 from pyraft_lite.storage import JournaledStore
-from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
+from pyraft_lite.testing.processes import WAIT_TIMEOUT, begin_cluster, free_ports
 from tests.compat.surface import PROGRAMS
+from tests.runtime.raft_cluster import Journal
 from tests.support.certificates import Authority
 
 FOREIGN = "192.0.2.7:5000"  # Reserved for documentation. The tests only try to bind it.
@@ -104,13 +104,13 @@ async def test_a_node_warns_of_peer_names_that_do_not_match(names, listed, warni
 @pytest.mark.parametrize("engine", ENGINES)
 async def test_an_address_of_no_interface_names_listen(engine):
     with pytest.raises(ListenError, match=r"NAT .* --listen 0.0.0.0:5000 listens on all interfaces"):
-        await start(FOREIGN, grpc_engine=engine)
+        await start(FOREIGN, grpc_engine=engine, tls_mode="off")
 
 
 @pytest.mark.parametrize("flag", ["listen", "http_address"])
 async def test_an_address_that_cannot_be_bound_names_its_flag(flag):
     with pytest.raises(ListenError, match=f"correct --{flag}: --{flag} 0.0.0.0:5000"):
-        await start(**{flag: FOREIGN})
+        await start(tls_mode="off", **{flag: FOREIGN})
     with socket.create_server(("127.0.0.1", 0)) as taken, pytest.raises(ListenError, match=f"in use; check --{flag}"):
         await start(data="other", **{flag: f"127.0.0.1:{taken.getsockname()[1]}"})
 
@@ -127,7 +127,7 @@ def test_only_the_default_of_trailing_logs_is_limited_by_bytes():
     assert [isinstance(each.trailing_logs, Default) for each in (default, given)] == [True, False]
 
 
-OLDER = "holds data of the node"
+OLDER = "hold data of older nodes"
 
 
 def add_on(*ids, addresses=None, **keywords):
@@ -143,26 +143,48 @@ def add_on(*ids, addresses=None, **keywords):
         return [each.add() for each in nodes][-1]
 
 
-def test_a_node_that_bootstraps_beside_older_data_names_its_id(caplog):
+def test_a_node_does_not_bootstrap_beside_older_data():
     addresses = [f"127.0.0.1:{free_ports(1)[0]}"]
     assert add_on("old", addresses=addresses) == 1
+    for _ in range(2):  # A supervisor's restart must not get past the check.
+        with pytest.raises(RaftError, match=rf"{OLDER} \(old\); .* with its previous id"):
+            add_on("new", addresses=addresses)
+    assert add_on("old", addresses=addresses) == 2
+    shutil.move("data/old", "saved")
     assert add_on("new", addresses=addresses) == 1
-    (warning,) = warnings(caplog, OLDER)
-    assert [Path(each).name for each in re.findall(r"move (.+?) away", warning)] == ["new"]
-    assert add_on(re.search(r"restart this node with the id (\w+)", warning)[1], addresses=addresses) == 2
-    assert warnings(caplog, OLDER) == [warning]
 
 
-def test_nodes_that_form_a_cluster_name_older_data_but_not_each_other(caplog):
+def test_peers_do_not_form_a_cluster_beside_older_data():
     add_on("old")
+    with pytest.raises(RaftError, match=OLDER):
+        add_on("a", "b")
+
+
+def test_new_nodes_join_their_neighbors():
     addresses = [f"127.0.0.1:{port}" for port in free_ports(4)]
-    add_on("a", "b", "c", addresses=addresses[:3])
-    found = sorted(each.partition(":")[0] for each in warnings(caplog, OLDER))
-    assert [re.sub(" forms .* of the node", "", each) for each in found] == ["a old", "b old", "c old"]
-    caplog.clear()
+    assert add_on("a", "b", "c", addresses=addresses[:3]) == 3
     shutil.rmtree("data/c")
-    add_on("a", "b", "c", "d", addresses=addresses)  # One replaces its disk, and one joins.
-    assert not warnings(caplog, OLDER)
+    assert add_on("a", "b", "c", "d", addresses=addresses) == 7  # One replaces its disk, and one joins.
+
+
+@pytest.mark.parametrize(
+    ("changes", "text"),
+    [
+        ({"bootstrap": True, "peers": ["127.0.0.1:1"]}, "both bootstrap and peers"),
+        ({"bootstrap": True, "join": ["127.0.0.1:1"]}, "both bootstrap and join"),
+        ({"peers": ["127.0.0.1:1"], "join": ["127.0.0.1:1"]}, "both peers and join"),
+        ({"restore": Path("backup"), "join": ["127.0.0.1:1"]}, "both restore and join"),
+    ],
+)
+async def test_only_a_new_node_rejects_contradictory_starts(tmp_path, changes, text):
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    config = Config(local_id="a", local_address=address)
+    options = NodeOptions(raft=config, directory=tmp_path / "a", listen=address, owns_process=False, **changes)
+    with pytest.raises(RaftError, match=text):
+        await Node(options, Journal()).__aenter__()
+    begin_cluster(options.directory, "a", address)
+    async with Node(options, Journal()) as node:
+        assert node.raft.configuration.is_voter("a")
 
 
 def test_a_wiped_node_that_restarts_with_bootstrap_does_not_call_its_cluster_older_data(caplog):
@@ -178,16 +200,16 @@ def test_a_wiped_node_that_restarts_with_bootstrap_does_not_call_its_cluster_old
     with node("b"), node("c"), pytest.raises(RaftError, match=reason), wiped:  # noqa: PT012 - the exit raises
         while reason not in caplog.text and time.monotonic() < deadline:
             time.sleep(0.02)
-    assert not warnings(caplog, OLDER)
+    assert OLDER not in caplog.text
 
 
-def test_a_node_that_waits_to_be_added_is_not_older_data(tmp_path, caplog):
+def test_a_node_that_waits_to_be_added_is_not_older_data(tmp_path):
     with closing(JournaledStore(tmp_path / "data/b", "b")):
-        add_on("a")
-    assert not warnings(caplog, OLDER)
+        assert add_on("a") == 1
 
 
-async def test_the_neighbors_of_a_directory_that_is_not_named_after_the_id_are_ignored(caplog):
-    await asyncio.to_thread(add_on, "old")
-    await start(data="data/other")
-    assert not warnings(caplog, OLDER)
+def test_the_neighbors_of_a_directory_that_is_not_named_after_the_id_are_ignored():
+    add_on("old")
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    with Counter.node(address, data="data/other", bootstrap=True, timeout=WAIT_TIMEOUT) as node:
+        assert node.add() == 1

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pyraft_lite.program.addresses import check_address, warn_of_exposure
+from pyraft_lite.program.addresses import check_address, warn_if_unreachable
 
 
 @pytest.mark.parametrize("address", ["localhost:50051", "10.0.0.1:1", "[::1]:65535", "node-1.raft.example.:50051"])
@@ -35,13 +35,12 @@ def test_another_address_is_refused_with_what_would_be_right(address: str, advic
         ("localhost:1", ""),
         ("127.0.0.1:1", ""),
         ("[::1]:1", ""),
-        ("0.0.0.0:1", "listening on 0.0.0.0:1 without TLS"),
-        ("10.0.0.1:1", "listening on 10.0.0.1:1 without TLS"),
+        ("0.0.0.0:1", ""),
         ("127.1:1", "listening on 127.1:1, which is 127.0.0.1 here: other machines cannot connect"),
     ],
 )
 async def test_a_node_warns_of_what_its_address_means(
     address: str, warning: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    await warn_of_exposure(address, is_encrypted=False)
+    await warn_if_unreachable(address)
     assert [record.getMessage().startswith(warning) for record in caplog.records] == [True] * bool(warning)

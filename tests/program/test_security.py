@@ -33,11 +33,3 @@ def test_wrong_types_are_rejected(tls):
         Security(tls=True, mode="allow")
     with pytest.raises(TypeError, match="server_name must be"):
         Tls(*tls.files, ["node"])
-
-
-@pytest.mark.parametrize("name", ["RAFT_TLS_SECRET_FILE", "RAFT_TLS_SECRET", "RAFT_TLS_CERT"])
-def test_an_ignored_variable_gets_a_warning_without_its_value(name, monkeypatch, caplog):
-    monkeypatch.setenv(name, "confidential")
-    Security().warn_of_names()
-    assert f"{name} is set, but NodeOptions.security has no TLS" in caplog.text
-    assert "confidential" not in caplog.text

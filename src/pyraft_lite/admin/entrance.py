@@ -65,7 +65,7 @@ async def reach_leader(
     All calls on it go to that node, even if it steps down: only the node that began an operation knows its token.
     ``check`` runs after each failed attempt, and may raise an error to give up early.
     """
-    async with LeaderChannel(target.nodes, service, target.tls, is_admin=True) as channel:
+    async with LeaderChannel(target.nodes, service, target.tls or False, is_admin=True) as channel:
         deadline, connection = system.monotonic() + target.timeout, None
         while connection is None:
             try:

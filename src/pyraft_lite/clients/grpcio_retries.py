@@ -12,6 +12,7 @@ from typing import Any
 import grpc
 
 from pyraft_lite.clients.grpcio_calls import AioCall, FutureCall, Request, Sending
+from pyraft_lite.clients.plaintext_hint import GrpcioHint
 from pyraft_lite.clients.retry_marks import note_outgoing_call
 
 
@@ -53,8 +54,9 @@ class NotingMethod:
 class BlockingMethod(grpc.UnaryUnaryMultiCallable):  # type: ignore[type-arg]
     """A unary callable of a blocking channel, with retries. The application's interceptors surround it."""
 
-    def __init__(self, attempts: int, method: Any) -> None:
+    def __init__(self, attempts: int, hint: GrpcioHint, method: Any) -> None:
         self._attempts = attempts
+        self._hint = hint
         self._method = method
 
     def __call__(self, request: Any, timeout: Any = None, metadata: Any = None, *more: Any, **options: Any) -> Any:
@@ -67,7 +69,9 @@ class BlockingMethod(grpc.UnaryUnaryMultiCallable):  # type: ignore[type-arg]
         note_outgoing_call()
         held = Request(request)
         sending = Sending(self._attempts, timeout, metadata, _wait_for_ready(more, options))
-        return FutureCall(sending, lambda left, pairs: self._method.future(held, left, pairs, *more, **options))
+        return FutureCall(
+            sending, lambda left, pairs: self._method.future(held, left, pairs, *more, **options), self._hint
+        )
 
     def _call(self, send: Any, request: Any, timeout: Any, metadata: Any, more: Any, options: Any) -> Any:
         note_outgoing_call()
@@ -85,6 +89,7 @@ class BlockingMethod(grpc.UnaryUnaryMultiCallable):  # type: ignore[type-arg]
                 error = failure
             except ValueError:  # The channel has been closed.
                 break
+        self._hint.add_to(error)
         raise error
 
 
@@ -96,8 +101,9 @@ def _wait_for_ready(more: tuple[Any, ...], options: dict[str, Any]) -> Any:
 class AioMethod(grpc.aio.UnaryUnaryMultiCallable):  # type: ignore[type-arg]
     """A unary callable of a ``grpc.aio`` channel without interceptors, with retries."""
 
-    def __init__(self, attempts: int, method: Any) -> None:
+    def __init__(self, attempts: int, hint: GrpcioHint, method: Any) -> None:
         self._attempts = attempts
+        self._hint = hint
         self._method = method
 
     def __call__(self, request: Any, *, timeout: Any = None, metadata: Any = None, **options: Any) -> Any:  # type: ignore[override]
@@ -108,14 +114,17 @@ class AioMethod(grpc.aio.UnaryUnaryMultiCallable):  # type: ignore[type-arg]
             return self._method(held, timeout=left, metadata=pairs, **options)
 
         sending = Sending(self._attempts, timeout, metadata, options.get("wait_for_ready"))
-        return AioCall(self._method(held, timeout=timeout, metadata=sending.metadata, **options), sending, resend)
+        return AioCall(
+            self._method(held, timeout=timeout, metadata=sending.metadata, **options), sending, resend, self._hint
+        )
 
 
 class RetryingInterceptor(grpc.aio.UnaryUnaryClientInterceptor):  # type: ignore[type-arg]
     """Retries as the last interceptor of a ``grpc.aio`` channel. Around its callables, it would repeat the others."""
 
-    def __init__(self, attempts: int) -> None:
+    def __init__(self, attempts: int, hint: GrpcioHint) -> None:
         self._attempts = attempts
+        self._hint = hint
 
     async def intercept_unary_unary(self, continuation: Any, details: Any, request: Any) -> Any:
         held = Request(request)
@@ -125,4 +134,4 @@ class RetryingInterceptor(grpc.aio.UnaryUnaryClientInterceptor):  # type: ignore
             return continuation(again, held)
 
         sending = Sending(self._attempts, details.timeout, details.metadata, details.wait_for_ready)
-        return AioCall(await resend(details.timeout, sending.metadata), sending, resend)
+        return AioCall(await resend(details.timeout, sending.metadata), sending, resend, self._hint)

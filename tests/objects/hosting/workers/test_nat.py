@@ -23,6 +23,8 @@ def test_a_node_and_its_workers_use_the_listening_address(interface, has_tls, tm
         options["tls_peer_names"] = "tally"
         for name, value in Authority(tmp_path).variables("127.0.0.2", "tally").items():
             monkeypatch.setenv(name, value)
+    else:
+        options["tls_mode"] = "off"
     address = f"127.0.0.2:{public}"
     with Tally.node(address, **options), Tally.node(address, **options) as other:
         with idempotency_key("needs the newest cluster version"):
