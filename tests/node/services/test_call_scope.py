@@ -187,3 +187,85 @@ async def test_an_abort_that_raises_at_once_is_no_coroutine_function(tmp_path):
         async with serve(tmp_path / name, Servicer(), "asyncio", interceptors, new_fsm=iter(fsms).__next__) as cluster:
             assert (await call(cluster.leader))["status"] == OK
     assert seen == [False] * 6
+
+
+def deny(context):
+    return context.abort(*DENIED)
+
+
+def deny_with_cleanup(context):
+    try:
+        return context.abort(*DENIED)
+    finally:
+        context.time_remaining()
+
+
+async def keep(context):
+    return [deny(context)]
+
+
+CHECKS = {
+    "kept": keep,
+    "finally": lambda context: asyncio.sleep(0, deny_with_cleanup(context)),
+    "thread": lambda context: asyncio.to_thread(deny, context),
+    "thread without a context": lambda context: asyncio.get_running_loop().run_in_executor(None, deny, context),
+}
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+async def test_an_abort_stops_its_call_however_it_is_spelled(tmp_path, engine):
+    passed = []
+
+    class Servicer:
+        async def Call(self, request, context):
+            await CHECKS[request.value](context)
+            passed.append(request.value)
+            return request
+
+    async with serve(tmp_path, Servicer(), engine, []) as cluster:
+        for check in CHECKS:
+            assert (await call(cluster.leader, text=check))["status"] == DENIED
+    assert passed == []
+
+
+async def test_the_abort_of_a_different_call_does_not_stop_its_caller(tmp_path):
+    victims, kicked = [], asyncio.Event()
+
+    class Servicer:
+        async def Call(self, request, context):
+            if request.value == "victim":
+                victims.append(context)
+                await kicked.wait()
+            else:
+                await asyncio.gather(deny(victims[0]), return_exceptions=True)
+                kicked.set()
+            return request
+
+    async with serve(tmp_path, Servicer(), "asyncio", []) as cluster:
+        victim = asyncio.create_task(call(cluster.leader, text="victim"))
+        await until(lambda: victims)
+        assert (await call(cluster.leader))["status"] == OK
+        kicked.set()
+        assert (await victim)["status"] == DENIED
+
+
+async def awaiting(request, context):
+    await deny(context)
+
+
+@pytest.mark.parametrize("reject", [awaiting, lambda request, context: deny(context)], ids=["coroutine", "plain"])
+async def test_an_outer_interceptor_sees_the_code_of_an_abort_that_has_raised_at_once(tmp_path, reject):
+    codes = []
+
+    def audited(method):
+        async def run(request, context):
+            try:
+                return await method(request, context)
+            finally:
+                codes.append(context.code())
+
+        return run
+
+    async with serve(tmp_path, Inspecting(), "asyncio", [Wrap(audited), Wrap(lambda _: reject)]) as cluster:
+        assert (await call(cluster.leader))["status"] == DENIED
+    assert codes == [DENIED[0]]
