@@ -28,6 +28,7 @@ TESTS = {
     ("membership_changes.py", "remove_server"): test_moves.test_the_leader_names_the_member_that_blocks_an_address,
     ("start.py", "raftadmin --leader"): test_moves.test_a_moved_node_without_a_list_prints_the_command,
     ("start.py", "add_voter"): test_moves.test_a_moved_node_without_a_list_prints_the_command,
+    ("start.py", "bootstrap flag"): test_first_run.test_a_second_bootstrapped_node_is_told_to_move_its_own_directory,
     ("start.py", "demote_voter"): test_moves.test_a_node_joins_without_a_vote_and_says_when_it_has_one,
     ("no_effect.py", "run: "): test_no_effect.test_the_remark_names_a_command_that_has_the_effect,
     ("raftadmin.py", "await {request"): test_raftadmin.test_after_a_timeout_the_outcome_can_be_asked_for,

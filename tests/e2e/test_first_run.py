@@ -8,7 +8,6 @@ import pytest
 from tests.e2e.harness import STEADY, Cluster
 from tests.support.example_cluster import ExampleCluster
 from tests.support.programs import run_here
-from tests.support.timing import WAIT_TIMEOUT
 
 
 def logged(cluster, name, text):
@@ -23,20 +22,12 @@ def hint(result):
     return result.stderr.partition("\nhint: ")[2]
 
 
-def test_a_second_bootstrapped_node_exits_or_is_told_to_start_empty(tmp_path):
+def test_a_second_bootstrapped_node_is_told_to_move_its_own_directory(tmp_path):
     with Cluster(tmp_path) as cluster:
-        cluster.start("nodeB", "--raft_bootstrap")
-        cluster.wait_for((tmp_path / "nodeB/commit").exists, "nodeB has committed")
-        cluster.stop("nodeB")
-        ExampleCluster.launch(cluster, "nodeA", "--raft_bootstrap")
-        assert "move those directories away" in logged(cluster, "nodeA", "data of older nodes (nodeB)")
-        assert cluster.nodes["nodeA"].process.wait(WAIT_TIMEOUT) == 1
-        (tmp_path / "saved").mkdir()
-        (tmp_path / "nodeB").rename(tmp_path / "saved/nodeB")
         cluster.start("nodeA", "--raft_bootstrap")
         cluster.wait_for((tmp_path / "nodeA/commit").exists, "nodeA has committed")
-        (tmp_path / "saved/nodeB").rename(tmp_path / "nodeB")
-        cluster.start("nodeB")
+        ExampleCluster.launch(cluster, "nodeB", "--raft_bootstrap")
+        assert f"stop nodeB, move {tmp_path / 'nodeB'} away" in logged(cluster, "nodeB", "nodeB forms a")
         add = ("--leader", cluster.nodes["nodeA"].address, "add_voter", "nodeB", cluster.nodes["nodeB"].address, "0")
         assert "without the bootstrap flag" in hint(cluster.raftadmin(*add))
         cluster.stop("nodeB")
