@@ -118,17 +118,12 @@ def with_me(address: str = "a:1", disk_id: str = "disk A") -> Configuration:
 
 
 def start(
-    *answers: IntroduceResponse,
-    may_begin: bool = True,
-    nodes: tuple[str, ...] = NODES,
-    backup: str = "",
-    older: str = "",
+    *answers: IntroduceResponse, may_begin: bool = True, nodes: tuple[str, ...] = NODES, backup: str = ""
 ) -> Node:
     """Starts node A, and lets the listed nodes answer until it has logged what it waits for, or does something."""
     node = Node(term=0)
     node.core.me = node.core.me._replace(disk_id="disk A")
-    older_nodes = (older,) if older else ()
-    node.step(Form(nodes, may_begin, StagedBackup("saved", backup) if backup else None, older_nodes=older_nodes))
+    node.step(Form(nodes, may_begin, StagedBackup("saved", backup) if backup else None))
     node.tick(after=QUIET)
     for _ in range(3):
         finish_round(node, *answers)
@@ -290,14 +285,6 @@ def test_a_node_with_a_backup_among_empty_nodes_names_peers_json() -> None:
     (line,) = (note for note in node.of(LogMessage) if note.level is Level.WARNING)
     assert line.message == "only this node has data, and no cluster knows it"
     assert "peers.json that lists only this node" in line.fields["error"]
-
-
-def test_older_data_prevents_only_an_empty_cluster() -> None:
-    empty = introduction("B"), introduction("C")
-    assert start(*empty, older="old").stopped
-    assert start(*empty, older="B").core.log.last_index  # That node has been emptied since this one started.
-    assert start(*empty, older="old", backup="x").of(RestoreBackup)
-    assert not start(introduction("B", backup="x"), introduction("C"), older="old").stopped
 
 
 # -- R26: backups ------------------------------------------------------------------------------------------------------
