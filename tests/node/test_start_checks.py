@@ -1,5 +1,6 @@
 """A starting node names the settings that are well-formed, but do not have the intended effect."""
 
+import asyncio
 import logging
 import re
 import shutil
@@ -127,7 +128,7 @@ def test_only_the_default_of_trailing_logs_is_limited_by_bytes():
     assert [isinstance(each.trailing_logs, Default) for each in (default, given)] == [True, False]
 
 
-OLDER = "hold data of older nodes"
+OLDER = "holds data of the node"
 
 
 def add_on(*ids, addresses=None, **keywords):
@@ -143,28 +144,54 @@ def add_on(*ids, addresses=None, **keywords):
         return [each.add() for each in nodes][-1]
 
 
-def test_a_node_does_not_bootstrap_beside_older_data():
+def test_a_node_that_bootstraps_beside_older_data_names_its_id(caplog):
     addresses = [f"127.0.0.1:{free_ports(1)[0]}"]
     assert add_on("old", addresses=addresses) == 1
-    for _ in range(2):  # A supervisor's restart must not get past the check.
-        with pytest.raises(RaftError, match=rf"{OLDER} \(old\); .* with its previous id"):
-            add_on("new", addresses=addresses)
-    assert add_on("old", addresses=addresses) == 2
-    shutil.move("data/old", "saved")
     assert add_on("new", addresses=addresses) == 1
+    (warning,) = warnings(caplog, OLDER)
+    assert [Path(each).name for each in re.findall(r"move (.+?) away", warning)] == ["new"]
+    assert add_on(re.search(r"restart this node with the id (\w+)", warning)[1], addresses=addresses) == 2
+    assert warnings(caplog, OLDER) == [warning]
 
 
-def test_peers_do_not_form_a_cluster_beside_older_data():
+def test_nodes_that_form_a_cluster_name_older_data_but_not_each_other(caplog):
     add_on("old")
-    with pytest.raises(RaftError, match=OLDER):
-        add_on("a", "b")
-
-
-def test_new_nodes_join_their_neighbors():
     addresses = [f"127.0.0.1:{port}" for port in free_ports(4)]
-    assert add_on("a", "b", "c", addresses=addresses[:3]) == 3
+    add_on("a", "b", "c", addresses=addresses[:3])
+    found = sorted(each.partition(":")[0] for each in warnings(caplog, OLDER))
+    assert [re.sub(" forms .* of the node", "", each) for each in found] == ["a old", "b old", "c old"]
+    caplog.clear()
     shutil.rmtree("data/c")
-    assert add_on("a", "b", "c", "d", addresses=addresses) == 7  # One replaces its disk, and one joins.
+    add_on("a", "b", "c", "d", addresses=addresses)  # One replaces its disk, and one joins.
+    assert not warnings(caplog, OLDER)
+
+
+def test_a_wiped_node_that_restarts_with_bootstrap_does_not_call_its_cluster_older_data(caplog):
+    addresses = dict(zip("abc", (f"127.0.0.1:{port}" for port in free_ports(3)), strict=True))
+    add_on(*addresses, addresses=[*addresses.values()])
+    shutil.rmtree("data/a")
+
+    def node(id, **keywords):
+        return Counter.node(addresses[id], id=id, data=f"data/{id}", timeout=WAIT_TIMEOUT, **keywords)
+
+    wiped = node("a", bootstrap=True, election_timeout=WAIT_TIMEOUT)  # It listens until a member calls it.
+    reason, deadline = "did not bootstrap a cluster", time.monotonic() + WAIT_TIMEOUT
+    with node("b"), node("c"), pytest.raises(RaftError, match=reason), wiped:  # noqa: PT012 - the exit raises
+        while reason not in caplog.text and time.monotonic() < deadline:
+            time.sleep(0.02)
+    assert not warnings(caplog, OLDER)
+
+
+def test_a_node_that_waits_to_be_added_is_not_older_data(tmp_path, caplog):
+    with closing(JournaledStore(tmp_path / "data/b", "b")):
+        add_on("a")
+    assert not warnings(caplog, OLDER)
+
+
+async def test_the_neighbors_of_a_directory_that_is_not_named_after_the_id_are_ignored(caplog):
+    await asyncio.to_thread(add_on, "old")
+    await start(data="data/other")
+    assert not warnings(caplog, OLDER)
 
 
 @pytest.mark.parametrize(
@@ -185,31 +212,3 @@ async def test_only_a_new_node_rejects_contradictory_starts(tmp_path, changes, t
     begin_cluster(options.directory, "a", address)
     async with Node(options, Journal()) as node:
         assert node.raft.configuration.is_voter("a")
-
-
-def test_a_wiped_node_that_restarts_with_bootstrap_does_not_call_its_cluster_older_data(caplog):
-    addresses = dict(zip("abc", (f"127.0.0.1:{port}" for port in free_ports(3)), strict=True))
-    add_on(*addresses, addresses=[*addresses.values()])
-    shutil.rmtree("data/a")
-
-    def node(id, **keywords):
-        return Counter.node(addresses[id], id=id, data=f"data/{id}", timeout=WAIT_TIMEOUT, **keywords)
-
-    wiped = node("a", bootstrap=True, election_timeout=WAIT_TIMEOUT)  # It listens until a member calls it.
-    reason, deadline = "did not bootstrap a cluster", time.monotonic() + WAIT_TIMEOUT
-    with node("b"), node("c"), pytest.raises(RaftError, match=reason), wiped:  # noqa: PT012 - the exit raises
-        while reason not in caplog.text and time.monotonic() < deadline:
-            time.sleep(0.02)
-    assert OLDER not in caplog.text
-
-
-def test_a_node_that_waits_to_be_added_is_not_older_data(tmp_path):
-    with closing(JournaledStore(tmp_path / "data/b", "b")):
-        assert add_on("a") == 1
-
-
-def test_the_neighbors_of_a_directory_that_is_not_named_after_the_id_are_ignored():
-    add_on("old")
-    address = f"127.0.0.1:{free_ports(1)[0]}"
-    with Counter.node(address, data="data/other", bootstrap=True, timeout=WAIT_TIMEOUT) as node:
-        assert node.add() == 1
