@@ -456,3 +456,19 @@ async def test_a_target_whose_names_are_unknown_is_refused(names: Names, target:
 def test_a_bad_target_is_refused() -> None:
     with pytest.raises(ValueError, match="invalid target 'nope'"):
         LeaderChannel("nope", "Example")
+
+
+@pytest.mark.virtual_time
+@pytest.mark.parametrize("has_retired", [False, True])
+async def test_without_a_witness_a_call_waits_for_a_silent_leader_as_long_as_in_grpcio(has_retired):
+    """Behind a proxy, the client reaches no other member. A stalled leader would run each abandoned attempt."""
+    loop = asyncio.get_running_loop()
+    async with healthy(lambda *_: None) as peer, LeaderChannel(peer.address) as channel:
+        connection = await channel.wait_ready()
+        peer.hangs, began = True, loop.time()
+        call = channel.unary_stream("/Test/Watch")(b"")
+        if has_retired:  # As when a different call expires.
+            connection.retire()
+        with pytest.raises(CallError, match="does not respond"):
+            await call.read()
+    assert 4 < loop.time() - began < 8
