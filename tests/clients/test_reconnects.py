@@ -10,6 +10,7 @@ import pytest
 from grpc import ChannelConnectivity, StatusCode
 
 from grpc_lite.client.buffered_call import MAX_REOPENINGS
+from grpc_lite.client.channel import Channel
 from grpc_lite.http2 import frames
 from grpc_lite.server.server import AcceptedConnection, AsyncioServer
 from pyraft_lite import CallError, LeaderChannel
@@ -212,6 +213,15 @@ async def test_refused_stream_proves_nothing(channel, monkeypatch, call):
     with pytest.raises(CallError) as raised:
         await call(channel)
     assert (raised.value.had_no_effect, len(streams)) == (False, 1)
+
+
+async def test_refused_stream_repeats_no_call_of_a_forwarding_node_or_of_raftadmin(leader, channel, monkeypatch):
+    streams = intercept_calls(monkeypatch, lambda _, stream: stream.reset(frames.REFUSED_STREAM))
+    async with Channel(leader.address) as plain:
+        for each in plain, await channel.wait_ready():
+            with pytest.raises(CallError, match="UNAVAILABLE"):
+                await echo(each)
+    assert len(streams) == 2
 
 
 async def test_only_a_call_that_never_left_the_client_survives_a_lost_connection(leader, channel):
