@@ -1,4 +1,4 @@
-"""Runs a node with a service that forwards, and whose method writes twice."""
+"""Runs a node with a service that forwards by default, and whose method makes two writes without request ids."""
 
 from types import SimpleNamespace
 
@@ -51,10 +51,11 @@ def register(service, server):
 
 @click.command()
 @node_program(stop_grace=3)
-async def main(options: NodeOptions) -> None:
+@click.option("--forward/--no_forward", default=True)
+async def main(options: NodeOptions, forward: bool) -> None:
     journal = Journal()
     async with Node(options, journal) as node:
-        node.add_service(NAME, Service(node.raft, journal), register, forward=stub)
+        node.add_service(NAME, Service(node.raft, journal), register, forward=stub if forward else None)
         await node.run()
 
 

@@ -1,18 +1,22 @@
-"""Stock grpcio clients without a retry policy survive transfers and rolling restarts (G28).
+"""Clients without request ids survive transfers and rolling restarts, whether they retry or not (G28).
 
 The nodes always run the default engine, since grpcio's cancels the calls that arrive as it stops.
 """
 
+import asyncio
+import json
 import threading
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from functools import partial
+from itertools import count
 from pathlib import Path
 
 import grpc
 import pytest
 
-from pyraft_lite import LeaderChannel, grpcio_channel
+from pyraft_lite import LeaderChannel, grpcio_channel, tls_from_environment
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from tests.e2e import forwarding_node
@@ -23,6 +27,13 @@ from tests.support.sizes import size
 
 FLAGS = ("--heartbeat_timeout", "3s", "--election_timeout", "3s", "--leader_lease_timeout", "3s")
 OPTIONS = [("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1), ("grpc.default_authority", "node")]
+RETRY_POLICY = {
+    "maxAttempts": 5,
+    "initialBackoff": "0.05s",
+    "maxBackoff": "1s",
+    "backoffMultiplier": 2,
+    "retryableStatusCodes": ["UNAVAILABLE", "RESOURCE_EXHAUSTED", "CANCELLED"],
+}
 
 
 class JournalCluster(LocalCluster):
@@ -63,39 +74,78 @@ def demote_stop_and_remove(cluster):
         yield
 
 
-def check_planned_changes(cluster, connect, changes=transfer_and_restart):
-    """Makes changes, which yield after each step, while clients write. Each call must succeed, and take effect once."""
-    done = threading.Event()
-    acknowledged = [[] for _ in range(4)]
+@contextmanager
+def retrying_clients(cluster, connect):
+    """Yields the blocking ``Append`` of a LeaderChannel, a grpcio_channel, and stock channels with a retry policy."""
 
-    def write(number, journal):
+    async def open_channel():
+        return LeaderChannel(cluster.addresses, tls=tls_from_environment())
+
+    async def append(word, timeout):
+        return await stub(leader_channel).Append(word, timeout=timeout)
+
+    any_node = {
+        "loadBalancingConfig": [{"round_robin": {}}],
+        "methodConfig": [{"name": [{}], "waitForReady": True, "retryPolicy": RETRY_POLICY}],
+    }
+    only_leader = any_node | {"healthCheckConfig": {"serviceName": "quis.RaftLeader"}}
+    options = [*OPTIONS, ("grpc.max_reconnect_backoff_ms", 1000)]
+    with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner, ExitStack() as stack:
+        leader_channel = runner.run(open_channel())
+        stack.callback(lambda: runner.run(leader_channel.close()))
+        channels = [
+            connect(options=[*options, ("grpc.service_config", json.dumps(x))]) for x in (any_node, only_leader)
+        ]
+        channels.append(grpcio_channel(cluster.addresses))
+        appends = [stub(stack.enter_context(each)).Append for each in channels]
+        yield [*appends, lambda word, timeout: runner.run(append(word, timeout))]
+
+
+def write_during(cluster, changes, appends):
+    """Makes changes, which yield after each step, while each client writes. Returns the acknowledged words."""
+    done = threading.Event()
+    acknowledged = [[] for _ in appends]
+
+    def write(number, append):
+        calls = count()
         while not done.wait(0.002):
-            word = b"%d.%d" % (number, len(acknowledged[number]))
-            acknowledged[number].append(journal.Append(word, timeout=WAIT_TIMEOUT))
+            if word := append(b"%d.%d" % (number, next(calls)), timeout=WAIT_TIMEOUT):
+                acknowledged[number].append(word)
 
     def wait_for_progress():
         for writer, words in zip(writers, acknowledged, strict=True):
             cluster.wait_for(partial(has_written, writer, words, len(words) + 3), "each client writes")
         cluster.wait_until_caught_up()
 
-    def has_written(writer, words, count):
-        return writer.result() if writer.done() else len(words) >= count
+    def has_written(writer, words, wanted):
+        return writer.result() if writer.done() else len(words) >= wanted
 
+    with ThreadPoolExecutor(len(appends)) as pool:
+        try:
+            writers = [pool.submit(write, *each) for each in enumerate(appends)]
+            wait_for_progress()
+            for _ in changes(cluster):
+                wait_for_progress()
+        finally:
+            done.set()
+        for writer in writers:
+            writer.result()
+    return [word for words in acknowledged for word in words]
+
+
+def entries_of(words):
+    return [word + half for word in words for half in (b"+", b"-")]
+
+
+def check_planned_changes(cluster, connect, changes=transfer_and_restart, other_clients=()):
+    """Checks that each call succeeds, and takes effect once. The clients of ``connect`` have no retry policy."""
     with ExitStack() as stack:
         channels = [connect(options=[*OPTIONS, ("grpc.lb_policy_name", x)]) for x in ("pick_first", "round_robin")]
         journals = [stub(stack.enter_context(each)) for each in channels]
-        pool = stack.enter_context(ThreadPoolExecutor(len(acknowledged)))
-        stack.callback(done.set)
-        writers = [pool.submit(write, *each) for each in enumerate(journals * 2)]
-        wait_for_progress()
-        for _ in changes(cluster):
-            wait_for_progress()
-        done.set()
-        for writer in writers:
-            writer.result()
+        acknowledged = write_during(cluster, changes, [*(each.Append for each in journals * 2), *other_clients])
         stored = journals[0].Read(b"", timeout=WAIT_TIMEOUT).split()
-    assert sorted(stored) == sorted(word + half for words in acknowledged for word in words for half in (b"+", b"-"))
-    print(f"{len(stored) // 2} calls")
+    assert sorted(stored) == sorted(entries_of(acknowledged))
+    print(f"{len(acknowledged)} calls")
 
 
 @pytest.mark.parametrize(("nodes", "has_tls"), [(3, True), (5, False)])
@@ -109,7 +159,34 @@ def test_no_call_fails_or_is_lost_or_doubled(tmp_path, monkeypatch, nodes, has_t
         files = (Path(variables[f"RAFT_TLS_{each}"]).read_bytes() for each in ("CA", "KEY", "CERT"))
         connect = partial(grpc.secure_channel, credentials=grpc.ssl_channel_credentials(*files))
     with JournalCluster(tmp_path, nodes, *flags) as cluster:
-        check_planned_changes(cluster, partial(connect, f"ipv4:{cluster.addresses}"))
+        connect = partial(connect, f"ipv4:{cluster.addresses}")
+        with retrying_clients(cluster, connect) as retrying:
+            check_planned_changes(cluster, connect, other_clients=retrying)
+
+
+def test_no_retry_writes_twice_without_forwarding(tmp_path):
+    def tolerating_unknown_outcomes(append):
+        def call(word, timeout):
+            try:
+                return append(word, timeout=timeout)
+            except grpc.RpcError as error:
+                if error.code() not in (grpc.StatusCode.UNKNOWN, grpc.StatusCode.UNAVAILABLE):
+                    raise
+                failed.append(word)
+                return None
+
+        return call
+
+    failed = []
+    with JournalCluster(tmp_path, 3, "--no_forward") as cluster:
+        connect = partial(grpc.insecure_channel, f"ipv4:{cluster.addresses}")
+        with retrying_clients(cluster, connect) as retrying:
+            acknowledged = write_during(cluster, transfer_and_restart, [*map(tolerating_unknown_outcomes, retrying)])
+        with grpcio_channel(cluster.addresses) as channel:
+            stored = Counter(stub(channel).Read(b"", timeout=WAIT_TIMEOUT).split())
+    assert not Counter(entries_of(acknowledged)) - stored, "acknowledged writes are lost"
+    assert not stored - Counter(entries_of(acknowledged + failed)), "writes are doubled"
+    print(f"{len(acknowledged)} calls succeeded, and {len(failed)} failed")
 
 
 def test_no_call_fails_if_a_node_is_stopped_before_its_removal(tmp_path):
