@@ -1,5 +1,6 @@
 """The service on SQLite of ``scripts/chaos``: transfers between accounts, with JSON over gRPC."""
 
+import asyncio
 import json
 import sqlite3
 import zlib
@@ -16,6 +17,9 @@ OPENING_BALANCES = {"ada": 1000, "bob": 1000, "cleo": 1000}
 
 COLLECTOR = "ada"
 """The account that gets the fees."""
+
+RESPONSE_DELAY = 0.1
+"""Seconds between a write without a request id and its response, so that most crashes of the leader fall there."""
 
 # A reference is not UNIQUE, so that a transfer that runs twice shows.
 TRANSFER_COLUMNS = """
@@ -81,7 +85,15 @@ class LedgerService:
         self._ledger = ledger
 
     async def transfer(self, request: bytes, context: grpc.aio.ServicerContext) -> bytes | None:
-        return await self._ledger.submit(request, request_id(context))
+        return await self._book(request, request_id(context))
+
+    async def transfer_without_id(self, request: bytes, context: grpc.aio.ServicerContext) -> bytes | None:
+        response = await self._book(request, b"")
+        await asyncio.sleep(RESPONSE_DELAY)
+        return response
+
+    async def _book(self, request: bytes, call_id: bytes) -> bytes | None:
+        return await self._ledger.submit(request, call_id)
 
     async def totals(self, request: bytes, context: grpc.aio.ServicerContext) -> bytes:
         return msgspec.json.encode(await self._ledger.read(read_totals))
@@ -91,7 +103,12 @@ class LedgerService:
         return zlib.compress(msgspec.json.encode(books))  # Those of a long run exceed the size of a message.
 
     def add_to_server(self, server: Any) -> None:
-        methods = {"Transfer": self.transfer, "Totals": self.totals, "Books": self.books}
+        methods = {
+            "Transfer": self.transfer,
+            "TransferWithoutId": self.transfer_without_id,
+            "Totals": self.totals,
+            "Books": self.books,
+        }
         handlers = {name: grpc.unary_unary_rpc_method_handler(method) for name, method in methods.items()}
         server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("Ledger", handlers)])
 

@@ -56,9 +56,13 @@ class TransactionService(LedgerService):
 
     async def transfer(self, request: bytes, context: grpc.aio.ServicerContext) -> bytes:
         if self._must_add_column:
-            await self._ledger.transaction(self._ledger.add_column, schema=True)
+            column_id = request_id(context, suffix=b"/column/%d" % self._ledger.release)
+            await self._ledger.transaction(self._ledger.add_column, request_id=column_id, schema=True)
             self._must_add_column = False
-        result = await self._ledger.transaction(self._ledger.book, *json.loads(request), request_id=request_id(context))
+        return await self._book(request, request_id(context))
+
+    async def _book(self, request: bytes, call_id: bytes) -> bytes:
+        result = await self._ledger.transaction(self._ledger.book, *json.loads(request), request_id=call_id)
         return json.dumps(result).encode()
 
 

@@ -6,7 +6,7 @@ import sqlite3
 import time
 import zlib
 from collections import Counter, deque
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
@@ -18,7 +18,7 @@ from typing import Any
 import grpc
 
 from grpc_lite.client.channel import Channel
-from pyraft_lite import CallError, LeaderChannel
+from pyraft_lite import CallError, LeaderChannel, grpcio_channel
 from pyraft_lite.sim import Violation
 from pyraft_lite.storage.backups import open_backup
 from scripts.chaos_tests.backups import Backups
@@ -36,6 +36,17 @@ RECENT_TRANSFERS = 2000
 """Clients resend only these. They span several faults, but far less than the hour after which request ids expire."""
 
 RETRIED = grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.RESOURCE_EXHAUSTED
+
+OUTCOME_UNKNOWN = *RETRIED, grpc.StatusCode.UNKNOWN, grpc.StatusCode.CANCELLED
+"""The statuses with which a fault may fail a transfer that has no request id."""
+
+CHANNELS: dict[str, Callable[[str], Any]] = {
+    "LeaderChannel": LeaderChannel,
+    "grpcio_channel": partial(grpcio_channel, aio=True),
+}
+"""Each gets a client that does not send request ids."""
+
+OVERDRAFT = "CHECK constraint failed"
 
 
 @dataclass
@@ -57,7 +68,8 @@ class Transfer:
 class Transfers(Load):
     """Clients that transfer money, read the totals and take backups. Each retries until it knows the outcome.
 
-    They also resend acknowledged transfers, as if the response had been lost.
+    They also resend acknowledged transfers, as if the response had been lost. Further clients transfer without request
+    ids, and leave all retries to their channels.
     """
 
     def __init__(self, software: LedgerNodes) -> None:
@@ -68,9 +80,11 @@ class Transfers(Load):
         self._backups = Backups()
         self._responses = deque[tuple[str, object]](maxlen=RECENT_TRANSFERS)
         self._last_id = self._resent = self._retries = self._reads = 0
+        self._written_without_id = Counter[str]()
 
     def clients(self, cluster: Cluster, random: Random) -> list[Coroutine[Any, Any, None]]:
-        return [*super().clients(cluster, random), self._take_backups(cluster, Random(random.random()))]
+        without_ids = [self._use_without_ids(cluster, name, Random(random.random())) for name in CHANNELS]
+        return [*super().clients(cluster, random), *without_ids, self._take_backups(cluster, Random(random.random()))]
 
     def counts(self) -> dict[str, int]:
         return {
@@ -79,6 +93,8 @@ class Transfers(Load):
             "reads": self._reads,
             "calls that the application retried": self._retries,
             "resent transfers": self._resent,
+            **{f"writes without ids through {name}": self._written_without_id[name] for name in CHANNELS},
+            "unknown outcomes without ids": self.unknown,
             **self._software.counts(),
             **self._backups.counts(),
         }
@@ -94,17 +110,45 @@ class Transfers(Load):
                 else:
                     await self._transfer(channel, random)
 
-    async def _transfer(self, channel: LeaderChannel, random: Random) -> None:
+    async def _use_without_ids(self, cluster: Cluster, channel_name: str, random: Random) -> None:
+        async with CHANNELS[channel_name](cluster.target) as channel:
+            call = channel.unary_unary("/Ledger/TransferWithoutId", response_deserializer=json.loads)
+            while not self.has_ended:
+                await asyncio.sleep(PAUSE)
+                if not cluster.runs_current_release:  # A node of the previous release may repeat the write in a retry.
+                    continue
+                reference, transfer = self._new_transfer(random)
+                try:
+                    response = await call(json.dumps([reference, *transfer.order]).encode(), timeout=RECOVERY)
+                except grpc.aio.AioRpcError as error:
+                    if error.code() is grpc.StatusCode.FAILED_PRECONDITION and OVERDRAFT in str(error.details()):
+                        transfer.is_rejected = True
+                    elif error.code() in OUTCOME_UNKNOWN:
+                        self.unknown += 1
+                    else:
+                        raise
+                else:
+                    self._note_booking(transfer, response)
+                    self._written_without_id[channel_name] += 1
+
+    def _new_transfer(self, random: Random) -> tuple[str, Transfer]:
         reference = f"{next(self._references):016}"
         source, target = random.sample(sorted(OPENING_BALANCES), 2)
         transfer = Transfer((source, target, random.randint(1, MAX_CENTS)), after=self._last_id)
         self._transfers[reference] = transfer
+        return reference, transfer
+
+    async def _transfer(self, channel: LeaderChannel, random: Random) -> None:
+        reference, transfer = self._new_transfer(random)
         response = await self._send(channel, reference)
         if response is None:
             transfer.is_rejected = True
             return
-        transfer.booked = response["id"], response["fee"]
         self._responses.append((reference, response))
+        self._note_booking(transfer, response)
+
+    def _note_booking(self, transfer: Transfer, response: dict[str, int]) -> None:
+        transfer.booked = response["id"], response["fee"]
         self._last_id = max(self._last_id, response["id"])
         self._software.version = max(self._software.version, response["version"])
         self.acknowledge()
@@ -121,7 +165,7 @@ class Transfers(Load):
         try:
             return await self._call(channel, "Transfer", [reference, *self._transfers[reference].order], reference)
         except CallError as error:
-            if "CHECK constraint failed" not in error.details():
+            if OVERDRAFT not in error.details():
                 raise
             return None
 
@@ -170,6 +214,8 @@ class Transfers(Load):
         self._backups.require_one()
         if self._software.version < 2:
             raise Violation("Migration", "no migration has run; if the first deploy is unfinished, raise --seconds")
+        if idle := CHANNELS.keys() - self._written_without_id.keys():
+            raise Violation("Recovery", f"no write without a request id has succeeded through {sorted(idle)}")
         self._audit(state, self._last_id)
 
     def _audit(self, books: dict[str, Any], last_id: int) -> None:
