@@ -7,6 +7,7 @@ import shutil
 import sqlite3
 import threading
 from contextlib import closing
+from functools import partialmethod
 from types import SimpleNamespace
 
 import grpc
@@ -15,7 +16,7 @@ from sqlalchemy.orm import Session
 
 from examples.sqlite_orm.devices import Base, Device
 from examples.sqlite_shop.shop_pb2 import Order
-from pyraft_lite import request_id
+from pyraft_lite import Node, request_id
 from pyraft_lite.sqlite import SqliteFSM
 from pyraft_lite.sqlite.orm import OrmFSM
 from pyraft_lite.testing import LocalCluster
@@ -58,11 +59,12 @@ def shop_schema():
     return recipe("writing", "class Store").Store.migrations[0]
 
 
-async def status_of(cluster, method, key="first", **options):
+async def status_of(cluster, method, key="first", headers=(), **options):
     """Calls through the follower."""
     cluster.method = method
     await until(lambda: cluster.nodes["b"].raft.leader.address)
-    return (await call(cluster.addresses["b"], metadata=[("raft-request-id", key * 8)], **options))["status"]
+    metadata = [("raft-request-id", key * 8), *headers]
+    return (await call(cluster.addresses["b"], metadata=metadata, **options))["status"]
 
 
 def test_the_job_searches_through_its_index():
@@ -76,7 +78,7 @@ def test_the_job_searches_through_its_index():
     assert not re.search("SCAN|TEMP B-TREE", plan)
 
 
-async def test_a_retry_reserves_again_after_a_release_and_ships_once(cluster):
+async def test_a_retry_reserves_again_after_a_release_and_ships_once(cluster, monkeypatch):
     faults, finished = [], asyncio.Queue()
 
     async def charge(idempotency_key):
@@ -94,6 +96,8 @@ async def test_a_retry_reserves_again_after_a_release_and_ships_once(cluster):
             finished.put_nowait(await store.query("SELECT units FROM stock"))
 
     page = recipe("recipes", "def reserve", charge=charge)
+    keywords = eval(f"dict({inline('recipes', 'repeatable=').replace('Buy', 'Call')})")
+    monkeypatch.setattr(Node, "add_service", partialmethod(Node.add_service, **keywords))
     schema = f"{shop_schema()} {inline('recipes', 'CREATE TABLE reservations')};"
     store = await cluster.form("ab", f"{schema} INSERT INTO stock VALUES ('tea', 5)")
     faults.append(fail)
@@ -105,7 +109,7 @@ async def test_a_retry_reserves_again_after_a_release_and_ships_once(cluster):
             break
     assert await finished.get() == [(5,)]
     for _ in range(2):
-        assert await status_of(cluster, buy) == OK
+        assert await status_of(cluster, buy, headers=[("raft-retry", "1")]) == OK
         assert await store.query("SELECT units, state FROM stock, reservations") == [(4, "shipped")]
 
 
