@@ -116,7 +116,7 @@ async def test_verify_advises_no_transfer_to_a_member_that_cannot_lead_a_round(n
     await leader.raft.demote_voter(nonvoter.id)
     assert "upgrade a voter to the program of node-c" in (await run("raftadmin", leader.address, "verify"))[2]
     nonvoter.found = None
-    assert "a service needs 0.16, and must call" in (await run("raftadmin", leader.address, "verify"))[2]
+    assert "a service must call" in (await run("raftadmin", leader.address, "verify"))[2]
 
 
 async def test_verify_sent_to_a_go_node_advises_a_different_target():

@@ -6,6 +6,7 @@ import inspect
 import pickle
 from functools import partial
 from types import CoroutineType
+from typing import AnyStr, Generic
 
 import grpc
 import pytest
@@ -178,3 +179,10 @@ def test_a_subclass_cannot_override_attempt():
         class WithToken(LeaderChannel):
             async def attempt(self, *arguments):
                 return await super().attempt(*arguments)
+
+
+def test_a_subclass_may_be_generic():
+    class Typed(LeaderChannel, Generic[AnyStr]):
+        pass
+
+    assert Typed[str].__origin__ is Typed

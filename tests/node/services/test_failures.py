@@ -10,7 +10,7 @@ from grpc_interceptor import AsyncServerInterceptor
 
 from grpc_lite.client.channel import Channel
 from pyraft_lite import CallError
-from pyraft_lite.clients.leader_channel import is_retried
+from pyraft_lite.clients.retries import judge
 from pyraft_lite.core.errors import DiskFullError, LeadershipLostError, NotLeaderError, OverloadedError
 from pyraft_lite.node.services.failures import unwrap_group
 from raftexample.application import encode_word
@@ -147,7 +147,7 @@ async def test_an_overload_after_a_command_is_not_retried_if_the_method_is_unrep
         async with Channel(cluster.leader) as channel:
             with pytest.raises(CallError, match="RESOURCE_EXHAUSTED") as failed:
                 await start(channel, "Call", "downstream")
-        assert is_retried(failed.value) == (not unrepeatable)
+        assert judge(failed.value).is_retried == (not unrepeatable)
 
 
 class Auditing(AsyncServerInterceptor):
@@ -175,4 +175,4 @@ async def test_an_unrepeatable_call_that_a_stop_interrupts_is_not_retried(tmp_pa
             with pytest.raises(CallError, match="the server is stopping") as failed:
                 await start(channel, "Call", "")
         await running
-    assert is_retried(failed.value) == (not unrepeatable)
+    assert judge(failed.value).is_retried == (not unrepeatable)

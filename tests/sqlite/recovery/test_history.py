@@ -20,8 +20,7 @@ PADDED = "CREATE TABLE parent (name); CREATE TABLE child (id INTEGER PRIMARY KEY
 
 
 @pytest.mark.parametrize("cause", ["turned off", "small disk"])
-async def test_a_rejected_export_takes_no_snapshot(site, request, monkeypatch, cause):
-    monkeypatch.setattr(backup, "_reject_legacy_service", lambda _: None)  # The node itself must reject it.
+async def test_a_rejected_export_takes_no_snapshot(site, request, cause):
     if cause == "small disk":
         request.getfixturevalue("mount_tmpfs")(site.data, 250)
     await site.start(history=0 if cause == "turned off" else 3600)
