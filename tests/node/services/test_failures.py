@@ -133,12 +133,12 @@ class Overloading:
         raise OverloadedError("overloaded: too many commands")
 
 
-@pytest.mark.parametrize("unrepeatable", [["Call"], []])
-async def test_an_overload_after_a_command_is_not_retried_if_the_method_is_unrepeatable(tmp_path, unrepeatable):
+@pytest.mark.parametrize("repeatable", [["Call"], []])
+async def test_an_overload_after_a_command_is_retried_only_if_the_method_is_repeatable(tmp_path, repeatable):
     def add(node):
-        node.add_service(NAME, Overloading(node.raft), register, unrepeatable=unrepeatable)
+        node.add_service(NAME, Overloading(node.raft), register, repeatable=repeatable)
 
-    after_command = StatusCode.UNKNOWN if unrepeatable else StatusCode.RESOURCE_EXHAUSTED
+    after_command = StatusCode.RESOURCE_EXHAUSTED if repeatable else StatusCode.UNKNOWN
     async with two_nodes(tmp_path, add) as cluster:
         for text in ("apply", "batch", "thread", "group"):
             assert (await call(cluster.leader, text=text))["raised"] is after_command
@@ -147,7 +147,7 @@ async def test_an_overload_after_a_command_is_not_retried_if_the_method_is_unrep
         async with Channel(cluster.leader) as channel:
             with pytest.raises(CallError, match="RESOURCE_EXHAUSTED") as failed:
                 await start(channel, "Call", "downstream")
-        assert judge(failed.value).is_retried == (not unrepeatable)
+        assert judge(failed.value).is_retried == bool(repeatable)
 
 
 class Auditing(AsyncServerInterceptor):
