@@ -85,7 +85,10 @@ class BlockingMethod(grpc.UnaryUnaryMultiCallable):  # type: ignore[type-arg]
                 error = failure
             except ValueError:  # The channel has been closed.
                 break
-        raise error
+        try:
+            raise error
+        finally:
+            del error  # Its traceback has this frame, and the cycle would keep the request.
 
 
 def _wait_for_ready(more: tuple[Any, ...], options: dict[str, Any]) -> Any:

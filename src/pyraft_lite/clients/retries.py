@@ -8,7 +8,7 @@ from typing import NamedTuple
 import grpc
 
 from grpc_lite.metadata import Metadata, MetadataLike, metadata_pairs
-from grpc_lite.status import RETRIED, CallError, forbids_retry
+from grpc_lite.status import NO_RETRY, RETRIED, CallError, forbids_retry
 from pyraft_lite.clients.backoff import Backoff
 from pyraft_lite.clients.retry_marks import MARK, reports_no_write
 
@@ -67,6 +67,9 @@ class Retries:
     def pause_after(self, error: grpc.aio.AioRpcError, time_left: float | None, *, never_ran: bool) -> float | None:
         """Prepares the next attempt, and returns the seconds until it starts. Returns None if the call fails."""
         verdict, pause = judge(error, never_ran=never_ran), self._backoff.after(error)
+        for name, value in metadata_pairs(error.trailing_metadata()):
+            if name == NO_RETRY[0] and isinstance(value, str) and value.isdecimal():  # The server names the pause.
+                pause = int(value) / 1000
         if not verdict.is_retried or self._count < 1 or (time_left is not None and pause >= time_left):
             return None
         self._count -= 1

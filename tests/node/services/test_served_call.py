@@ -1,6 +1,7 @@
 """A node refuses the writes that a retry could repeat, and tells the client what a failed attempt has written."""
 
 import asyncio
+import threading
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
 
@@ -182,6 +183,39 @@ async def test_the_trailers_describe_this_call_even_if_the_method_copies_others(
             assert sorted(caught.value.trailing_metadata()) == sorted([("own", "1"), *added])
 
 
+async def test_a_command_from_the_callback_of_a_proposal_counts_for_its_call(tmp_path):
+    async def act(node, context):
+        done = asyncio.get_running_loop().create_future()
+        node.raft.propose(b"first", lambda _: node.raft.propose(b"second", done.set_result), b"key")
+        await done
+        await abort(context, ())
+
+    async with serving(tmp_path, act) as cluster:
+        assert (await call(cluster.leader))["trailers"] == [NO_RETRY]
+
+
+@pytest.mark.parametrize("function", [count, lambda db: insert(db, b"late")], ids=["lookup", "write"])
+async def test_a_transaction_that_is_cancelled_in_its_trial_writes_nothing(tmp_path, function):
+    has_started, may_finish = threading.Event(), threading.Event()
+
+    def slowly(db):
+        has_started.set()
+        may_finish.wait()
+        function(db)
+
+    async def act(node, context):
+        task = asyncio.create_task(node.store.transaction(slowly))
+        await asyncio.to_thread(has_started.wait)
+        task.cancel()
+        await asyncio.wait([task])
+        may_finish.set()
+        await abort(context, ())
+
+    async with serving(tmp_path, act) as cluster:
+        assert (await call(cluster.leader))["trailers"] == [NOTHING_WRITTEN]
+        assert await cluster.store.transaction(count) == 0
+
+
 @pytest.mark.parametrize("engine", ENGINES)
 async def test_a_call_beyond_the_limit_has_written_nothing(tmp_path, engine):
     started, release = asyncio.Event(), asyncio.Event()
@@ -254,6 +288,32 @@ async def test_a_pipelined_write_counts_until_its_own_request_is_answered(tmp_pa
         assert (await call(cluster.leader, "Chat"))["raised"] is StatusCode.UNKNOWN
 
 
+async def test_a_stream_of_batches_that_are_all_rejected_has_written_nothing(tmp_path):
+    class Rejected:
+        def __init__(self, raft):
+            self.raft = raft
+
+        async def Chat(self, requests, context):
+            async def batches():
+                self.raft._core.role.transfer.target = self.raft.configuration.get("b")
+                while True:  # Each turn of the event loop proposes a further one.
+                    yield [b"command"]
+                    await asyncio.sleep(0)
+
+            try:
+                async for _ in self.raft.apply_stream(batches()):
+                    yield StringValue()
+            finally:
+                self.raft._core.role.transfer.target = None
+
+    def add(node):
+        node.add_service(NAME, Rejected(node.raft), register)
+
+    async with two_nodes(tmp_path, add, new_fsm=Journal) as cluster:
+        outcome = await call(cluster.leader, "Chat")
+    assert (outcome["raised"], outcome["trailers"]) == (StatusCode.UNAVAILABLE, [NOTHING_WRITTEN])
+
+
 # -- one id for two writes -------------------------------------------------------------------------------------------
 
 deduplicating = pytest.mark.parametrize("new_fsm", [Store, lambda: Deduplicated(Journal())], ids=["sqlite", "memory"])
@@ -283,6 +343,15 @@ async def test_a_call_may_repeat_a_command_or_a_key_of_its_own(tmp_path, new_fsm
 
     async with serving(tmp_path, act, new_fsm) as cluster:
         assert (await call(cluster.leader, metadata=[ID]))["raised"] is None
+
+
+async def test_a_short_id_that_occurs_in_a_key_of_the_program_is_ignored(tmp_path):
+    async def act(node, context):
+        for stamp in (b"1", b"2"):
+            await node.store.submit(stamp, b"event-17")
+
+    async with serving(tmp_path, act) as cluster:
+        assert (await call(cluster.leader, metadata=[(ID[0], "17")]))["raised"] is None
 
 
 async def test_a_plain_state_machine_may_get_the_id_of_a_call_twice(tmp_path):
