@@ -16,7 +16,6 @@ from tests.stories import test_moves
 SOURCES = Path(__file__).parents[2] / "src"
 
 TESTS = {
-    ("addresses.py", "FILE secret"): test_secret.test_a_caller_without_the_secret_reaches_no_rpc,
     ("tls_secret.py", "FILE secret"): test_secret.test_a_caller_without_the_secret_reaches_no_rpc,
     ("advice.py", "FILE check"): test_interrupted_replay.test_a_later_base_avoids_the_call,
     ("backup.py", "<host:port> snapshot"): test_commands.test_a_snapshot_replaces_the_backup_that_a_node_cannot_send,

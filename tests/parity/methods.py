@@ -16,7 +16,7 @@ USER = ContextVar("user", default="nobody")
 DENIED = grpc.StatusCode.PERMISSION_DENIED, "not yours"
 OK = grpc.StatusCode.OK, ""
 
-IGNORED_ABORT = "In a coroutine, `grpc.aio` ignores it."
+IGNORED_ABORT = "Under `grpc.aio`, it does nothing until it is awaited."
 
 
 class Case(NamedTuple):
@@ -87,7 +87,7 @@ async def awaited_abort(store, context):
     await note(store, "written")
 
 
-@case(DENIED, ["audited"], local=(DENIED, [], "``abort`` that raises an exception"))
+@case(DENIED, [], oracle=(DENIED, ["audited"], IGNORED_ABORT))
 async def stored_abort(store, context):
     aborting = context.abort(*DENIED)
     await note(store, "audited")

@@ -24,7 +24,7 @@ def test_names_may_be_a_string_or_a_collection(tls, names):
 
 
 def test_names_without_tls_warn(caplog):
-    Security(admin_names=frozenset({"admin"})).warn_of_names()
+    Security(admin_names=frozenset({"admin"})).warn_of_settings()
     assert "anyone may call" in caplog.text
 
 

@@ -1,6 +1,7 @@
 """Aborts without ``await`` among interceptors. ``tests/parity/test_methods.py`` has those of methods."""
 
 import asyncio
+import contextvars
 import inspect
 import warnings
 from contextlib import suppress
@@ -247,6 +248,61 @@ async def test_the_abort_of_a_different_call_does_not_stop_its_caller(tmp_path):
         assert (await call(cluster.leader))["status"] == OK
         kicked.set()
         assert (await victim)["status"] == DENIED
+
+
+def discard(context):
+    context.abort(*DENIED)
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+@pytest.mark.parametrize("check", [discard, deny], ids=lambda check: check.__name__)
+async def test_a_discarded_abort_in_a_shared_worker_stops_its_call(tmp_path, engine, check):
+    admitted, outside = [], contextvars.copy_context()
+
+    async def work(context):
+        check(context)
+
+    class Servicer:
+        async def Call(self, request, context):
+            await asyncio.create_task(work(context), context=outside)
+            admitted.append(request)
+            return request
+
+    async with serve(tmp_path, Servicer(), engine, []) as cluster:
+        assert (await call(cluster.leader))["status"] == DENIED
+    assert not admitted
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+async def test_an_abort_that_a_worker_never_awaits_decides_the_status(tmp_path, engine):
+    outside = contextvars.copy_context()
+
+    async def work(context):
+        deny(context).close()
+
+    class Servicer:
+        async def Call(self, request, context):
+            await asyncio.create_task(work(context), context=outside)
+            return request
+
+    async with serve(tmp_path, Servicer(), engine, []) as cluster:
+        assert (await call(cluster.leader))["status"] == DENIED
+
+
+async def test_a_timer_can_abort_an_idle_call_under_grpcio(tmp_path):
+    aborts, answered = [], asyncio.Event()
+
+    class Servicer:
+        async def Call(self, request, context):
+            asyncio.get_running_loop().call_soon(lambda: aborts.append(asyncio.ensure_future(deny(context))))
+            await answered.wait()
+            return request
+
+    async with serve(tmp_path, Servicer(), "grpcio", []) as cluster:
+        assert (await call(cluster.leader))["status"] == DENIED
+        answered.set()
+        with pytest.raises(grpc.aio.AbortError):
+            await aborts[0]
 
 
 async def awaiting(request, context):

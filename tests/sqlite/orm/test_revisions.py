@@ -90,6 +90,31 @@ def test_a_rebuild_must_not_lose_a_dependent_object_silently(new_store, kind):
             assert database.query("SELECT count(*) FROM sqlite_schema WHERE name = 'Noted'") == [(count,)]
 
 
+RENAME = "op.rename_table('users', 'people')"
+VIEW = "op.execute('CREATE VIEW names AS SELECT name FROM users')"
+VIEW_TRIGGER = "op.execute('CREATE TRIGGER noted INSTEAD OF DELETE ON names BEGIN SELECT 1; END')"
+LOSSES = {
+    "rename first": (DEPENDENTS["trigger"], RENAME, REBUILD.replace("users", "people")),
+    "rename last": (DEPENDENTS["trigger"], REBUILD, RENAME),
+    "rename aside": (
+        DEPENDENTS["trigger"],
+        f"{RENAME}; op.execute('CREATE TABLE users (id)'); op.drop_table('people')",
+    ),
+    "view": (VIEW, VIEW_TRIGGER, f"op.execute('DROP VIEW names'); {VIEW}"),
+}
+
+
+@pytest.mark.parametrize("loss", LOSSES)
+def test_a_rename_or_a_view_does_not_hide_a_lost_trigger(new_store, loss):
+    with pytest.raises(ValueError, match="dropped the trigger noted"), LocalDatabase(new_store(CREATE, *LOSSES[loss])):
+        pass
+
+
+def test_a_later_revision_may_reuse_the_name_of_a_dropped_table(new_store):
+    with LocalDatabase(new_store(CREATE, DEPENDENTS["trigger"], "op.drop_table('users')", CREATE)) as database:
+        assert database.query("SELECT name FROM sqlite_schema WHERE name IN ('users', 'Noted')") == [("users",)]
+
+
 async def test_a_revision_that_would_lose_a_trigger_is_rolled_back(cluster):
     store = await cluster.form("a", CREATE, DEPENDENTS["trigger"])
     await store.query("SELECT * FROM users")

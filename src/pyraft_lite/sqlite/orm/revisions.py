@@ -3,7 +3,7 @@
 import sqlite3
 import threading
 import warnings
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -75,9 +75,14 @@ class Revisions:
         scripts = self.pending(stored)
         if not scripts:
             return
-        steps = [MigrationStep.upgrade_from_script(self._scripts.revision_map, each) for each in scripts]
-        environment = EnvironmentContext(Config(), self._scripts, fn=lambda *_: steps)
         check = RebuildCheck(db)
+
+        def steps(*_: object) -> Iterator[MigrationStep]:
+            for script in scripts:
+                yield MigrationStep.upgrade_from_script(self._scripts.revision_map, script)
+                check.after_revision()
+
+        environment = EnvironmentContext(Config(), self._scripts, fn=steps)
         with _running, environment, db.engine.connect() as connection:
             event.listen(connection, "before_cursor_execute", check.before_statement, named=True)
             environment.configure(connection, **self._options)
