@@ -154,6 +154,7 @@ async def test_leader_stream_outlives_the_limits_on_time_and_size(cluster, tmp_p
             LeaderStream(channel, ExampleStub(channel).AddWords) as stream,
         ):
             await asyncio.gather(*(stream.send(request) for _ in range(4)))
+            await stream.send(AddWordsRequest())  # The stream of resent requests does not stay open.
             await asyncio.to_thread(nginx.wait_for, "timed out.*AddWords")
             await stream.send(request)
             with pytest.raises(CallError, match=r"HTTP status 413|reset"):
