@@ -335,6 +335,28 @@ async def test_a_second_different_command_with_the_id_of_its_call_fails(tmp_path
 
 
 @deduplicating
+async def test_a_command_that_has_timed_out_may_be_sent_again_with_a_new_stamp(tmp_path, new_fsm):
+    async def act(node, context):
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(0):
+                await node.raft.apply(b"1", request_id(context))
+        await node.raft.apply(b"2", request_id(context))
+
+    async with serving(tmp_path, act, new_fsm) as cluster:
+        assert (await call(cluster.leader, metadata=[ID]))["raised"] is None
+
+
+@deduplicating
+async def test_the_warning_about_a_missing_id_names_the_method(tmp_path, new_fsm, caplog):
+    async def act(node, context):
+        await node.raft.apply(b"pay", request_id(context, required=False) + b"/pay")
+
+    async with serving(tmp_path, act, new_fsm) as cluster:
+        await call(cluster.leader)
+    assert f"/{NAME}/Call got no request id" in caplog.text
+
+
+@deduplicating
 async def test_a_call_may_repeat_a_command_or_a_key_of_its_own(tmp_path, new_fsm):
     async def act(node, context):
         for stamp in (b"1", b"2"):
