@@ -120,8 +120,9 @@ class Call(CallWrites):
 
     @cached_property
     def used_ids(self) -> UsedIds:
+        method = self._method
         own_id = (self._header(REQUEST_ID) or "").encode()
-        return UsedIds(self, own_id, self._method.warned, has_interceptors=self._method.has_interceptors)
+        return UsedIds(self, method.name, own_id, method.warned, has_interceptors=method.has_interceptors)
 
     def watch_id(self, request_id: bytes, command: bytes, on_done: Callable[[Any], None]) -> Callable[[Any], None]:
         return self.used_ids.watch_command(request_id, command, on_done)
