@@ -193,7 +193,7 @@ groups:
         expr: raft_state_rewritten == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} of {{ $labels.job }} serves data that differs from what clients were told"
+          summary: "{{ $labels.instance }} of {{ $labels.job }} has data that may differ from what clients were told"
           next_step: Run "raftadmin HOST:PORT status" to see the fields and commands. Then undo the change, or accept it.
           runbook: runbooks.md#rewritten-data
 

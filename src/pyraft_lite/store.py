@@ -6,7 +6,8 @@ Run a node with ``python -m pyraft_lite.store ADDRESS --data DIR --peers HOST:PO
 import math
 from bisect import bisect_left, bisect_right, insort
 from dataclasses import dataclass, field
-from datetime import timedelta
+from datetime import datetime, timedelta
+from itertools import chain
 from numbers import Number
 from typing import Any
 
@@ -16,6 +17,8 @@ from pyraft_lite.objects.methods import METHOD
 # Nodes replay stored commands, so the effects of the commands must never change. That includes these two numbers.
 _EVICTIONS_PER_RUN = 1000
 _EVICTIONS_PER_WRITE = 2
+
+_SCALARS = str, bytes, bytearray, int, float, type(None)
 
 
 @dataclass
@@ -35,8 +38,9 @@ class Page:
 class Store(Replicated):
     """A replicated dictionary whose keys can expire.
 
-    Keys are strings. Values are booleans, numbers, strings, bytes, and lists and dictionaries of these. None stands
-    for a missing key, and an expired key is missing.
+    Keys are strings. Values are booleans, numbers, strings, bytes, and lists and dictionaries of these. A tuple comes
+    back as a list. A value that would change in any other way, such as a ``Decimal`` or a set, raises ``TypeError``.
+    None stands for a missing key, and an expired key is missing.
 
     Notes:
         Nothing checks the keys that a subclass's commands pass to ``self.set``. Clients can neither get nor list a key
@@ -47,7 +51,7 @@ class Store(Replicated):
         Within a command or query, ``self.get`` copies neither the value nor ``default``.
 
         :meth:`get_local` does not call :meth:`get`, so a subclass that overrides one should override both. An override
-        is cached only if it sets ``cache=True`` itself. If another base has its own ``get_local``, that one wins.
+        is cached only if it sets ``cache=True`` itself.
     """
 
     # The prefix avoids conflicts with the fields of other bases.
@@ -222,8 +226,27 @@ class Store(Replicated):
             insort(self.store_expiries, (deadline, key), key=_expiry_order)
 
 
+def _require_values(arguments: dict[str, Any]) -> None:
+    for name in ("expected", "value", "default"):
+        _require_value(name, arguments.get(name))
+
+
+def _require_value(name: str, value: object) -> None:
+    """Raises TypeError unless a value comes back equal, or with lists in place of its tuples."""
+    if isinstance(value, dict | list | tuple):
+        for each in chain.from_iterable(value.items()) if isinstance(value, dict) else value:
+            _require_value(name, each)
+    elif not (isinstance(value, _SCALARS) or (isinstance(value, datetime) and value.utcoffset() is not None)):
+        raise TypeError(
+            f"{name}: the store cannot keep an object of the class {type(value).__name__}: want a bool, an int, a "
+            "float, a str or bytes, or a list or dict of these; convert it, for example with str() or sorted()"
+        )
+
+
 getattr(Store.get, METHOD).keeps_default = True
 getattr(Store.get_local, METHOD).keeps_default = True
+for _name in "get", "get_local", "set", "compare_and_set":
+    getattr(getattr(Store, _name), METHOD).check_values = _require_values
 
 
 def _key_group(key: object) -> int:

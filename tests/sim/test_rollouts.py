@@ -83,11 +83,11 @@ def test_a_known_bug_is_found(mutant, steps, harm):
         compare_modes(Plan("remove a field", False, 3, False, steps))
 
 
-def test_a_changed_result_is_degraded_or_needs_an_exemption(monkeypatch):
+def test_a_changed_result_is_refused_or_needs_an_exemption(monkeypatch):
     monkeypatch.setattr(rollouts, "find_exemption", lambda *_: "")
     plan = Plan("change a command", True, 1, True, [Step("lead", 0), Step("kill", 0, "new")], "records")
-    assert compare_modes(plan).outcome == "degraded"
-    with MUTANTS["a_rewrite_is_not_recorded"].put_back(), pytest.raises(Violation, match="silently changed"):
+    assert compare_modes(plan).outcome == "refused"
+    with MUTANTS["a_leader_in_doubt_serves"].put_back(), pytest.raises(Violation, match="silently changed"):
         compare_modes(plan)
 
 
@@ -127,8 +127,8 @@ def test_a_gate_that_opens_too_soon_is_found(gate):
 def test_the_summary_counts_outcomes_by_kind():
     run = simulate_here("--rollouts", "--seeds", "1", "--first-seed", "2", "--jobs", "1", "--json")
     summary = json.loads(run.stdout.splitlines()[-1])
-    assert summary["outcomes"][draw_plan(2).kind] == {"kept": 1, "degraded": 0, "silent": 0}
-    assert summary["degraded_seeds"] == summary["silent_seeds"] == {}
+    assert summary["outcomes"][draw_plan(2).kind] == {"kept": 1, "refused": 0, "silent": 0}
+    assert summary["refused_seeds"] == summary["silent_seeds"] == {}
 
 
 def test_values_that_only_interrupted_nodes_hold_are_exempt():

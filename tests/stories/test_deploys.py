@@ -65,8 +65,8 @@ def test_replay_with_a_new_field_reports_changed_results():
         steps = [Step("lead", 0)] * rounds + [Step("kill", 0, "new")]
         return {deploy(UNUSED, steps, prices="records", size=1, seed=seed).outcome for seed in range(4)}
 
-    assert outcomes(rounds=2) == {"degraded"}
-    assert "degraded" in outcomes(rounds=1)  # Unless a command lies between the only check and its digests.
+    assert outcomes(rounds=2) == {"refused"}
+    assert "refused" in outcomes(rounds=1)  # Unless a command lies between the only check and its digests.
 
 
 def test_state_that_does_not_move_in_time_is_reported(monkeypatch, caplog):
@@ -79,7 +79,7 @@ def test_state_that_does_not_move_in_time_is_reported(monkeypatch, caplog):
     monkeypatch.setattr(Repair, "_repair", repair_within_a_release)
     record = deploy(UNUSED)
     assert record.changed_prices
-    assert record.outcome == "degraded"
+    assert record.outcome == "refused"
     assert "use a version gate" in caplog.text
 
 

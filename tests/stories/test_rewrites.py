@@ -1,15 +1,15 @@
-"""A replay at startup does not rewrite acknowledged data in silence (G16)."""
+"""A node does not serve a replay that may have rewritten acknowledged data (G16)."""
 
 import asyncio
 from unittest.mock import patch
 
 import pytest
 
-from pyraft_lite import CommandError
+from pyraft_lite import CommandError, call_timeout
 from pyraft_lite.objects.replica.checks.rewrites import Rewrites
 from tests.support.sim.depot import Corrected, Depot, Extended
-from tests.support.sim.depot_harness import elect, snapshot_error, states, status, stop, story
-from tests.support.sim.divergence import converge
+from tests.support.sim.depot_harness import elect, program, snapshot_error, states, status, stop, story
+from tests.support.sim.divergence import accept, converge, refusing
 
 pytestmark = pytest.mark.usefixtures("quick_formation")
 
@@ -37,10 +37,122 @@ def snapshots(machine):
     return {each.name for each in (machine.directory / "snapshots").iterdir()}
 
 
-@pytest.mark.parametrize("mode", ["repair", "report"])
+async def crash_into(world, kind, *machines):
+    for machine in machines or world.machines:
+        machine.kill()
+        machine.program = program(kind)
+        machine.start()
+    await asyncio.sleep(5)
+
+
+async def check_refusal(world, depot, reason):
+    """Checks that no node answers any call, or stores its state."""
+    assert (await verdict(world)).startswith("unavailable")
+    assert reason in await verdict(world)
+    for call in (lambda: depot.order(9), depot.labels, lambda: depot.step(1)):
+        with pytest.raises(TimeoutError), call_timeout(2):
+            await call()
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(anext(depot.watch(Depot.labels)), 2)
+    for machine in world.machines:
+        assert await snapshot_error(machine)
+
+
 @pytest.mark.parametrize("size", [1, 3])
-def test_a_rewrite_is_degraded_until_acknowledged(size, mode):
-    @story(size, Corrected.Depot, state_checks=mode)
+@pytest.mark.parametrize("remedy", ["accept", "previous code"])
+def test_a_replay_that_contradicts_the_log_is_not_served(size, remedy):
+    @story(size)
+    async def tell(world, depot):
+        fees = await charge_steadily(depot)
+        await crash_into(world, Corrected.Depot)
+        await check_refusal(world, depot, "contradicts its log")
+        await stop(world, *world.machines)  # Even a clean stop keeps the question open.
+        await crash_into(world, Corrected.Depot)
+        await check_refusal(world, depot, "contradicts its log")
+        if remedy == "accept":
+            accept(refusing(world))
+            assert await depot.charge() < fees
+        else:
+            await crash_into(world, Depot)
+            assert await depot.charge() == fees + 100
+        await converge(world)
+        await kill_and_restart(world)
+        assert (await verdict(world)).startswith("healthy")
+        assert not [file for each in world.machines for file in each.directory.glob("accept*")]
+
+    tell()
+
+
+async def kill_and_restart(world):
+    for machine in world.machines:
+        machine.kill()
+        machine.start()
+    await asyncio.sleep(5)
+
+
+@story(1)
+async def test_a_nondeterministic_replay_is_not_served(world, depot):
+    await depot.fill(5_000)  # Prevents idle snapshots.
+    await depot.draw(1)
+    await asyncio.sleep(10)
+    await kill_and_restart(world)
+    await check_refusal(world, depot, "contradicts its log")
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_commands_after_the_last_digests_need_confirmation_under_changed_code(size):
+    @story(size)
+    async def tell(world, depot):
+        await depot.charge()
+        await crash_into(world, Corrected.Depot)
+        await check_refusal(world, depot, "no peer or digest confirms")
+        (world.leader.directory / "accept-1").touch()  # It is for an earlier replay.
+        await check_refusal(world, depot, "no peer or digest confirms")
+        accept(refusing(world))
+        assert await depot.charge() == 2
+        await converge(world)
+
+    tell()
+
+
+@story()
+async def test_a_node_that_was_down_replaces_an_unconfirmed_state(world, depot):
+    await depot.charge()
+    witness, others = world.leader, world.followers
+    witness.kill()
+    await crash_into(world, Corrected.Depot, *others)
+    assert refusing(world)
+    witness.start()
+    await converge(world)
+    assert [each.fees for each in states(world)] == [100] * 3
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_digests_confirm_a_replay_by_compatible_code(size):
+    @story(size)
+    async def tell(world, depot):
+        await depot.fill(5_000)  # Prevents idle snapshots.
+        await depot.charge()
+        await asyncio.sleep(10)
+        await crash_into(world, Extended.Depot)
+        assert await depot.charge() == 200
+
+    tell()
+
+
+@story(newest=Corrected.Depot)
+async def test_clean_stops_under_load_need_no_confirmation(world, depot):
+    orders = asyncio.gather(*map(depot.order, range(1, 500)))
+    await asyncio.sleep(0.005)
+    for machine in world.machines:
+        machine.upgrade()
+    await orders
+    await converge(world)
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_a_rewrite_in_report_mode_is_degraded_until_acknowledged(size):
+    @story(size, Corrected.Depot, state_checks="report")
     async def tell(world, depot):
         await charge_steadily(depot)
         await kill_and_upgrade(world, depot)
@@ -72,11 +184,19 @@ async def test_a_rewrite_of_a_large_state_is_found_among_old_checks(world, depot
     await asyncio.sleep(15)
     assert len(snapshots(world.leader) - before) == 0
     await asyncio.gather(*map(depot.order, range(50)))
-    await kill_and_upgrade(world, depot)
-    assert "fees changed" in await verdict(world)
+    await crash_into(world, Corrected.Depot)
+    assert "fees changed" in world.leader.raft.guard.findings().refusal
 
 
-@story(1, Corrected.Depot)
+@story(1)
+async def test_a_rewrite_that_a_previous_release_has_recorded_stops_nothing(world, depot):
+    (world.leader.directory / "rewritten").write_text("fees changed (commands: charge) up to entry 9\n")
+    await kill_and_restart(world)
+    assert await depot.charge() == 100
+    assert (await verdict(world)).startswith("degraded")
+
+
+@story(1, Corrected.Depot, state_checks="report")
 async def test_a_rewrite_is_reported_if_its_file_cannot_be_written(world, depot):
     await charge_steadily(depot)
     with patch.object(Rewrites, "_write", side_effect=OSError):
@@ -91,6 +211,7 @@ def test_a_faithful_replay_is_healthy(newest):
         with pytest.raises(CommandError):
             await depot.migrate(1, [each.host for each in world.machines])
         await charge_steadily(depot)
+        await asyncio.sleep(2)  # The digests then cover the last command.
         await kill_and_upgrade(world, depot)
         assert (await verdict(world)).startswith("healthy")
 

@@ -69,7 +69,7 @@ class IdempotencyKeyError(Exception):
     """A call was rejected because of its idempotency key.
 
     Either a call with that key has already run, with a different command or different arguments, or the nodes have
-    reached their limit of stored keys.
+    reached their limit of stored keys, or a task has repeated a call after the key's block.
 
     A retry also counts as a different call if its command was renamed. Do not send it with a new key, which would run
     the command twice.

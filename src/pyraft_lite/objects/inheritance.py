@@ -12,8 +12,8 @@ from pyraft_lite.objects.codec.classes import lineage_of
 from pyraft_lite.objects.codec.records import fields_of, info_of
 from pyraft_lite.objects.methods import METHOD, Method, methods_of
 
-_IGNORED = {"renamed_fields", "removed_fields", "_abc_impl", "_is_protocol"}
-"""The first two are merged from all bases. Python adds the others."""
+_IGNORED = {"renamed_fields", "removed_fields", "harmless_calls", "_abc_impl", "_is_protocol"}
+"""The first three are merged from all bases. Python adds the others."""
 
 _NEVER_HIDING = {("pyraft_lite.objects.replicated", "wait"), ("pyraft_lite.store", "get_local")}
 """The library's methods, by module, that must not hide a base's member. A log may have commands that ran that member

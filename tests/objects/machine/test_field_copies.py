@@ -7,9 +7,12 @@ from pyraft_lite.objects.machine.field_copies import UNSEEN, FieldCopies, Relati
 from tests.objects.codec.state.test_decoder import TASK
 from tests.objects.codec.state.test_rollback import HEADS, _module, run, save, start, with_jobs  # noqa: F401
 
-PLAIN = (
-    "class Task(Replicated):\n    def __init__(self):\n        self.kept = None\n        self.log_file = sys.stderr\n"
-)
+PLAIN = """import threading
+class Task(Replicated):
+    def __init__(self):
+        self.kept = None
+        self.lock = threading.Lock()
+"""
 ROOT = f"{TASK}kept: Any = None"
 POINT = "class Job(NamedTuple):\n    name: int\n{}" + ROOT
 GENERIC = (

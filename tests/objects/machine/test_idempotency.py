@@ -95,15 +95,32 @@ async def test_a_call_keeps_its_key_if_it_is_awaited_after_the_block(connection)
         assert len({*await asyncio.gather(*(keyed(key, till.charge, 1) for key in keys))}) == 2
 
 
-async def test_a_task_that_outlives_the_block_keeps_the_key_only_for_its_command(connection):
+async def test_a_task_that_outlives_the_block_cannot_repeat_its_command(connection):
     async def later():
-        return await till.buy(Basket()), await till.buy(Basket()), (await till.charge(1))[0]
+        with pytest.raises(IdempotencyKeyError, match=r"charge was not sent.*idempotency_key\(None\)"):
+            await till.charge(1)
+        with idempotency_key(None):
+            charged, _ = await till.charge(1)
+        return charged, await till.buy(Basket()), await till.buy(Basket())
 
     async with connection as till:
         with idempotency_key(uuid4()):
             count, _ = await till.charge(1)
             task = asyncio.create_task(later())
-        assert await task == (count + 1, count + 2, count)
+        assert await task == (count + 1, count + 2, count + 3)
+
+
+async def test_a_task_makes_the_first_call_of_its_key_after_the_block(connection):
+    async def later():
+        return await till.charge(1)
+
+    key, results = uuid4(), []
+    async with connection as till:
+        for _ in range(2):
+            with idempotency_key(key):
+                task = asyncio.create_task(later())
+            results.append(await task)
+    assert results[0] == results[1]
 
 
 class Card(pydantic.BaseModel, extra="allow"):

@@ -67,6 +67,7 @@ class Accounts(Replicated):
 
     @query
     def total(self) -> int:
+        hook("total")
         return sum(self.balances)
 
 
@@ -153,14 +154,37 @@ async def test_a_slow_command_does_not_block_the_event_loop_of_a_reader(node):
         assert (await reading, await moving) == ([99, 1], 1)
 
 
-def test_a_snapshot_does_not_delay_a_local_query(node, accounts):
+@pytest.mark.parametrize("name", ["all", "total"])
+def test_no_query_runs_while_a_snapshot_is_encoded(node, accounts, name):
+    hosted, order = node._client.node.hosted, []
     reached, resume = stop_at("snapshot")
-    snapshot = node._thread.submit(node._client.node.hosted.raft.snapshot())
+    hooks[name] = lambda: order.append(resume.is_set())
+    snapshot = node._thread.submit(hosted.raft.snapshot())
     assert reached.wait(30)
-    assert accounts.all() == [99, 1]
-    assert not snapshot.done()
-    resume.set()
+    with ThreadPoolExecutor() as threads:
+        reading = threads.submit(getattr(accounts, name))
+        while not (len(hosted.replica.thread._line) > 1 or reading.done()):  # The snapshot has the first place.
+            time.sleep(0.001)
+        assert not hosted.replica.thread.busy_time
+        resume.set()
+        assert reading.result() in ([99, 1], 100)
+    assert order == [True]
     snapshot.result()
+
+
+def test_a_snapshot_waits_for_a_local_query(node, accounts):
+    hosted, order = node._client.node.hosted, []
+    reached, resume = stop_at("all")
+    hooks["snapshot"] = lambda: order.append(resume.is_set())
+    with ThreadPoolExecutor() as threads:
+        threads.submit(accounts.all)
+        assert reached.wait(30)
+        snapshot = node._thread.submit(hosted.raft.snapshot())
+        while not (hosted.replica.machine.is_busy or snapshot.done()):
+            time.sleep(0.001)
+        resume.set()
+    snapshot.result()
+    assert order[0]
 
 
 async def test_a_loop_that_polls_lets_other_tasks_run(node):

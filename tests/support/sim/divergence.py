@@ -2,9 +2,11 @@
 
 import asyncio
 import itertools
-from collections.abc import Collection
+import re
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
+from pathlib import Path
 from random import Random
 from unittest.mock import patch
 
@@ -49,6 +51,27 @@ def run_depot(seed: int, only: Collection[int] | None = None, mistakes: Collecti
     return world
 
 
+def refusing(world: World) -> Machine | None:
+    """Returns the leader that waits for an operator to accept its state, if there is one."""
+    guards = {each: each.raft.guard for each in world.machines if each.raft and hasattr(each.raft.guard, "comparison")}
+    return next((each for each, guard in guards.items() if guard.comparison.awaited_acceptance), None)
+
+
+def accept(machine: Machine) -> None:
+    """Creates the file that a refusal names."""
+    Path(re.search(r"by creating (\S+)", machine.raft.guard.findings().refusal)[1]).touch()
+
+
+async def keep_accepting(world: World, note: Callable[[str], object] = str) -> None:
+    """Accepts each state for which no better one turns up within seconds, and passes the refusal to ``note``."""
+    while True:
+        machine = refusing(world)
+        await asyncio.sleep(2 if machine else 0.25)
+        if machine and machine is refusing(world) and not machine.fsm.interruptions.refusal:
+            note(machine.raft.guard.findings().refusal)
+            accept(machine)
+
+
 def outcome(machine: Machine) -> Outcome | None:
     findings = machine.raft.guard.findings() if machine.raft else None
     return findings and findings.outcome
@@ -80,6 +103,7 @@ class DepotSimulation:
         self._numbers = itertools.count(1)
         self._acknowledged: set[int] = set()
         self._excused: set[str] = set()
+        self._refusals: list[str] = []
         self.finishing: set[int] = set()
 
     async def run(self, world: World) -> None:
@@ -88,7 +112,7 @@ class DepotSimulation:
         loop.call_at(self._end, world.repair, context=loop.outside)
         for number, machine in enumerate(world.machines, 1):
             loop.call_at(self._end * number / (self.size + 1), machine.upgrade, context=loop.outside)
-        operator = asyncio.create_task(self._raise_limits())
+        operator = asyncio.gather(self._raise_limits(), keep_accepting(world, self._refusals.append))
         async with asyncio.timeout(self._end + RECOVERY_TIMEOUT):
             await asyncio.gather(self._damage(), self._watch(), *(self._call() for _ in range(3)))
         await world.wait_for(lambda: world.is_settled and not world.operator.is_busy)
@@ -98,6 +122,10 @@ class DepotSimulation:
                 await asyncio.sleep(5)
         await converge(world)
         operator.cancel()
+        with suppress(asyncio.CancelledError):
+            await operator
+        if not self.mistakes and any("contradicts" in each for each in self._refusals):
+            raise Violation("G19", f"a correct class was refused: {self._refusals}")
         state = world.machines[0].fsm.state
         if wrong := {x: state.orders.get(x) for x in {*state.orders, *self._acknowledged} if state.orders.get(x) != 1}:
             raise Violation("G13", f"orders did not run exactly once: {wrong}")

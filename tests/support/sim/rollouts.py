@@ -15,13 +15,12 @@ from typing import NamedTuple
 from pyraft_lite import UpgradeNeededError
 from pyraft_lite.core.errors import RaftError, TransferError
 from pyraft_lite.objects.hosting import serving
-from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
 from pyraft_lite.runtime import Raft
 from pyraft_lite.sim import Violation
 from pyraft_lite.testing.simulation import play
 from pyraft_lite.testing.world.cluster import RECOVERY_TIMEOUT, World
 from pyraft_lite.testing.world.machines import Machine
-from tests.support.sim.depot_harness import status
+from tests.support.sim.divergence import keep_accepting
 from tests.support.sim.harness import changed, until
 from tests.support.sim.ledger import no_traceback
 from tests.support.sim.releases import CHANGES, GATES, NEW_PRICES, releases, sources_of
@@ -118,8 +117,7 @@ class Record:
         rejections: Why transfers and removals failed.
         excusable: The number of rejections that named only nodes with a field that the leader's version lacks. The
             limits in the manual allow such rejections while a rollback has left two copies of the field.
-        is_rewritten: A node has reported that its replay changed acknowledged data.
-        is_degraded: The status has shown that report.
+        refusals: Why leaders have rejected calls until the operator accepted their state.
         has_chosen_copy: The status has asked the operator to choose between two copies of a field.
     """
 
@@ -136,8 +134,7 @@ class Record:
     elections: int = 0
     rejections: list[str] = field(default_factory=list)
     excusable: int = 0
-    is_rewritten: bool = False
-    is_degraded: bool = False
+    refusals: list[str] = field(default_factory=list)
     has_chosen_copy: bool = False
 
     @property
@@ -147,9 +144,9 @@ class Record:
 
     @property
     def outcome(self) -> str:
-        """Whether the results were "kept", the status is "degraded", or a change of results was "silent"."""
-        if self.is_degraded:
-            return "degraded"
+        """Whether the results were "kept", a leader has "refused" calls, or a change of results was "silent"."""
+        if self.refusals:
+            return "refused"
         return "silent" if self.changed_prices else "kept"
 
 
@@ -258,8 +255,8 @@ def find_harms(plan: Plan, off: Record, repair: Record) -> list[str]:
     found = [f"{what}: {sorted(facts)[:5]}" for what, facts in harms.items() if facts]
     if plan.changes_command and not plan.gate:  # Its nodes do diverge, and the checks protect the leader's results.
         return found
-    if repair.is_rewritten:
-        found.append("false alarm: a node has reported rewritten data")
+    if repair.refusals:
+        found.append(f"false alarm: {repair.refusals[0]}")
     if repair.hold > max(off.hold, MAX_HOLD + SAMPLE):
         found.append(f"commands were held for {repair.hold:.2f} s")
     if repair.pause > off.pause + MAX_HOLD + ELECTION:
@@ -306,6 +303,7 @@ class Rollout:
             await self._sell()
             record.planned = self._count_elections()
             tasks = [asyncio.create_task(each) for each in (self._watch_holds(), self._keep_busy())]
+            accepting = asyncio.create_task(keep_accepting(world, record.refusals.append))
             for step in self._plan.steps:
                 logger.info("%s: %s", self._mode, step)
                 other = world.machines[step.other] if isinstance(step.other, int) else step.other
@@ -323,6 +321,7 @@ class Rollout:
                 with suppress(asyncio.CancelledError):
                     await task
             await self._settle()
+            accepting.cancel()
         record.elections = self._count_elections()
         record.surviving = {fact for each in world.machines for fact in each.fsm.state.facts()}
         record.served = {*world.leader.fsm.state.facts()}
@@ -348,7 +347,6 @@ class Rollout:
         world = self._world
         for _ in range(20):
             await asyncio.sleep(3)
-            await self._note_rewrite()  # Choosing a copy may delete the directory with the report.
             differing = {each: found for each in world.machines if (found := each.raft.guard.comparison.difference)}
             if not differing:
                 return
@@ -394,12 +392,6 @@ class Rollout:
         keep_a_field = all(each and "version lacks" in each.obstacle for each in named)
         if named and keep_a_field and not self._record.has_chosen_copy:
             self._record.excusable += 1
-
-    async def _note_rewrite(self) -> None:
-        if any((each.directory / "rewritten").exists() for each in self._world.machines):
-            self._record.is_rewritten = True
-            await self._leader()
-            self._record.is_degraded |= (await status(self._world)).health == ClusterResponse.DEGRADED
 
     async def _keep_busy(self) -> None:
         while self._plan.is_busy:

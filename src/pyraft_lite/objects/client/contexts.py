@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 from uuid import UUID
 
+from pyraft_lite.objects.errors import IdempotencyKeyError
 from pyraft_lite.objects.keywords import Duration, to_seconds
 from pyraft_lite.objects.messages import digest_of_key
 from pyraft_lite.objects.methods import Method
@@ -74,7 +75,11 @@ IDEMPOTENCY_KEY: ContextVar[_Block | None] = ContextVar("idempotency_key", defau
 def key_for(method: Method, arguments: bytes) -> Key | None:
     """Returns the key of a call that starts now.
 
-    A task inherits the block in which it was created. After that block, only the command that had its key keeps it.
+    A task inherits the block in which it was created, and may make the key's first call after that block. Its later
+    calls of other commands have no key.
+
+    Raises:
+        IdempotencyKeyError: The block has ended, and this command has been called with its key.
     """
     if not method.is_command:
         return None
@@ -83,8 +88,13 @@ def key_for(method: Method, arguments: bytes) -> Key | None:
         return None
     if block.first is None:
         block.first = method
-    if not block.is_open and method is not block.first:
-        return None
+    elif not block.is_open:
+        if method is not block.first:
+            return None
+        raise IdempotencyKeyError(
+            f"{method.name} was not sent, since this task has inherited a used idempotency key from a block that has "
+            "ended: for a retry, open a block with the same key; for a new call, use `with idempotency_key(None):`"
+        )
     return Key(block.digest, method.fingerprint(arguments))
 
 
@@ -131,8 +141,9 @@ def idempotency_key(key: str | int | UUID | None) -> Iterator[None]:
         A retry needs arguments with the same values and classes. The order of a ``dict`` or ``set`` is ignored, as are
         new parameters and fields with constant defaults.
 
-        A task that is created inside the block inherits the key. After the block exits, the key applies only to the
-        method that was first called with it.
+        A task that is created inside the block inherits the key, and can make its first call after the block. Once
+        the block has ended, a second call of that command raises ``IdempotencyKeyError``, and other commands have no
+        key.
 
         A synchronous FastAPI dependency has its own context. A block there has no effect, and raises ``ValueError``
         when it exits.

@@ -234,7 +234,7 @@ def _announced_fields(members: Iterable[Member]) -> dict[str, set[str]]:
     for shape in {shape for member in members for shape in member.shapes.values()}:
         try:
             layouts = decode_shape(shape).layouts
-        except msgspec.MsgspecError:  # From a later release, or from ``raftadmin apply_log``.
+        except msgspec.MsgspecError:  # The names of the parameters, or a shape of a later release.
             continue
         for key, layout in layouts.items():
             name = re.sub(r" \d+$", "", key.removeprefix(OWN))  # Classes with the same name are numbered.

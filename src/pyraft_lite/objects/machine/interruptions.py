@@ -5,7 +5,6 @@ proposed the command knows that its caller got no result, and only until the log
 leader: a leader that has interrupted the command writes neither before it has overruled the other nodes.
 """
 
-from pyraft_lite.core.errors import NotLeaderError
 from pyraft_lite.objects.messages import Overrule
 
 _REFUSAL = (
@@ -36,12 +35,6 @@ class Interruptions:
         self.found: dict[int, Overrule] = {}
         self._undecided: dict[int, int] = {}  # The term of each own interruption that no leader has logged, by index.
         self.refusal = ""
-
-    def check_refusal(self) -> None:
-        """Raises NotLeaderError if the state must not be served. Clients then try the other nodes."""
-        refusal = self.refusal
-        if refusal:
-            raise NotLeaderError(refusal)
 
     def add(self, command: Overrule, term: int, *, is_repairable: bool) -> None:
         """Notes that this node has interrupted a command of ``term``.

@@ -33,9 +33,9 @@ async def snapshot_when_idle(raft: Raft, comparison: Comparison) -> None:
     stored = machine.host.replays_to  # A replay alone causes none, since it may have changed what no digest covers.
     interval = MIN_INTERVAL
     while True:
-        last_command = _last_command(comparison)
+        last_command = comparison.last_command
         await asyncio.sleep(QUIET)
-        is_idle = last_command == _last_command(comparison) and not machine.busy()
+        is_idle = last_command == comparison.last_command and not machine.busy()
         is_resting = system.monotonic() < comparison.rests_until  # After a slow check, which _take would repeat.
         if is_resting or not (is_idle and last_command > stored and _is_small_and_equal(comparison)):
             continue
@@ -59,13 +59,9 @@ async def _take(raft: Raft, comparison: Comparison) -> bool:
     return await raft.idle_snapshot(lambda: _is_small_and_equal(comparison))
 
 
-def _last_command(comparison: Comparison) -> int:
-    return max([*comparison.machine.last_runs.values()], default=0)
-
-
 def _is_small_and_equal(comparison: Comparison) -> bool:
     """Returns whether a cheap round of checks has found all fields equal since the last command."""
     walk = comparison.finished
     if walk is None or walk.incomplete or comparison.difference is not None:
         return False
-    return _last_command(comparison) < walk.index and sum(walk.round.costs.values()) <= BUDGET
+    return comparison.last_command < walk.index and sum(walk.round.costs.values()) <= BUDGET

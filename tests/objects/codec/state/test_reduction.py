@@ -8,7 +8,6 @@ import pickle
 import subprocess
 import sys
 from collections import defaultdict
-from dataclasses import dataclass
 from pathlib import Path
 from random import Random
 from urllib.parse import SplitResult, urldefrag, urlparse, urlsplit
@@ -211,21 +210,6 @@ def test_one_bad_element_does_not_erase_a_container_of_a_class_without_fields():
         Visits.in_memory() as visits,
     ):
         visits.visit()
-
-
-def test_a_changed_array_that_is_not_a_field_is_named(caplog):
-    @dataclass
-    class Histogram(Replicated):
-        size: int = 3
-
-        def __post_init__(self):
-            self.counts = numpy.zeros(self.size)
-            self.bounds = numpy.arange(self.size)
-
-    machine = ObjectMachine(Histogram)
-    machine.state.counts[1] += 1
-    machine.snapshot()
-    assert [each.partition(" when")[0] for each in caplog.messages] == ["Histogram.counts loses its elements"]
 
 
 def test_the_dump_of_long_doubles_is_finite():

@@ -48,6 +48,7 @@ def leader(*wrong: str, copy: int = 0, **changes) -> OwnState:
         known_slices=[own],
         logged={},
         has_served=False,
+        is_unconfirmed=False,
         has_transferred_state=False,
         wrong=frozenset(wrong),
         other_copies=frozenset(),

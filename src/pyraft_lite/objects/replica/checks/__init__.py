@@ -40,7 +40,8 @@ The modules
 ``leadership``  holds calls while the leader changes, asks the other voters, and carries out that decision
 ``succession``  chooses the successor of a leader that steps down
 ``repair``      fetches the leader's state, unless that would erase data
-``rewrites``    reports a winning state that contradicts the log
+``rewrites``    asks the operator to accept a winning state that may lack acknowledged results
+``code_record`` remembers across a crash which code has run the commands
 ``peers``       the requests between the nodes
 ``release``     identifies the application's source code, to tell a rollout from a bug
 ``guard``       assembles these parts, and answers the node and its peers

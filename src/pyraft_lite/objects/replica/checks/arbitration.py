@@ -51,6 +51,7 @@ class OwnState:
         copies: This node's copies of filled fields.
         needs_repair: This node differs, and must not simply continue with its state.
         is_checked: A difference that is found now would need a repair.
+        is_unconfirmed: See ``Comparison``.
         refusal: Why this state must never win: see ``Interruptions``. Usually "".
     """
 
@@ -68,6 +69,7 @@ class OwnState:
     copies: FieldCopies
     needs_repair: bool
     is_checked: bool
+    is_unconfirmed: bool
     refusal: str
 
 
@@ -124,6 +126,9 @@ Decision: TypeAlias = Keep | YieldTo | Refuse | Wait
 
 def decide(own: OwnState, reports: Reports) -> Decision:
     """Returns what a new leader does with its state."""
+    if own.is_unconfirmed:  # Even a matching first slice would leave the rest of the state open.
+        for server in _find_votes(own, reports):
+            return YieldTo(server)
     outvote = None
     if not own.wrong:
         outvote = _find_outvote(own, reports)
@@ -153,7 +158,7 @@ def has_heard_enough(own: OwnState, reports: Reports, pending: int) -> bool:
     if own.copies.has_unseen:  # Any single voter may have the data that this node lacks.
         return False
     votes = _find_votes(own, reports)
-    if own.needs_repair:
+    if own.needs_repair or own.is_unconfirmed:
         return bool(votes)
     opponents = _find_opponents(own, votes)
     has_ally = len(opponents) < len(votes)
@@ -216,15 +221,16 @@ def _find_better(own: OwnState, reports: Reports) -> Server | None:
             continue
         if own.refusal:
             return server
-        is_less_wrong = report.wrong < own.wrong  # A proper subset.
+        is_less_wrong = report.wrong < own.wrong and not report.is_unconfirmed  # A proper subset.
         if is_less_wrong and not _would_lose_copy(own, report):
             return server
     return None
 
 
 def _find_votes(own: OwnState, reports: Reports) -> Reports:
-    """Returns the reports that count: the voter is not known to differ, and has this node's guarded copies."""
-    return {server: each for server, each in reports.items() if not (each.differs or _would_lose_copy(own, each))}
+    """Returns the reports that count: the voter's state is not in question, and has this node's guarded copies."""
+    sound = {server: each for server, each in reports.items() if not (each.differs or each.is_unconfirmed)}
+    return {server: each for server, each in sound.items() if not _would_lose_copy(own, each)}
 
 
 def _find_opponents(own: OwnState, votes: Reports) -> Reports:
