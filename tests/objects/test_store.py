@@ -2,9 +2,10 @@
 
 import math
 from dataclasses import asdict, dataclass
-from datetime import timedelta
+from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from random import Random
+from uuid import UUID
 
 import pytest
 
@@ -206,3 +207,25 @@ def test_a_set_in_the_default_is_copied():
     with Store.in_memory() as store:
         store.get("key", default)[0].clear()
     assert default == [{"new"}]
+
+
+@pytest.mark.parametrize(
+    "value", [Decimal(1), date(2027, 1, 1), datetime.min, UUID(int=1), {1}, Page({}, None)]
+)
+def test_a_value_that_would_change_is_rejected_before_the_write(value):
+    with Store.in_memory() as store:
+        for nested in (value, [value], {"a": (1, value)}):
+            with pytest.raises(TypeError, match=f"value: the store cannot keep .* class {type(value).__name__}"):
+                store.set("key", nested)
+        with pytest.raises(TypeError, match="expected: the store cannot keep"):
+            store.compare_and_set("key", value, 1)
+        assert store.get("key", value) == value
+        assert store.page().items == {}
+
+
+def test_a_tuple_becomes_a_list_and_an_aware_time_stays_equal():
+    moment = datetime(2027, 1, 1, tzinfo=UTC)
+    with Store.in_memory() as store:
+        with pytest.warns(RuntimeWarning, match="arrives as list"):
+            store.set("key", (1, moment))
+        assert store.get("key") == [1, moment]

@@ -69,7 +69,7 @@ def test_replay_with_a_new_field_reports_changed_results():
     assert "refused" in outcomes(rounds=1)  # Unless a command lies between the only check and its digests.
 
 
-def test_state_that_does_not_move_in_time_is_reported(monkeypatch, caplog):
+def test_state_that_does_not_move_in_time_is_kept_until_its_node_returns(monkeypatch, caplog):
     repair = Repair._repair
 
     async def repair_within_a_release(self, difference):
@@ -78,7 +78,7 @@ def test_state_that_does_not_move_in_time_is_reported(monkeypatch, caplog):
 
     monkeypatch.setattr(Repair, "_repair", repair_within_a_release)
     record = deploy(UNUSED)
-    assert record.changed_prices
+    assert not record.changed_prices
     assert record.outcome == "refused"
     assert "use a version gate" in caplog.text
 

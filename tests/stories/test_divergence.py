@@ -117,12 +117,33 @@ async def test_an_idle_follower_notices_its_damage_and_takes_the_state_of_the_le
 
 
 @story()
-async def test_a_key_that_a_query_adds_reaches_all_nodes(world, depot):
+async def test_a_leader_that_a_query_has_changed_takes_the_state_of_its_followers(world, depot):
+    damaged, followers = world.leader, world.followers
     await asyncio.sleep(3)
     await depot.count(7)
+    await world.wait_for(lambda: damaged.differences)
     await converge(world)
-    assert [each.stock for each in states(world)] == [{7: 0}] * 3
-    assert "a query" in world.followers[0].differences[0].text
+    assert [each.stock for each in states(world)] == [{}] * 3
+    assert "without a command" in damaged.differences[0].text
+    assert not any(each.differences for each in followers)
+
+
+@story()
+async def test_a_requested_round_does_not_spread_the_damage_of_a_leader(world, depot):
+    await asyncio.sleep(3)
+    await depot.count(7)
+    await world.leader.raft.guard._rounds.spot_check()
+    await asyncio.sleep(5)
+    await converge(world)
+    assert [each.stock for each in states(world)] == [{}] * 3
+
+
+@story(1)
+async def test_a_single_node_keeps_serving_after_a_query_has_changed_it(world, depot):
+    await asyncio.sleep(3)
+    await depot.count(7)
+    await world.wait_for(lambda: world.leader.differences)
+    assert await depot.order(1) == 2
 
 
 @story(newest=Extended.Depot)

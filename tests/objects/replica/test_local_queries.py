@@ -291,3 +291,10 @@ def test_a_query_leaves_no_context_variable_behind(node, monkeypatch, on_state_t
             accounts.move()
             accounts.all()
     assert seen == [("nobody", 28)] * 4
+
+
+def test_a_node_without_data_does_not_answer_from_the_defaults(tmp_path):
+    addresses = [f"127.0.0.1:{port}" for port in free_ports(2)]
+    node = Accounts.node(addresses[0], data=tmp_path, peers=addresses, timeout=0.5)
+    with node as accounts, pytest.raises(TimeoutError):
+        accounts.all()

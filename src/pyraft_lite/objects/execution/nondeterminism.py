@@ -77,7 +77,8 @@ class _Scan:
         """Scans a function of the application, and ignores any other value. ``owner`` is the class of its ``self``."""
         for function in functions_in(value):
             is_own = is_application_file(function.__code__.co_filename, function.__globals__, self._home)
-            if is_own and (function, owner) not in self._seen:
+            is_generated = function.__code__.co_filename.startswith("<")  # Such an __init__ calls every factory.
+            if is_own and not is_generated and (function, owner) not in self._seen:
                 self._seen.add((function, owner))
                 self._visit_source(Source(function), owner, place or function.__qualname__)
 

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, replace
 
+import msgspec
 import pytest
 
 from pyraft_lite.core.configuration import Server
@@ -147,6 +148,21 @@ INTERRUPTED = leader(INTERRUPTION, refusal="interrupted")
     }
 )
 def test_a_leader_that_differs_overwrites_no_better_state(own, reports, expected):
+    assert decide(own, arriving(reports)) == expected
+
+
+UNCONFIRMED = msgspec.structs.replace(NINE, is_unconfirmed=True)
+
+
+@table(
+    {
+        "a voter with the same first slice": (leader(is_unconfirmed=True), [UNCONFIRMED, voter()], YieldTo(B)),
+        "only unconfirmed voters": (leader(is_unconfirmed=True), [UNCONFIRMED] * 2, Keep()),
+        "an unconfirmed majority": (leader(), [UNCONFIRMED] * 2, Keep()),
+        "an unconfirmed voter against a difference": (leader("stock"), [UNCONFIRMED], Keep(overrules=True)),
+    }
+)
+def test_an_unconfirmed_state_never_beats_a_different_one(own, reports, expected):
     assert decide(own, arriving(reports)) == expected
 
 
