@@ -239,7 +239,8 @@ def _require_value(name: str, value: object) -> None:
     elif not (isinstance(value, _SCALARS) or (isinstance(value, datetime) and value.utcoffset() is not None)):
         raise TypeError(
             f"{name}: the store cannot keep an object of the class {type(value).__name__}: want a bool, an int, a "
-            "float, a str or bytes, or a list or dict of these; convert it, for example with str() or sorted()"
+            "float, a str, bytes or a datetime with a time zone, or a list or dict of these; convert it, for example "
+            "with str() or sorted()"
         )
 
 

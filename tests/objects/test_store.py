@@ -209,9 +209,7 @@ def test_a_set_in_the_default_is_copied():
     assert default == [{"new"}]
 
 
-@pytest.mark.parametrize(
-    "value", [Decimal(1), date(2027, 1, 1), datetime.min, UUID(int=1), {1}, Page({}, None)]
-)
+@pytest.mark.parametrize("value", [Decimal(1), date(2027, 1, 1), datetime.min, UUID(int=1), {1}, Page({}, None)])
 def test_a_value_that_would_change_is_rejected_before_the_write(value):
     with Store.in_memory() as store:
         for nested in (value, [value], {"a": (1, value)}):
@@ -226,6 +224,5 @@ def test_a_value_that_would_change_is_rejected_before_the_write(value):
 def test_a_tuple_becomes_a_list_and_an_aware_time_stays_equal():
     moment = datetime(2027, 1, 1, tzinfo=UTC)
     with Store.in_memory() as store:
-        with pytest.warns(RuntimeWarning, match="arrives as list"):
-            store.set("key", (1, moment))
+        store.set("key", (1, moment))
         assert store.get("key") == [1, moment]

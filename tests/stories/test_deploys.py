@@ -78,8 +78,8 @@ def test_state_that_does_not_move_in_time_is_kept_until_its_node_returns(monkeyp
 
     monkeypatch.setattr(Repair, "_repair", repair_within_a_release)
     record = deploy(UNUSED)
-    assert not record.changed_prices
-    assert record.outcome == "refused"
+    assert record.outcome == "kept"
+    assert "contradicts its log" in caplog.text
     assert "use a version gate" in caplog.text
 
 

@@ -60,7 +60,7 @@ def test_a_client_with_reordered_parameters_is_refused():
 
 
 @pytest.mark.parametrize(("size", "how"), [(1, "stop"), (1, "kill"), (3, "stop"), (3, "lose the disk")])
-def test_a_node_with_reordered_parameters_stops_until_it_is_rolled_back(size, how, caplog):
+def test_a_node_with_reordered_parameters_stops_until_it_is_rolled_back(size, how):
     async def story(world):
         await world.form()
         node = world.machines[0]
@@ -81,5 +81,5 @@ def test_a_node_with_reordered_parameters_stops_until_it_is_rolled_back(size, ho
             await asyncio.sleep(10)
         assert node.fsm.state.transfers == ["a to b", "b to c"]
 
-    play(story, [program(Old)], size)
-    assert "keep that order" in caplog.text
+    (error,) = play(story, [program(Old)], size).loop.errors
+    assert "keep that order" in str(error)

@@ -140,6 +140,16 @@ def test_digests_confirm_a_replay_by_compatible_code(size):
     tell()
 
 
+@story()
+async def test_nodes_that_stop_together_under_load_need_no_confirmation(world, depot):
+    orders = asyncio.gather(*map(depot.order, range(1, 500)))
+    await asyncio.sleep(0.005)
+    await stop(world, *world.machines)
+    assert not any((each.directory / "code").exists() for each in world.machines)
+    await crash_into(world, Extended.Depot)
+    await orders
+
+
 @story(newest=Corrected.Depot)
 async def test_clean_stops_under_load_need_no_confirmation(world, depot):
     orders = asyncio.gather(*map(depot.order, range(1, 500)))

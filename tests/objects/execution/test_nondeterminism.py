@@ -12,6 +12,7 @@ from pyraft_lite.testing.processes import free_ports
 
 MODULE = """
 import datetime as dates, logging, os, random, secrets, time, uuid
+from collections import defaultdict
 from dataclasses import dataclass, field
 from datetime import date, datetime
 from functools import partial
@@ -20,6 +21,7 @@ import attrs, msgspec, pydantic
 from pyraft_lite import Replicated, command, query
 
 DICE = random.Random()
+utc_now = partial(datetime.now, dates.UTC)
 
 def stamp():
     return time.time()
@@ -32,8 +34,14 @@ class Order:
     def touch(self):
         self.touched = time.monotonic()
 
+    now = update = touch
+
+    @classmethod
+    def of(cls, item):
+        return cls(item)
+
 class Model(pydantic.BaseModel):
-    at: datetime = pydantic.Field(default_factory=lambda: datetime.now())
+    at: datetime = pydantic.Field(default_factory=lambda: datetime.now(), alias="At")
 
 class Struct(msgspec.Struct):
     at: datetime = msgspec.field(default_factory=partial(datetime.now, dates.UTC))
@@ -97,6 +105,10 @@ def scan(kind):
         ("super().inherited()", "posix.urandom in Base.inherited"),
         ("order.touch()", "time.monotonic in Order.touch"),
         ("Order('tea')", "uuid.uuid4 in Order.id"),
+        ("Order.of('tea')", "uuid.uuid4 in Order.id"),
+        ("defaultdict(Order)", "uuid.uuid4 in Order.id"),
+        ("time.strftime('%F')", "time.strftime in Shop.run"),
+        ("utc_now()", "datetime.now in Shop.run"),
         ("Model()", "datetime.now in Model.at"),
         ("Struct()", "datetime.now in Struct.at"),
         ("Attrs()", "time.time in Attrs.at"),
@@ -104,7 +116,7 @@ def scan(kind):
 )
 def test_a_call_is_refused_until_it_is_declared(shop, body, call):
     kind = shop(body)
-    with pytest.raises(TypeError, match=re.escape(f"add harmless_calls = {(call,)!r} to the class")):
+    with pytest.raises(TypeError, match=re.escape(f"harmless_calls = {(call,)!r}")):
         scan(kind)
     kind.harmless_calls = (call,)
     scan(kind)
@@ -114,7 +126,8 @@ def test_a_call_is_refused_until_it_is_declared(shop, body, call):
     "body",
     [
         "self.log.random(); self.log.uuid(); self.log.now.date()",
-        "self.orders.append(order)",
+        "self.orders.append(order); vars(order).update(item='tea')",
+        "Model(At=self.log.now); Attrs(self.log.time); time.strftime('%F', time.gmtime(0))",
         "Order('tea', self.log.uuid()); Order(id=self.log.uuid()); Order(**vars(order))",
         "random.Random(self.log.index).random()",
         "time.gmtime(self.log.time); datetime.fromtimestamp(self.log.time, dates.UTC); date(2027, 1, 1)",
@@ -136,7 +149,14 @@ def test_a_declaration_must_not_be_one_string(shop):
 def test_a_node_refuses_the_default_of_a_field_before_it_stores_anything(shop, tmp_path):
     kind = shop("pass", "opened: float = field(default_factory=time.time)")
     (port,) = free_ports(1)
-    refusal = pytest.raises(TypeError, match=r"Shop\.opened calls time\.time as its default: use self\.log\.time")
+    refusal = pytest.raises(TypeError, match=r"Shop\.opened calls time\.time for a default, so .*: use self\.log\.time")
     with refusal, kind.node(f"127.0.0.1:{port}", data=tmp_path / "data", bootstrap=True):
         pass
     assert not [*tmp_path.glob("data/*.mdb")]
+
+
+def test_a_declared_call_causes_no_warning(shop, recwarn):
+    kind = shop("time.perf_counter()", "harmless_calls = ('time.perf_counter in Shop.run',)")
+    with kind.in_memory() as proxy:
+        proxy.run(sys.modules["scanned_shop"].Order())
+    assert not recwarn.list

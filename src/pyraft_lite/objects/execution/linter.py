@@ -17,7 +17,7 @@ from pyraft_lite.objects.codec.records import attributes_of, fields_of, info_of
 from pyraft_lite.objects.codec.state.codec import StateCodec
 from pyraft_lite.objects.codec.state.encoder import Encoder
 from pyraft_lite.objects.codec.state.foreign import PublicValue, is_foreign, public_value_of
-from pyraft_lite.objects.execution.impurity import ImpurityProfiler, is_application
+from pyraft_lite.objects.execution.impurity import ImpurityProfiler, harmless_calls_of, is_application
 from pyraft_lite.objects.methods import Method
 from pyraft_lite.program.logs import escape_control
 
@@ -69,7 +69,7 @@ class Linter:
         before = {}
         if self.is_test and self._encoded_bytes[method.name] < allowance:
             before = self._encode(method, state)
-        profiler = ImpurityProfiler(method.function.__module__)
+        profiler = ImpurityProfiler(method.function.__module__, harmless_calls_of(type(state)))
 
         def finish(error: BaseException | None) -> None:
             profiler.stop()

@@ -7,8 +7,9 @@ annotations. That is a guess, so ``harmless_calls`` overrides it. It misses call
 import ast
 import inspect
 import re
+from collections import defaultdict, deque
 from collections.abc import Collection, Iterable
-from datetime import date
+from datetime import date, datetime
 from functools import partial
 from random import Random, SystemRandom
 from types import BuiltinFunctionType, FunctionType, MethodType
@@ -17,7 +18,7 @@ from typing import Any
 from pyraft_lite.objects.bytecode import functions_in
 from pyraft_lite.objects.codec.classes import Names
 from pyraft_lite.objects.codec.records import info_of
-from pyraft_lite.objects.execution.impurity import SOURCES, is_application_file
+from pyraft_lite.objects.execution.impurity import SOURCES, harmless_calls_of, is_application_file
 from pyraft_lite.objects.execution.source import Source
 from pyraft_lite.objects.methods import Method
 
@@ -26,7 +27,10 @@ _ADVICE = SOURCES | {
     r"(django\.utils\.timezone|pendulum|arrow\.api)\.(now|utcnow|today)": "use self.log.now",
 }
 
-_CLOCKS_WITHOUT_ARGUMENTS = "time.localtime", "time.gmtime", "time.ctime", "time.asctime"
+_DEFAULTS_TO_NOW = {"time.localtime": 0, "time.gmtime": 0, "time.ctime": 0, "time.asctime": 0, "time.strftime": 1}
+"""These functions read the clock if they get only this many arguments."""
+
+_BUILT_IN_MEMBERS = {name for each in (dict, list, set, str, bytes, deque, datetime) for name in dir(each)}
 
 
 def require_deterministic(kind: type, methods: Iterable[Method]) -> None:
@@ -40,24 +44,15 @@ def require_deterministic(kind: type, methods: Iterable[Method]) -> None:
     scan.visit_constructor(kind, 0, ())
     for each in commands:
         scan.visit(each.function, kind)
-    declared = _declared_by(kind)
+    declared = harmless_calls_of(kind)
     found = {call: problem for call, problem in sorted(scan.found.items()) if call not in declared}
     if found:
+        problems = "".join(f"\n  {each}" for each in found.values())
         raise TypeError(
-            f"a replay would change the results of {kind.__name__}: {'; '.join(found.values())}; if a call reaches "
-            f"neither the state nor a result, add harmless_calls = {(*declared, *found)!r} to the class"
+            f"a replay would change the results of {kind.__name__}:{problems}\nFix each call whose value reaches the "
+            f"state or a result. Keep only the others in this line, and add it to the class:\n"
+            f"  harmless_calls = {(*declared, *found)!r}"
         )
-
-
-def _declared_by(kind: type) -> list[str]:
-    declared: list[str] = []
-    for each in kind.__mro__:
-        calls = vars(each).get("harmless_calls", ())
-        if isinstance(calls, str) or not isinstance(calls, Collection):
-            example = ("time.monotonic in Shop.order",)
-            raise TypeError(f"{each.__qualname__}.harmless_calls must be a tuple of strings, such as {example}")
-        declared += calls
-    return declared
 
 
 class _Scan:
@@ -71,6 +66,7 @@ class _Scan:
         self.found: dict[str, str] = {}
         self._home = home
         self._records = records
+        self._data_members = _BUILT_IN_MEMBERS | {name for each in records for name in info_of(each).fields}
         self._seen: set[tuple[object, object]] = set()
 
     def visit(self, value: object, owner: type | None = None, place: str = "") -> None:
@@ -85,7 +81,11 @@ class _Scan:
     def _visit_source(self, source: Source, owner: type | None, place: str) -> None:
         for node in source.nodes:
             if isinstance(node, ast.Call):
-                self._visit_call(source.resolve(node.func), node, place, f" ({source.file}:{node.lineno})")
+                is_own_class = isinstance(node.func, ast.Name) and node.func.id == "cls"
+                target = owner if is_own_class else source.resolve(node.func)
+                self._visit_call(target, node, place, f" ({source.file}:{node.lineno})")
+                if target is defaultdict and node.args:
+                    self._visit_factory(source.resolve(node.args[0]), place)
             elif isinstance(node, ast.Name | ast.Attribute) and (value := source.resolve(node)) is not None:
                 holder = source.resolve(node.value) if isinstance(node, ast.Attribute) else None
                 self.visit(value, holder if issubclass(type(holder), type) else None)
@@ -99,12 +99,14 @@ class _Scan:
             case ast.Call(ast.Name("super")) if owner is not None:
                 for base in owner.__mro__[1:]:
                     self.visit(vars(base).get(node.attr), owner)
-            case _:
+            case ast.Attribute(attr="log"):
+                pass
+            case _ if node.attr not in self._data_members:  # Otherwise, the name says nothing about the object's class.
                 for record in self._records:
                     self.visit(inspect.getattr_static(record, node.attr, None), record)
 
     def _visit_call(self, target: Any, call: ast.Call, place: str, line: str) -> None:
-        self._note(target, bool(call.args or call.keywords), place, line)
+        self._note(target, len(call.args) + len(call.keywords), place, line)
         if issubclass(type(target), type):
             keywords = [each.arg for each in call.keywords]
             is_unpacked = None in keywords or any(isinstance(each, ast.Starred) for each in call.args)
@@ -115,7 +117,7 @@ class _Scan:
         info = info_of(kind)
         for name in ("__init__", info.post_init_name, "model_post_init"):
             self.visit(inspect.getattr_static(kind, name, None), kind)
-        if keywords is None:
+        if keywords is None or {*keywords} - {*info.parameters.values(), *info.fields}:  # Such as an alias.
             return
         given = {name for at, (name, word) in enumerate(info.parameters.items()) if at < positional or word in keywords}
         for name, field in info.fields.items():
@@ -124,18 +126,20 @@ class _Scan:
                 self._visit_factory(field.factory, f"{kind.__qualname__}.{name}")
 
     def _visit_factory(self, factory: Any, place: str) -> None:
+        self._note(factory, 0, place, " for a default, so pass or assign the value in a command")
         has_arguments = isinstance(factory, partial)
         if has_arguments:
             factory = factory.func
-        self._note(factory, has_arguments, place, " as its default")
         self.visit(factory, place=place)
         if isinstance(factory, type):
             self.visit_constructor(factory, 0, None if has_arguments else ())
 
-    def _note(self, target: object, has_arguments: bool, place: str, detail: str) -> None:
-        name = _name_of(target, has_arguments)
+    def _note(self, target: Any, arguments: int, place: str, detail: str) -> None:
+        if type(target) is partial:
+            target, arguments = target.func, arguments + len(target.args) + len(target.keywords)
+        name = _name_of(target, bool(arguments))
         for pattern, advice in _ADVICE.items():
-            if re.fullmatch(pattern, "time.time" if name in _CLOCKS_WITHOUT_ARGUMENTS and not has_arguments else name):
+            if re.fullmatch(pattern, "time.time" if _DEFAULTS_TO_NOW.get(name) == arguments else name):
                 self.found.setdefault(f"{name} in {place}", f"{place} calls {name}{detail}: {advice}")
 
 

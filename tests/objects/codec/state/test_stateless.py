@@ -40,7 +40,31 @@ def test_a_helper_that_can_hold_data_needs_a_declaration(make):
 
 
 @pytest.mark.parametrize(
-    "make", [logging.getLogger, threading.Lock, threading.RLock, lambda: re.compile("a"), lambda: (1, closure)]
+    "make",
+    [
+        logging.getLogger,
+        threading.Lock,
+        threading.Condition,
+        lambda: re.compile("a").match,
+        lambda: (1, closure, logging.getLogger()),
+    ],
 )
 def test_a_helper_without_data_needs_none(make):
     assert type(ObjectMachine(with_helper(make)).state.helper) is type(make())
+
+
+class Invoices:
+    def __init__(self):
+        self.lock = threading.Lock()
+        self.last = 0
+
+
+@pytest.mark.parametrize("make", [Invoices, itertools.count])
+def test_a_class_attribute_that_can_hold_data_needs_a_declaration(make):
+    @dataclass
+    class Shop(Replicated):
+        logger = logging.getLogger()
+        helper = make()
+
+    with pytest.raises(TypeError, match=r"removed_fields = \('helper',\)"):
+        ObjectMachine(Shop)

@@ -8,8 +8,9 @@ import msgspec
 import pytest
 from click.testing import CliRunner
 
-from pyraft_lite import CommandError, OutcomeUnknownError, call_timeout, idempotency_key
+from pyraft_lite import CommandError, Config, NodeOptions, OutcomeUnknownError, call_timeout, idempotency_key
 from pyraft_lite.admin import raftadmin
+from pyraft_lite.objects.hosting.embedded import EmbeddedNode
 from pyraft_lite.objects.messages import Command, decode_response
 from pyraft_lite.objects.replica.checks.release import release_of
 from pyraft_lite.testing import LocalCluster
@@ -124,3 +125,23 @@ def test_a_release_is_the_source_of_the_modules_that_the_class_uses(tmp_path, mo
                     del sys.modules[name]
 
     assert release("a") == release("b", unused="x = 1") != release("c", prices="FEE = 2")
+
+
+def test_a_worker_keeps_the_release_with_which_it_started(tmp_path, monkeypatch):
+    source = "from pyraft_lite import Replicated\nclass Shop(Replicated): ..."
+    monkeypatch.syspath_prepend(tmp_path)
+    releases = []
+    for later in (source, f"{source}  # A deploy has replaced the file."):
+        (tmp_path / "pulled_shop.py").write_text(source)
+        kind = importlib.import_module("pulled_shop").Shop
+        EmbeddedNode(
+            kind,
+            NodeOptions(
+                raft=Config(local_id="a", local_address="localhost:1"), directory=tmp_path, listen="localhost:1"
+            ),
+            1,
+        )
+        (tmp_path / "pulled_shop.py").write_text(later)
+        releases.append(release_of(kind))
+        del sys.modules["pulled_shop"]
+    assert releases[0] == releases[1]

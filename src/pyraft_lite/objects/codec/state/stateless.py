@@ -3,20 +3,21 @@
 import logging
 import re
 import threading
-from types import FunctionType, MethodType, ModuleType
+from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
 
 from pyraft_lite.objects.codec.libraries import TELEMETRY, package_of
 
-_CLASSES = logging.Logger, re.Pattern, ModuleType, type(threading.Lock()), type(threading.RLock())
-_CONSTANTS = str, bytes, int, float, type(None)
+_LOCKS = type(threading.Lock()), type(threading.RLock()), threading.Condition, threading.Semaphore
+_CLASSES = logging.Logger, re.Pattern, ModuleType, *_LOCKS, str, bytes, int, float, type(None)
 
 
 def is_stateless(value: object, root: type) -> bool:
-    """Returns whether a value is a logger, a metric, a lock, a pattern or code, or a tuple of these."""
+    """Returns whether a value is a logger, a metric, a lock, a pattern, or code that refers only to these."""
     if isinstance(value, tuple | frozenset):
-        return all(isinstance(each, _CONSTANTS) or is_stateless(each, root) for each in value)
-    if isinstance(value, MethodType):
-        return isinstance(value.__self__, root) or is_stateless(value.__self__, root)
+        return all(is_stateless(each, root) for each in value)
+    if isinstance(value, MethodType | BuiltinFunctionType):
+        return is_stateless(value.__self__, root)
     if isinstance(value, FunctionType):
-        return not value.__closure__
-    return isinstance(value, _CLASSES) or package_of(type(value)) in TELEMETRY
+        cells = [each.cell_contents for each in value.__closure__ or ()]
+        return all(isinstance(each, (root, *_CLASSES)) for each in cells)
+    return isinstance(value, (root, *_CLASSES)) or package_of(type(value)) in TELEMETRY
