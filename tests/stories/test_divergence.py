@@ -132,7 +132,7 @@ async def test_a_leader_that_a_query_has_changed_takes_the_state_of_its_follower
 async def test_a_requested_round_does_not_spread_the_damage_of_a_leader(world, depot):
     await asyncio.sleep(3)
     await depot.count(7)
-    await world.leader.raft.guard._rounds.spot_check()
+    world.leader.raft.guard._rounds.is_wanted = True
     await asyncio.sleep(5)
     await converge(world)
     assert [each.stock for each in states(world)] == [{}] * 3

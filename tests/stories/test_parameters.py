@@ -75,6 +75,7 @@ def test_a_node_with_reordered_parameters_stops_until_it_is_rolled_back(size, ho
             node.program = program(Reordered)
             node.start()
             await world.wait_for(lambda: not node.process.is_alive)
+            assert "b to a" not in node.fsm.state.transfers
             node.program = program(Old)
             node.start()
             await client.transfer(source="b", target="c")
