@@ -90,7 +90,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The clocks of {{ $labels.instance }} and Prometheus differ by {{ $value | humanizeDuration }}"
-          next_step: Check NTP on both machines. If the node's clock is fast, stop the node until it is corrected.
+          next_step: Check NTP on both machines.
           runbook: runbooks.md#wrong-clock
 
       - alert: RaftLogTimeAhead
@@ -98,7 +98,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "The log's time in {{ $labels.job }} is {{ $value | humanizeDuration }} ahead of the leader's clock"
+          summary: "The log's time in {{ $labels.job }} is {{ $value | humanizeDuration }} ahead of the voters' clocks"
           next_step: Check the clocks of all nodes. Then wait for twice that time, or reset the log's time as in the runbook.
           runbook: runbooks.md#wrong-clock
 

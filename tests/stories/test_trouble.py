@@ -148,6 +148,7 @@ def test_the_limit_of_keys_shows_until_a_key_expires_on_an_idle_cluster(monkeypa
         metric = metrics_of(world.leader)
         assert metric("raft_idempotency_bytes") == metric("raft_idempotency_limit_bytes") == idempotency.KEY_BYTES
         with patch.object(system, "unix_time", lambda: world.loop.unix_time() + idempotency.LIFETIME):
+            await asyncio.sleep(1)  # The leader hears of the followers' clocks.
             assert await verdict(world) == HEALTHY
 
     play(story, [partial(serving.run, Counter)])

@@ -1,4 +1,4 @@
-"""Reports a log whose time is ahead of the leader's clock, as it is after a leader whose clock was fast."""
+"""Reports a log whose time is ahead of the voters' clocks, as it is after most of them were fast."""
 
 import asyncio
 import logging
@@ -16,13 +16,13 @@ logger = logging.getLogger("node")
 
 
 def log_time_ahead(raft: Raft) -> float | None:
-    """Returns the seconds by which the log's time is ahead of this node's clock, or None unless the node leads."""
+    """Returns the seconds by which the log's time is ahead of the voters' clocks, or None unless this node leads."""
     if raft.state is not State.LEADER:
         return None
     log_time = raft.log_time() / NANOSECONDS
     if raft.application is not None:  # A class keeps its time in its snapshots, and thus through a restore.
         log_time = max(log_time, raft.application.applied_time())
-    return max(log_time - system.unix_time(), 0)
+    return max(log_time - raft.agreed_time, 0)
 
 
 async def watch_log_time(raft: Raft) -> None:
@@ -30,7 +30,7 @@ async def watch_log_time(raft: Raft) -> None:
     warned_at = -inf
     while True:
         await asyncio.sleep(CHECK_INTERVAL)
-        problem = describe_log_time(raft.id, log_time_ahead(raft) or 0)
+        problem = describe_log_time(log_time_ahead(raft) or 0)
         if not problem:
             warned_at = -inf
         elif system.monotonic() - warned_at >= REPEAT_INTERVAL:

@@ -169,12 +169,15 @@ class AppendEntriesResponse(_message.Message):
     NO_RETRY_BACKOFF_FIELD_NUMBER: _builtins.int
     DISK_FULL_FIELD_NUMBER: _builtins.int
     PROBES_FIELD_NUMBER: _builtins.int
+    CLOCK_FIELD_NUMBER: _builtins.int
     term: _builtins.int
     last_log: _builtins.int
     success: _builtins.bool
     no_retry_backoff: _builtins.bool
     disk_full: _builtins.bool
     """The sender accepts no commands for now. An addition: Go nodes neither send it nor see it."""
+    clock: _builtins.int
+    """In the responses to some heartbeats: the sender's time, in nanoseconds since 1970. An addition, too."""
     @_builtins.property
     def rpc_header(self) -> Global___RPCHeader: ...
     @_builtins.property
@@ -191,10 +194,11 @@ class AppendEntriesResponse(_message.Message):
         no_retry_backoff: _builtins.bool = ...,
         disk_full: _builtins.bool = ...,
         probes: Global___ProbeReport | None = ...,
+        clock: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["probes", b"probes", "rpc_header", b"rpc_header"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["disk_full", b"disk_full", "last_log", b"last_log", "no_retry_backoff", b"no_retry_backoff", "probes", b"probes", "rpc_header", b"rpc_header", "success", b"success", "term", b"term"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["clock", b"clock", "disk_full", b"disk_full", "last_log", b"last_log", "no_retry_backoff", b"no_retry_backoff", "probes", b"probes", "rpc_header", b"rpc_header", "success", b"success", "term", b"term"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -266,10 +270,13 @@ class RequestVoteResponse(_message.Message):
     TERM_FIELD_NUMBER: _builtins.int
     PEERS_FIELD_NUMBER: _builtins.int
     GRANTED_FIELD_NUMBER: _builtins.int
+    CLOCK_FIELD_NUMBER: _builtins.int
     term: _builtins.int
     peers: _builtins.bytes
     """Deprecated: meant for protocol versions before 2."""
     granted: _builtins.bool
+    clock: _builtins.int
+    """The sender's time, in nanoseconds since 1970. An addition: Go nodes neither send it nor see it."""
     @_builtins.property
     def rpc_header(self) -> Global___RPCHeader: ...
     def __init__(
@@ -279,10 +286,11 @@ class RequestVoteResponse(_message.Message):
         term: _builtins.int = ...,
         peers: _builtins.bytes = ...,
         granted: _builtins.bool = ...,
+        clock: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["rpc_header", b"rpc_header"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["granted", b"granted", "peers", b"peers", "rpc_header", b"rpc_header", "term", b"term"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["clock", b"clock", "granted", b"granted", "peers", b"peers", "rpc_header", b"rpc_header", "term", b"term"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

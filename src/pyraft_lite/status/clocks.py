@@ -21,16 +21,16 @@ def remark_on_clocks(members: Sequence[Member], offsets: Mapping[str, Offset]) -
     """Returns a remark for the verdict, or "". ``offsets`` has the members that have told their time, by id."""
     remarks = [_describe_skew(offsets)]
     if leader := find_leader(members):
-        remarks.append(describe_log_time(leader.id, leader.node.log_time_ahead))
+        remarks.append(describe_log_time(leader.node.log_time_ahead))
     found = ", and ".join(filter(None, remarks))
     return f"{found}: {SEE_RUNBOOK}" if found else ""
 
 
-def describe_log_time(leader: str, seconds_ahead: float) -> str:
-    """Returns "" unless the log's time is well ahead of the leader's clock."""
+def describe_log_time(seconds_ahead: float) -> str:
+    """Returns "" unless the log's time is well ahead of the voters' clocks."""
     if seconds_ahead <= CLOCK_TOLERANCE:
         return ""
-    return f"the log's time is {_roughly(seconds_ahead)} ahead of the clock of the leader {leader}"
+    return f"the log's time is {_roughly(seconds_ahead)} ahead of the voters' clocks"
 
 
 def _describe_skew(offsets: Mapping[str, Offset]) -> str:

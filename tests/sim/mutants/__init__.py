@@ -1,6 +1,7 @@
 """Known bugs of Raft implementations. Each replaces a part of the program, and a simulator must find it."""
 
 from tests.sim.mutants import (
+    clocks,
     clusters,
     commit,
     databases,
@@ -31,7 +32,7 @@ from tests.sim.mutants.mutant import Mutant
 _MODULES = (
     *(election, storage, replication, commit, membership, snapshots, reads, transfer, clusters, moves, links),
     *(identity, recovery, stalls, go),
-    *(nodes, guarantees, divergence, databases, replicas, sqlite, transactions, fitness, forwarding),
+    *(nodes, guarantees, divergence, databases, replicas, sqlite, transactions, fitness, forwarding, clocks),
 )
 
 ALL_MUTANTS = [mutant for module in _MODULES for mutant in vars(module).values() if isinstance(mutant, Mutant)]

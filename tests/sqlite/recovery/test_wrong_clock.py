@@ -11,7 +11,7 @@ from tests.sqlite.stores import run
 from tests.support.timing import until
 
 DAY = 86_400
-REMARK = "the log's time is 365 days ahead of the clock of the leader a"
+REMARK = "the log's time is 365 days ahead of the voters' clocks"
 
 
 async def days_ahead(site):
@@ -27,8 +27,10 @@ async def test_a_log_that_is_ahead_is_reported_until_a_restore(site, monkeypatch
     await site.export()
     assert "by the log's time" in site.admin("log", "--since", "1h").output
     assert "future" not in site.admin("log", "--since", "1h").output
+    await site.cluster.stop("a")
     with monkeypatch.context() as patch:
         patch.setattr(system, "unix_time", lambda: time.time() + 365 * DAY)
+        await site.start()
         await site.node.raft.barrier()
     await site.cluster.stop("a")
     caplog.clear()

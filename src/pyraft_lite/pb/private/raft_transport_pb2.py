@@ -16,7 +16,7 @@ _sym_db = _symbol_database.Default()
 from google.protobuf import timestamp_pb2 as google_dot_protobuf_dot_timestamp__pb2
 
 
-DESCRIPTOR = _pools.PRIVATE.AddSerializedFile(b'\n#pyraft_lite/pb/raft_transport.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"~\n\tRPCHeader\x12\x18\n\x10protocol_version\x18\x01 \x01(\x03\x12\n\n\x02id\x18\x02 \x01(\x0c\x12\x0c\n\x04\x61\x64\x64r\x18\x03 \x01(\x0c\x12\x12\n\ncluster_id\x18\x64 \x01(\t\x12\x0f\n\x07\x64isk_id\x18\x65 \x01(\t\x12\x18\n\x10receiver_disk_id\x18\x66 \x01(\t\"\xa1\x02\n\x03Log\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x1a\n\x04type\x18\x03 \x01(\x0e\x32\x0c.Log.LogType\x12\x0c\n\x04\x64\x61ta\x18\x04 \x01(\x0c\x12\x12\n\nextensions\x18\x05 \x01(\x0c\x12/\n\x0b\x61ppended_at\x18\x06 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\"\x8d\x01\n\x07LogType\x12\x0f\n\x0bLOG_COMMAND\x10\x00\x12\x0c\n\x08LOG_NOOP\x10\x01\x12\x1b\n\x17LOG_ADD_PEER_DEPRECATED\x10\x02\x12\x1e\n\x1aLOG_REMOVE_PEER_DEPRECATED\x10\x03\x12\x0f\n\x0bLOG_BARRIER\x10\x04\x12\x15\n\x11LOG_CONFIGURATION\x10\x05\"\xb7\x01\n\x14\x41ppendEntriesRequest\x12\x1e\n\nrpc_header\x18\x01 \x01(\x0b\x32\n.RPCHeader\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x0e\n\x06leader\x18\x03 \x01(\x0c\x12\x16\n\x0eprev_log_entry\x18\x04 \x01(\x04\x12\x15\n\rprev_log_term\x18\x05 \x01(\x04\x12\x15\n\x07\x65ntries\x18\x06 \x03(\x0b\x32\x04.Log\x12\x1b\n\x13leader_commit_index\x18\x07 \x01(\x04\"\xb3\x01\n\x15\x41ppendEntriesResponse\x12\x1e\n\nrpc_header\x18\x01 \x01(\x0b\x32\n.RPCHeader\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x10\n\x08last_log\x18\x03 \x01(\x04\x12\x0f\n\x07success\x18\x04 \x01(\x08\x12\x18\n\x10no_retry_backoff\x18\x05 \x01(\x08\x12\x11\n\tdisk_full\x18\x64 \x01(\x08\x12\x1c\n\x06probes\x18\x65 \x01(\x0b\x32\x0c.ProbeReport\"\"\n\x0bProbeReport\x12\x13\n\x0bunreachable\x18\x01 \x03(\t\"\xa1\x01\n\x12RequestVoteRequest\x12\x1e\n\nrpc_header\x18\x01 \x01(\x0b\x32\n.RPCHeader\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x11\n\tcandidate\x18\x03 \x01(\x0c\x12\x16\n\x0elast_log_index\x18\x04 \x01(\x04\x12\x15\n\rlast_log_term\x18\x05 \x01(\x04\x12\x1b\n\x13leadership_transfer\x18\x06 \x01(\x08\"c\n\x13RequestVoteResponse\x12\x1e\n\nrpc_header\x18\x01 \x01(\x0b\x32\n.RPCHeader\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\r\n\x05peers\x18\x03 \x01(\x0c\x12\x0f\n\x07granted\x18\x04 \x01(\x08\"t\n\x15RequestPreVoteRequest\x12\x1e\n\nrpc_header\x18\x01 \x01(\x0b\x32\n.RPCHeader\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x16\n\x0elast_log_index\x18\x03 \x01(\x04\x12\x15\n\rlast_log_term\x18\x04 \x01(\x04\"~\n\x16RequestPreVoteResponse\x12\x1e\n\nrpc_header\x18\x01 \x01(\x0b\x32\n.RPCHeader\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x0f\n\x07granted\x18\x03 \x01(\x08\x12\x11\n\tlost_disk\x18\x64 \x01(\x08\x12\x12\n\nremoved_at\x18\x65 \x01(\x04\"A\n\x11TimeoutNowRequest\x12\x1e\n\nrpc_header\x18\x01 \x01(\x0b\x32\n.RPCHeader\x12\x0c\n\x04term\x18\x0f \x01(\x04\"4\n\x12TimeoutNowResponse\x12\x1e\n\nrpc_header\x18\x01 \x01(\x0b\x32\n.RPCHeader\"\xfe\x01\n\x16InstallSnapshotRequest\x12\x1e\n\nrpc_header\x18\x01 \x01(\x0b\x32\n.RPCHeader\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x0e\n\x06leader\x18\x03 \x01(\x0c\x12\x16\n\x0elast_log_index\x18\x04 \x01(\x04\x12\x15\n\rlast_log_term\x18\x05 \x01(\x04\x12\r\n\x05peers\x18\x06 \x01(\x0c\x12\x15\n\rconfiguration\x18\x07 \x01(\x0c\x12\x1b\n\x13\x63onfiguration_index\x18\x08 \x01(\x04\x12\x0c\n\x04size\x18\t \x01(\x03\x12\x0c\n\x04\x64\x61ta\x18\n \x01(\x0c\x12\x18\n\x10snapshot_version\x18\x0b \x01(\x03\"X\n\x17InstallSnapshotResponse\x12\x1e\n\nrpc_header\x18\x01 \x01(\x0b\x32\n.RPCHeader\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x0f\n\x07success\x18\x03 \x01(\x08\"A\n\x10IntroduceRequest\x12\x1e\n\nrpc_header\x18\x01 \x01(\x0b\x32\n.RPCHeader\x12\r\n\x05nodes\x18\x02 \x03(\t\"\xfe\x01\n\x11IntroduceResponse\x12\x1e\n\nrpc_header\x18\x01 \x01(\x0b\x32\n.RPCHeader\x12\r\n\x05nodes\x18\x02 \x03(\t\x12\x16\n\x0elast_log_index\x18\x03 \x01(\x04\x12\x11\n\tquiet_for\x18\x04 \x01(\x01\x12\x0e\n\x06leader\x18\x05 \x01(\t\x12\x15\n\rconfiguration\x18\x06 \x01(\x0c\x12\x1b\n\x13\x63onfiguration_index\x18\x07 \x01(\x04\x12\x12\n\nis_removed\x18\x08 \x01(\x08\x12\x18\n\x10\x63\x61n_spare_sender\x18\t \x01(\x08\x12\x1d\n\x06\x62\x61\x63kup\x18\n \x01(\x0b\x32\r.StagedBackup\")\n\x0cStagedBackup\x12\n\n\x02id\x18\x01 \x01(\t\x12\r\n\x05nodes\x18\x02 \x03(\t2\xcb\x03\n\rRaftTransport\x12J\n\x15\x41ppendEntriesPipeline\x12\x15.AppendEntriesRequest\x1a\x16.AppendEntriesResponse(\x01\x30\x01\x12>\n\rAppendEntries\x12\x15.AppendEntriesRequest\x1a\x16.AppendEntriesResponse\x12\x38\n\x0bRequestVote\x12\x13.RequestVoteRequest\x1a\x14.RequestVoteResponse\x12\x35\n\nTimeoutNow\x12\x12.TimeoutNowRequest\x1a\x13.TimeoutNowResponse\x12\x46\n\x0fInstallSnapshot\x12\x17.InstallSnapshotRequest\x1a\x18.InstallSnapshotResponse(\x01\x12\x41\n\x0eRequestPreVote\x12\x16.RequestPreVoteRequest\x1a\x17.RequestPreVoteResponse\x12\x32\n\tIntroduce\x12\x11.IntroduceRequest\x1a\x12.IntroduceResponseb\x06proto3')
+DESCRIPTOR = _pools.PRIVATE.AddSerializedFile(b'\n#pyraft_lite/pb/raft_transport.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"~\n\tRPCHeader\x12\x18\n\x10protocol_version\x18\x01 \x01(\x03\x12\n\n\x02id\x18\x02 \x01(\x0c\x12\x0c\n\x04\x61\x64\x64r\x18\x03 \x01(\x0c\x12\x12\n\ncluster_id\x18\x64 \x01(\t\x12\x0f\n\x07\x64isk_id\x18\x65 \x01(\t\x12\x18\n\x10receiver_disk_id\x18\x66 \x01(\t\"\xa1\x02\n\x03Log\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x1a\n\x04type\x18\x03 \x01(\x0e\x32\x0c.Log.LogType\x12\x0c\n\x04\x64\x61ta\x18\x04 \x01(\x0c\x12\x12\n\nextensions\x18\x05 \x01(\x0c\x12/\n\x0b\x61ppended_at\x18\x06 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\"\x8d\x01\n\x07LogType\x12\x0f\n\x0bLOG_COMMAND\x10\x00\x12\x0c\n\x08LOG_NOOP\x10\x01\x12\x1b\n\x17LOG_ADD_PEER_DEPRECATED\x10\x02\x12\x1e\n\x1aLOG_REMOVE_PEER_DEPRECATED\x10\x03\x12\x0f\n\x0bLOG_BARRIER\x10\x04\x12\x15\n\x11LOG_CONFIGURATION\x10\x05\"\xb7\x01\n\x14\x41ppendEntriesRequest\x12\x1e\n\nrpc_header\x18\x01 \x01(\x0b\x32\n.RPCHeader\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x0e\n\x06leader\x18\x03 \x01(\x0c\x12\x16\n\x0eprev_log_entry\x18\x04 \x01(\x04\x12\x15\n\rprev_log_term\x18\x05 \x01(\x04\x12\x15\n\x07\x65ntries\x18\x06 \x03(\x0b\x32\x04.Log\x12\x1b\n\x13leader_commit_index\x18\x07 \x01(\x04\"\xc2\x01\n\x15\x41ppendEntriesResponse\x12\x1e\n\nrpc_header\x18\x01 \x01(\x0b\x32\n.RPCHeader\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x10\n\x08last_log\x18\x03 \x01(\x04\x12\x0f\n\x07success\x18\x04 \x01(\x08\x12\x18\n\x10no_retry_backoff\x18\x05 \x01(\x08\x12\x11\n\tdisk_full\x18\x64 \x01(\x08\x12\x1c\n\x06probes\x18\x65 \x01(\x0b\x32\x0c.ProbeReport\x12\r\n\x05\x63lock\x18\x66 \x01(\x04\"\"\n\x0bProbeReport\x12\x13\n\x0bunreachable\x18\x01 \x03(\t\"\xa1\x01\n\x12RequestVoteRequest\x12\x1e\n\nrpc_header\x18\x01 \x01(\x0b\x32\n.RPCHeader\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x11\n\tcandidate\x18\x03 \x01(\x0c\x12\x16\n\x0elast_log_index\x18\x04 \x01(\x04\x12\x15\n\rlast_log_term\x18\x05 \x01(\x04\x12\x1b\n\x13leadership_transfer\x18\x06 \x01(\x08\"r\n\x13RequestVoteResponse\x12\x1e\n\nrpc_header\x18\x01 \x01(\x0b\x32\n.RPCHeader\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\r\n\x05peers\x18\x03 \x01(\x0c\x12\x0f\n\x07granted\x18\x04 \x01(\x08\x12\r\n\x05\x63lock\x18\x64 \x01(\x04\"t\n\x15RequestPreVoteRequest\x12\x1e\n\nrpc_header\x18\x01 \x01(\x0b\x32\n.RPCHeader\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x16\n\x0elast_log_index\x18\x03 \x01(\x04\x12\x15\n\rlast_log_term\x18\x04 \x01(\x04\"~\n\x16RequestPreVoteResponse\x12\x1e\n\nrpc_header\x18\x01 \x01(\x0b\x32\n.RPCHeader\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x0f\n\x07granted\x18\x03 \x01(\x08\x12\x11\n\tlost_disk\x18\x64 \x01(\x08\x12\x12\n\nremoved_at\x18\x65 \x01(\x04\"A\n\x11TimeoutNowRequest\x12\x1e\n\nrpc_header\x18\x01 \x01(\x0b\x32\n.RPCHeader\x12\x0c\n\x04term\x18\x0f \x01(\x04\"4\n\x12TimeoutNowResponse\x12\x1e\n\nrpc_header\x18\x01 \x01(\x0b\x32\n.RPCHeader\"\xfe\x01\n\x16InstallSnapshotRequest\x12\x1e\n\nrpc_header\x18\x01 \x01(\x0b\x32\n.RPCHeader\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x0e\n\x06leader\x18\x03 \x01(\x0c\x12\x16\n\x0elast_log_index\x18\x04 \x01(\x04\x12\x15\n\rlast_log_term\x18\x05 \x01(\x04\x12\r\n\x05peers\x18\x06 \x01(\x0c\x12\x15\n\rconfiguration\x18\x07 \x01(\x0c\x12\x1b\n\x13\x63onfiguration_index\x18\x08 \x01(\x04\x12\x0c\n\x04size\x18\t \x01(\x03\x12\x0c\n\x04\x64\x61ta\x18\n \x01(\x0c\x12\x18\n\x10snapshot_version\x18\x0b \x01(\x03\"X\n\x17InstallSnapshotResponse\x12\x1e\n\nrpc_header\x18\x01 \x01(\x0b\x32\n.RPCHeader\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x0f\n\x07success\x18\x03 \x01(\x08\"A\n\x10IntroduceRequest\x12\x1e\n\nrpc_header\x18\x01 \x01(\x0b\x32\n.RPCHeader\x12\r\n\x05nodes\x18\x02 \x03(\t\"\xfe\x01\n\x11IntroduceResponse\x12\x1e\n\nrpc_header\x18\x01 \x01(\x0b\x32\n.RPCHeader\x12\r\n\x05nodes\x18\x02 \x03(\t\x12\x16\n\x0elast_log_index\x18\x03 \x01(\x04\x12\x11\n\tquiet_for\x18\x04 \x01(\x01\x12\x0e\n\x06leader\x18\x05 \x01(\t\x12\x15\n\rconfiguration\x18\x06 \x01(\x0c\x12\x1b\n\x13\x63onfiguration_index\x18\x07 \x01(\x04\x12\x12\n\nis_removed\x18\x08 \x01(\x08\x12\x18\n\x10\x63\x61n_spare_sender\x18\t \x01(\x08\x12\x1d\n\x06\x62\x61\x63kup\x18\n \x01(\x0b\x32\r.StagedBackup\")\n\x0cStagedBackup\x12\n\n\x02id\x18\x01 \x01(\t\x12\r\n\x05nodes\x18\x02 \x03(\t2\xcb\x03\n\rRaftTransport\x12J\n\x15\x41ppendEntriesPipeline\x12\x15.AppendEntriesRequest\x1a\x16.AppendEntriesResponse(\x01\x30\x01\x12>\n\rAppendEntries\x12\x15.AppendEntriesRequest\x1a\x16.AppendEntriesResponse\x12\x38\n\x0bRequestVote\x12\x13.RequestVoteRequest\x1a\x14.RequestVoteResponse\x12\x35\n\nTimeoutNow\x12\x12.TimeoutNowRequest\x1a\x13.TimeoutNowResponse\x12\x46\n\x0fInstallSnapshot\x12\x17.InstallSnapshotRequest\x1a\x18.InstallSnapshotResponse(\x01\x12\x41\n\x0eRequestPreVote\x12\x16.RequestPreVoteRequest\x1a\x17.RequestPreVoteResponse\x12\x32\n\tIntroduce\x12\x11.IntroduceRequest\x1a\x12.IntroduceResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -32,31 +32,31 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_APPENDENTRIESREQUEST']._serialized_start=493
   _globals['_APPENDENTRIESREQUEST']._serialized_end=676
   _globals['_APPENDENTRIESRESPONSE']._serialized_start=679
-  _globals['_APPENDENTRIESRESPONSE']._serialized_end=858
-  _globals['_PROBEREPORT']._serialized_start=860
-  _globals['_PROBEREPORT']._serialized_end=894
-  _globals['_REQUESTVOTEREQUEST']._serialized_start=897
-  _globals['_REQUESTVOTEREQUEST']._serialized_end=1058
-  _globals['_REQUESTVOTERESPONSE']._serialized_start=1060
-  _globals['_REQUESTVOTERESPONSE']._serialized_end=1159
-  _globals['_REQUESTPREVOTEREQUEST']._serialized_start=1161
-  _globals['_REQUESTPREVOTEREQUEST']._serialized_end=1277
-  _globals['_REQUESTPREVOTERESPONSE']._serialized_start=1279
-  _globals['_REQUESTPREVOTERESPONSE']._serialized_end=1405
-  _globals['_TIMEOUTNOWREQUEST']._serialized_start=1407
-  _globals['_TIMEOUTNOWREQUEST']._serialized_end=1472
-  _globals['_TIMEOUTNOWRESPONSE']._serialized_start=1474
-  _globals['_TIMEOUTNOWRESPONSE']._serialized_end=1526
-  _globals['_INSTALLSNAPSHOTREQUEST']._serialized_start=1529
-  _globals['_INSTALLSNAPSHOTREQUEST']._serialized_end=1783
-  _globals['_INSTALLSNAPSHOTRESPONSE']._serialized_start=1785
-  _globals['_INSTALLSNAPSHOTRESPONSE']._serialized_end=1873
-  _globals['_INTRODUCEREQUEST']._serialized_start=1875
-  _globals['_INTRODUCEREQUEST']._serialized_end=1940
-  _globals['_INTRODUCERESPONSE']._serialized_start=1943
-  _globals['_INTRODUCERESPONSE']._serialized_end=2197
-  _globals['_STAGEDBACKUP']._serialized_start=2199
-  _globals['_STAGEDBACKUP']._serialized_end=2240
-  _globals['_RAFTTRANSPORT']._serialized_start=2243
-  _globals['_RAFTTRANSPORT']._serialized_end=2702
+  _globals['_APPENDENTRIESRESPONSE']._serialized_end=873
+  _globals['_PROBEREPORT']._serialized_start=875
+  _globals['_PROBEREPORT']._serialized_end=909
+  _globals['_REQUESTVOTEREQUEST']._serialized_start=912
+  _globals['_REQUESTVOTEREQUEST']._serialized_end=1073
+  _globals['_REQUESTVOTERESPONSE']._serialized_start=1075
+  _globals['_REQUESTVOTERESPONSE']._serialized_end=1189
+  _globals['_REQUESTPREVOTEREQUEST']._serialized_start=1191
+  _globals['_REQUESTPREVOTEREQUEST']._serialized_end=1307
+  _globals['_REQUESTPREVOTERESPONSE']._serialized_start=1309
+  _globals['_REQUESTPREVOTERESPONSE']._serialized_end=1435
+  _globals['_TIMEOUTNOWREQUEST']._serialized_start=1437
+  _globals['_TIMEOUTNOWREQUEST']._serialized_end=1502
+  _globals['_TIMEOUTNOWRESPONSE']._serialized_start=1504
+  _globals['_TIMEOUTNOWRESPONSE']._serialized_end=1556
+  _globals['_INSTALLSNAPSHOTREQUEST']._serialized_start=1559
+  _globals['_INSTALLSNAPSHOTREQUEST']._serialized_end=1813
+  _globals['_INSTALLSNAPSHOTRESPONSE']._serialized_start=1815
+  _globals['_INSTALLSNAPSHOTRESPONSE']._serialized_end=1903
+  _globals['_INTRODUCEREQUEST']._serialized_start=1905
+  _globals['_INTRODUCEREQUEST']._serialized_end=1970
+  _globals['_INTRODUCERESPONSE']._serialized_start=1973
+  _globals['_INTRODUCERESPONSE']._serialized_end=2227
+  _globals['_STAGEDBACKUP']._serialized_start=2229
+  _globals['_STAGEDBACKUP']._serialized_end=2270
+  _globals['_RAFTTRANSPORT']._serialized_start=2273
+  _globals['_RAFTTRANSPORT']._serialized_end=2732
 # @@protoc_insertion_point(module_scope)
