@@ -19,6 +19,8 @@ NO_INODES = "the volume has no free inodes"
 
 NEEDS_LATER_SNAPSHOT = "this Go node has uncommitted entries, and needs a snapshot"
 
+WITHHOLDS_SNAPSHOT = "the leader has diverged, and does not overwrite a member's data with its snapshot"
+
 
 def advise_on_stall(error: str) -> str:
     """Returns the operator's next step if heartbeats arrive, but entries fail with this error (R28)."""

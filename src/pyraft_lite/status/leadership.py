@@ -108,8 +108,7 @@ def rank(
 ) -> tuple[int, bool, bool, bool, int, str]:
     """Sorts the best successor first. A pending revision may still fail.
 
-    An outvoted leader withholds its snapshot, so a voter that needs one cannot catch up during a transfer. If two such
-    voters are the only successors, they get it only once they lack more than ``SUCCESSOR_LAG`` entries.
+    An outvoted leader withholds its snapshot, so a voter that needs one cannot catch up during a transfer.
     """
     is_equal = voter.findings.outcome == EQUAL
     is_pending = condition.has_pending_revision

@@ -7,6 +7,7 @@ from math import inf
 from pyraft_lite.node.replicas import handover
 from pyraft_lite.node.replicas.fitness import ServiceGuard
 from pyraft_lite.node.replicas.handover import Handover
+from pyraft_lite.runtime import Raft
 from pyraft_lite.runtime.guard import Guard
 from pyraft_lite.sqlite.cluster.transactions import Transactions
 from tests.sim.mutants.mutant import NodeMutant, mutant
@@ -65,6 +66,12 @@ def a_handover_has_no_backoff(patch):
 def a_snapshot_is_sent_despite_a_successor(patch):
     """An outvoted leader copies its data to a new node, although a fit voter could."""
     patch.setattr(Handover, "before_sending_snapshot", Guard.before_sending_snapshot)
+
+
+@fitness_mutant(profile="waiting_voters")
+def a_diverged_snapshot_overwrites_data(patch):
+    """An outvoted leader without a successor treats a member with data like an empty one."""
+    patch.setattr(Raft, "empty_peers", property(lambda raft: set(raft.lags)))
 
 
 @fitness_mutant(profile="restarted_voters")
