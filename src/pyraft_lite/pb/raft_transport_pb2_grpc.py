@@ -52,6 +52,11 @@ class RaftTransportStub:
                 request_serializer=pyraft__lite_dot_pb_dot_raft__transport__pb2.IntroduceRequest.SerializeToString,
                 response_deserializer=pyraft__lite_dot_pb_dot_raft__transport__pb2.IntroduceResponse.FromString,
                 _registered_method=True)
+        self.TryMember = channel.unary_unary(
+                '/RaftTransport/TryMember',
+                request_serializer=pyraft__lite_dot_pb_dot_raft__transport__pb2.TryMemberRequest.SerializeToString,
+                response_deserializer=pyraft__lite_dot_pb_dot_raft__transport__pb2.TryMemberResponse.FromString,
+                _registered_method=True)
 
 
 class RaftTransportServicer:
@@ -102,6 +107,13 @@ class RaftTransportServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def TryMember(self, request, context):
+        """Asks a node to connect to a member's loopback address. Only nodes of this project have it.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_RaftTransportServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -139,6 +151,11 @@ def add_RaftTransportServicer_to_server(servicer, server):
                     servicer.Introduce,
                     request_deserializer=pyraft__lite_dot_pb_dot_raft__transport__pb2.IntroduceRequest.FromString,
                     response_serializer=pyraft__lite_dot_pb_dot_raft__transport__pb2.IntroduceResponse.SerializeToString,
+            ),
+            'TryMember': grpc.unary_unary_rpc_method_handler(
+                    servicer.TryMember,
+                    request_deserializer=pyraft__lite_dot_pb_dot_raft__transport__pb2.TryMemberRequest.FromString,
+                    response_serializer=pyraft__lite_dot_pb_dot_raft__transport__pb2.TryMemberResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -330,6 +347,33 @@ class RaftTransport:
             '/RaftTransport/Introduce',
             pyraft__lite_dot_pb_dot_raft__transport__pb2.IntroduceRequest.SerializeToString,
             pyraft__lite_dot_pb_dot_raft__transport__pb2.IntroduceResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def TryMember(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/RaftTransport/TryMember',
+            pyraft__lite_dot_pb_dot_raft__transport__pb2.TryMemberRequest.SerializeToString,
+            pyraft__lite_dot_pb_dot_raft__transport__pb2.TryMemberResponse.FromString,
             options,
             channel_credentials,
             insecure,

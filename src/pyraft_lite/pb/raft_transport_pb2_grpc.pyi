@@ -30,6 +30,8 @@ class RaftTransportStub:
     RequestPreVote: _aio.UnaryUnaryMultiCallable[_raft_transport_pb2.RequestPreVoteRequest, _raft_transport_pb2.RequestPreVoteResponse]
     Introduce: _aio.UnaryUnaryMultiCallable[_raft_transport_pb2.IntroduceRequest, _raft_transport_pb2.IntroduceResponse]
     """Asks a node about itself and its cluster. Only nodes of this project have it."""
+    TryMember: _aio.UnaryUnaryMultiCallable[_raft_transport_pb2.TryMemberRequest, _raft_transport_pb2.TryMemberResponse]
+    """Asks a node to connect to a member's loopback address. Only nodes of this project have it."""
 
 class RaftTransportServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -83,5 +85,13 @@ class RaftTransportServicer(metaclass=_abc_1.ABCMeta):
         context: _aio.ServicerContext[_raft_transport_pb2.IntroduceRequest, _abc.Awaitable[_raft_transport_pb2.IntroduceResponse]],
     ) -> _abc.Awaitable[_raft_transport_pb2.IntroduceResponse]:
         """Asks a node about itself and its cluster. Only nodes of this project have it."""
+
+    @_abc_1.abstractmethod
+    def TryMember(
+        self,
+        request: _raft_transport_pb2.TryMemberRequest,
+        context: _aio.ServicerContext[_raft_transport_pb2.TryMemberRequest, _abc.Awaitable[_raft_transport_pb2.TryMemberResponse]],
+    ) -> _abc.Awaitable[_raft_transport_pb2.TryMemberResponse]:
+        """Asks a node to connect to a member's loopback address. Only nodes of this project have it."""
 
 def add_RaftTransportServicer_to_server(servicer: RaftTransportServicer, server: _interface.HandlerRegistry) -> None: ...

@@ -1,0 +1,28 @@
+"""Recognizes addresses that lead each machine to itself, and says how to correct one (R21)."""
+
+import shlex
+from ipaddress import ip_address
+
+from pyraft_lite.core.configuration import Server
+
+
+def is_loopback(address: str) -> bool:
+    """Returns whether an address is loopback on every machine.
+
+    Names are not resolved: many systems map their own host name to 127.0.1.1, although other machines can use it.
+    """
+    host = address.rpartition(":")[0].strip("[]").lower()
+    try:
+        return ip_address(host).is_loopback
+    except ValueError:
+        return "localhost" in host.split(".")
+
+
+def advise_on_loopback(server: Server) -> str:
+    """Returns the steps that give a node an address at which other machines reach it."""
+    address = f"HOST:{server.address.rpartition(':')[2]}"
+    add = "add_voter" if server.is_voter else "add_nonvoter"
+    return (
+        f"restart {server.id} with its id, its data and the address {address}, where HOST is the name or IP address of "
+        f"its machine, and run raftadmin --leader TARGET {add} {shlex.quote(server.id)} {address} 0"
+    )
