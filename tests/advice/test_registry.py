@@ -6,7 +6,7 @@ from pathlib import Path
 
 from pyraft_lite.admin.raftadmin import SERVICE, command_name
 from tests.admin import test_backup, test_no_effect, test_raftadmin
-from tests.advice import test_commands
+from tests.advice import test_commands, test_loopback
 from tests.e2e import test_first_run, test_secret
 from tests.history import test_recorder
 from tests.objects.replay import test_interrupted_replay
@@ -23,6 +23,7 @@ TESTS = {
     ("follower.py", "add_voter {shlex"): test_commands.test_the_log_adds_an_empty_node,
     ("formation.py", "raftadmin --leader"): test_moves.test_a_node_that_moved_without_its_disk_prints_the_command,
     ("hints.py", "get_configuration"): test_first_run.test_a_change_with_a_wrong_index_succeeds_with_the_latest,
+    ("loopback.py", "raftadmin --leader"): test_loopback.test_the_status_fails_if_peers_have_formed_such_a_cluster,
     ("machine.py", "FILE check"): test_interrupted_replay.test_a_later_base_avoids_the_call,
     ("membership_changes.py", "remove_server"): test_moves.test_the_leader_names_the_member_that_blocks_an_address,
     ("start.py", "raftadmin --leader"): test_moves.test_a_moved_node_without_a_list_prints_the_command,

@@ -146,6 +146,46 @@ async def test_with_execute_restarted_voters_are_no_successors_and_get_the_snaps
     assert leader.state is State.LEADER
 
 
+async def test_an_outvoted_leader_overwrites_a_member_only_once_it_is_empty(cluster, monkeypatch):
+    monkeypatch.setattr(handover, "SNAPSHOT_DELAY", 0.5)
+    store = await cluster.form("abc")
+    leader = cluster.nodes["a"].raft
+    await start_new_term(cluster)
+    cluster.edit("a", INSERT)
+    await run_round(cluster)
+    assert leader.guard.is_outvoted
+    await cluster.stop("c")
+    await leader.apply_all([b"[]"] * (leadership.SUCCESSOR_LAG + 1))
+    await leader.snapshot()
+    await cluster.start("c")
+    status = await cluster.wait_for_verdict('as in the runbook "Withheld snapshot"')
+    assert "c cannot receive the snapshot that it needs: the leader has diverged" in status.verdict
+    await until(lambda: leader.stalls)
+    await cluster.wait_for_verdict('as in the runbook "Withheld snapshot"')
+    await store.submit(b"[]")
+    assert cluster.nodes["c"].raft.latest_snapshot is None
+    await cluster.stop("c")
+    shutil.rmtree(cluster.directory / "c")
+    replaced = await cluster.start("c")
+    await until(lambda: cluster.nodes["c"].raft.applied_index)
+    assert await replaced.query("SELECT name FROM parent", local=True) == [("needle",)]
+
+
+async def test_a_voter_that_waits_for_a_snapshot_is_no_successor(cluster, monkeypatch):
+    await cluster.form("abc")
+    leader = cluster.nodes["a"].raft
+    await start_new_term(cluster)
+    cluster.edit("a", INSERT)
+    await run_round(cluster)
+    await cluster.stop("c")
+    await leader.apply_all([b"[]"] * 3)
+    await leader.snapshot()
+    await cluster.start("c")
+    await until(lambda: leader.snapshot_transfer_errors)
+    monkeypatch.setattr(handover.Handover, "_trusts", lambda _, voter, now: voter.id == "c")
+    assert await leader.guard._handover._find_successors() == []
+
+
 async def test_a_deploy_takes_a_snapshot_only_where_it_has_not_split_the_replicas(cluster):
     await cluster.form("abc")
     good, bad = await deploy(cluster, "b", "2"), await deploy(cluster, "c", "3")
