@@ -169,6 +169,7 @@ async def test_an_outvoted_leader_overwrites_a_member_only_once_it_is_empty(clus
     replaced = await cluster.start("c")
     await until(lambda: cluster.nodes["c"].raft.applied_index)
     assert await replaced.query("SELECT name FROM parent", local=True) == [("needle",)]
+    assert await run_round(cluster) == {"a": "equal", "b": "different", "c": "equal"}
 
 
 async def test_a_voter_that_waits_for_a_snapshot_is_no_successor(cluster, monkeypatch):
