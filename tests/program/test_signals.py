@@ -1,5 +1,6 @@
 """Signals that stop a node, from its first moment on."""
 
+import re
 import signal
 import subprocess
 import sys
@@ -7,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from examples.counter import Counter
+from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, LocalNode
 from tests.e2e.harness import FLAGS
 from tests.support.example_cluster import ExampleCluster
@@ -71,6 +74,14 @@ def test_a_hangup_stops_a_node_unless_it_was_ignored_at_the_start(tmp_path: Path
         assert process is not None
         process.send_signal(signal.SIGHUP)
         assert process.wait(WAIT_TIMEOUT) == 0
+        stops = re.findall(r"\[(\w+)\] +node: received (\w+), stopping", cluster.nodes["nodeA"].log.read_text())
+        assert stops == [("INFO", "SIGTERM"), ("WARN", "SIGHUP")]
+
+
+def test_a_replicated_class_logs_the_signal_that_stops_it(tmp_path: Path) -> None:
+    with LocalCluster(Counter, tmp_path, 1) as cluster:
+        assert cluster.stop("a") == 0
+        assert "received SIGTERM, stopping" in cluster.nodes["a"].log.read_text()
 
 
 FORKING = """
@@ -87,7 +98,7 @@ def exit_codes():
     assert not signal.pthread_sigmask(signal.SIG_BLOCK, [])
     print("terminated")
 
-with on_stop_signals(lambda: print("stopping")):
+with on_stop_signals(lambda _: print("stopping")):
     exit_codes()
     thread = threading.Thread(target=exit_codes)
     thread.start()
@@ -105,7 +116,7 @@ POOL = """
 import multiprocessing, os, signal
 from pyraft_lite.program.signals import on_stop_signals
 
-with on_stop_signals(lambda: None), multiprocessing.get_context("fork").Pool(1) as pool:
+with on_stop_signals(lambda _: None), multiprocessing.get_context("fork").Pool(1) as pool:
     worker = pool.apply(os.getpid)
     os.killpg(0, signal.SIGINT)
     assert pool.apply_async(os.getpid).get(30) == worker
