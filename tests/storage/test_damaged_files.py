@@ -120,6 +120,16 @@ def test_an_interrupted_move_of_linked_snapshots_is_completed(node: Path, monkey
     assert [content(directory) for directory in node.glob("damaged-*")] == [(3, 1)]
 
 
+@pytest.mark.parametrize("name", ["snapshots", "disk-fsm"])
+def test_nothing_moves_while_a_linked_volume_is_missing(node: Path, name: str) -> None:
+    (node / "snapshots").rename(node.with_name("unmounted"))
+    (node / name).symlink_to(node.with_name("volume"))
+    before = names(node)
+    with pytest.raises(StorageError, match=f"{name} is a symbolic link to .*volume, which does not exist"):
+        set_aside(node)
+    assert names(node) == before
+
+
 def test_files_that_cannot_be_moved_stay_together(node: Path, mount_namespace: list[str]) -> None:
     """Here ``snapshots`` is on a read-only volume."""
     script = """

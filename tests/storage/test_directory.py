@@ -7,8 +7,10 @@ import sys
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
-from pyraft_lite.core.errors import StorageError
+from pyraft_lite.admin import raftadmin
+from pyraft_lite.core.errors import DamagedError, StorageError
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore
 from tests.support.platforms import needs_linux
 
@@ -72,8 +74,35 @@ def test_a_link_to_a_directory_is_followed(tmp_path: Path) -> None:
 def test_a_link_to_nowhere_is_refused(tmp_path: Path) -> None:
     link = tmp_path / "link"
     link.symlink_to(tmp_path / "gone")
-    with pytest.raises(StorageError, match=f"^cannot use {link} as data directory: File exists$"):
-        JournaledStore(link, "A")
+    for directory in (link, link / "nodeA"):
+        with pytest.raises(StorageError, match=f"as data directory: {link} is a symbolic link to {tmp_path}/gone, "):
+            JournaledStore(directory, "A")
+    assert not (tmp_path / "gone").exists()
+
+
+@pytest.mark.parametrize("name", ["data.mdb", "journal", "snapshots"])
+def test_a_link_to_a_missing_volume_is_not_corruption(tmp_path: Path, name: str) -> None:
+    node = tmp_path / "node"
+    JournaledStore(node, "A").close()
+    (node / name).unlink(missing_ok=True)
+    (node / name).symlink_to(tmp_path / "gone")
+    problem = f"{node / name} is a symbolic link to {tmp_path}/gone, which does not exist: mount its volume"
+    with pytest.raises(StorageError, match=problem) as caught:
+        FileSnapshotStore(node) if name == "snapshots" else JournaledStore(node, "A")
+    assert not isinstance(caught.value, DamagedError)
+    assert problem in CliRunner().invoke(raftadmin.main, [str(node), "check"]).output
+
+
+def test_a_linked_database_is_refused_until_it_is_moved_back(tmp_path: Path) -> None:
+    file = tmp_path / "node/data.mdb"
+    JournaledStore(file.parent, "A").close()
+    target = file.rename(tmp_path / "elsewhere")
+    file.symlink_to(target)
+    with pytest.raises(StorageError, match=f"^{file} is a symbolic link to {target}, .* move the target back"):
+        JournaledStore(file.parent, "A")
+    assert file.readlink() == target
+    target.rename(file)
+    JournaledStore(file.parent, "A").close()
 
 
 def test_a_directory_in_use_is_refused_until_its_process_is_killed(tmp_path: Path) -> None:
