@@ -23,6 +23,7 @@ from pyraft_lite.testing.processes import WAIT_TIMEOUT, begin_cluster, free_port
 from tests.compat.surface import PROGRAMS
 from tests.runtime.raft_cluster import Journal
 from tests.support.certificates import Authority
+from tests.support.programs import run_program
 
 FOREIGN = "192.0.2.7:5000"  # Reserved for documentation. The tests only try to bind it.
 QUICK = {"heartbeat_timeout": 0.05, "election_timeout": 0.05, "leader_lease_timeout": 0.05}
@@ -135,7 +136,7 @@ def add_on(*ids, addresses=None, **keywords):
     """Runs nodes whose directories share a parent, and returns the result of a write."""
     addresses = addresses or [f"127.0.0.1:{port}" for port in free_ports(len(ids))]
     keywords = {"heartbeat_timeout": 0.3, "election_timeout": 0.3, "leader_lease_timeout": 0.3, **keywords}
-    keywords |= {"bootstrap": True} if len(ids) == 1 else {"peers": addresses}
+    keywords |= {"bootstrap": "restore" not in keywords} if len(ids) == 1 else {"peers": addresses}
     with ExitStack() as running:
         nodes = [
             running.enter_context(Counter.node(address, id=id, data=f"data/{id}", timeout=WAIT_TIMEOUT, **keywords))
@@ -180,6 +181,33 @@ def test_a_wiped_node_that_restarts_with_bootstrap_does_not_call_its_cluster_old
         while reason not in caplog.text and time.monotonic() < deadline:
             time.sleep(0.02)
     assert not warnings(caplog, OLDER)
+
+
+def back_up(id):
+    """Returns the path of a backup from a new cluster of one node, which has then stopped."""
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    with Counter.node(address, id=id, data=f"data/{id}", bootstrap=True, timeout=WAIT_TIMEOUT) as counter:
+        counter.add()
+        assert run_program("raftadmin", address, "backup", str(Path.cwd() / "backup")).returncode == 0
+    return Path.cwd() / "backup"
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_a_restore_does_not_warn_of_data_that_was_moved_aside(caplog, size):
+    backup = back_up("a")
+    Path("data/a").rename("data/old")
+    addresses = [f"127.0.0.1:{port}" for port in free_ports(size)]
+    with ExitStack() as running:
+        for id, address in zip("abc", addresses, strict=False):  # As in the guide, only one node has the backup.
+            keywords = {"peers": addresses, "restore": backup if id == "a" else None, "timeout": WAIT_TIMEOUT}
+            counter = running.enter_context(Counter.node(address, id=id, data=f"data/{id}", **keywords))
+        assert counter.add() == 2
+    assert not warnings(caplog, OLDER)
+
+
+def test_a_restore_under_a_new_id_names_the_data_of_the_former_id(caplog):
+    assert add_on("b", restore=back_up("a")) == 2
+    assert len(warnings(caplog, f"{OLDER} a")) == 1
 
 
 def test_a_node_that_waits_to_be_added_is_not_older_data(tmp_path, caplog):
