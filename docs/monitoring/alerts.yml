@@ -180,6 +180,18 @@ groups:
           next_step: Run "raftadmin HOST:PORT status" to find the cause, and fix it. The leader retries automatically.
           runbook: runbooks.md#failing-snapshots
 
+      - alert: RaftBackupMissing
+        # Expects a backup every day. Any node may send it, and a restart resets the metric, so this searches all samples.
+        # The last line gives a new cluster the same time for its first backup.
+        expr: |
+          time() - max by (job) (max_over_time(raft_backup_timestamp_seconds[26h])) > 26 * 3600
+          and on (job) count_over_time(raft_backup_timestamp_seconds[1d] offset 26h)
+        labels: {severity: warning}
+        annotations:
+          summary: "No node of {{ $labels.job }} has sent a complete backup for 26 hours"
+          next_step: Run the backup job's command by hand to see its error. If there is no such job, schedule one.
+          runbook: runbooks.md#missing-backup
+
       - alert: RaftStateDiffers
         # Fires while the node is diverged, and for 15 minutes after the divergence was found, since a repair can finish between two scrapes.
         expr: raft_state_difference_age_seconds{rollout="false"} < 900

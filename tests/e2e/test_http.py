@@ -78,6 +78,7 @@ def test_metrics_change_and_probes_follow_the_node(tmp_path: Path) -> None:
         cluster.start("b")
         cluster.operate("a", "AddVoter", id="b", address=cluster.nodes["b"].address)
         get_words(cluster, "a", linearizable=True)
+        cluster.check_raftadmin(cluster.nodes["a"].address, "backup", "--stale", str(tmp_path / "backup"))
         loaded = get_metrics(address)
         assert 'grpc_calls_total{code="OK",method="/Example/AddWord"} 1999.0' in loaded["grpc_calls_total"]
         assert 'raft_snapshots_sent_total{peer="b"} 1.0' in loaded["raft_snapshots_sent_total"]
@@ -107,3 +108,22 @@ def test_metrics_change_and_probes_follow_the_node(tmp_path: Path) -> None:
         assert {name for name in idle if all(metrics[name] == idle[name] for metrics in later)} == CONSTANT
         cluster.operate("a", "Shutdown")
         assert get(address, "/healthz") == (503, "raft is shut down")
+
+
+def test_a_backup_to_an_unwritable_path_does_not_count(tmp_path: Path) -> None:
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+
+    def last_backup() -> float:
+        return float(get_metrics(address)["raft_backup_timestamp_seconds"].split()[-1])
+
+    with Cluster(tmp_path, ["a"], STEADY) as cluster:
+        cluster.start("a", "--raft_bootstrap", "--http_address", address)
+        cluster.leader()
+        node = cluster.nodes["a"].address
+        for unwritable in (tmp_path / "missing/backup", tmp_path):
+            assert f"cannot write {unwritable}" in cluster.raftadmin(node, "backup", str(unwritable)).stderr
+        assert not list((tmp_path / "a/snapshots").iterdir()), "the node was asked for a backup"
+        assert last_backup() == 0
+        began = time.time()
+        cluster.check_raftadmin(node, "backup", str(tmp_path / "backup"))
+        assert began <= cluster.wait_for(last_backup, "the backup counts") <= time.time()

@@ -71,7 +71,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: raft, instance: a, severity: critical}
             exp_annotations:
-              summary: a of raft serves data that differs from what clients were told
+              summary: a of raft has data that may differ from what clients were told
               next_step: Run "raftadmin HOST:PORT status" to see the fields and commands. Then undo the change, or accept it.
               runbook: runbooks.md#rewritten-data
       - alertname: RaftDataRewritten
@@ -140,3 +140,28 @@ tests:
           - {labels: '{alertname="RaftClockWrong", instance="b"}', value: 1}
           - {labels: '{alertname="RaftLogTimeAhead"}', value: 1}
           - {labels: '{alertname="RaftNodeStallsOften", instance="c"}', value: 1}
+
+  # In "nightly", the nodes take turns, and "a" restarts after its backup. The backups of "stopped" end after the first
+  # hour, and its node restarts later. "never" has none at all, and neither has "new", which starts in hour 30.
+  - interval: 1h
+    input_series:
+      - {series: 'raft_backup_timestamp_seconds{job="nightly", instance="a"}', values: 0 3600 0x50}
+      - {series: 'raft_backup_timestamp_seconds{job="nightly", instance="b"}', values: 0x24 90000x27}
+      - {series: 'raft_backup_timestamp_seconds{job="stopped", instance="a"}', values: 0 3600x30 0x20}
+      - {series: 'raft_backup_timestamp_seconds{job="never", instance="a"}', values: 0x52}
+      - {series: 'raft_backup_timestamp_seconds{job="new", instance="a"}', values: _x30 0x22}
+    promql_expr_test:
+      - expr: &missing_backups count by (job) (ALERTS{alertname="RaftBackupMissing", alertstate="firing"})
+        eval_time: 25h
+      - expr: *missing_backups
+        eval_time: 26h30m
+        exp_samples:
+          - {labels: '{job="never"}', value: 1}
+      - expr: *missing_backups
+        eval_time: 28h
+        exp_samples: &both
+          - {labels: '{job="never"}', value: 1}
+          - {labels: '{job="stopped"}', value: 1}
+      - expr: *missing_backups
+        eval_time: 50h
+        exp_samples: *both
