@@ -90,3 +90,15 @@ def test_a_refusal_outlasts_the_listed_node_and_says_why():
     assert not follows(node, {"l:1": leading("AL")}, after=STALE_LIST)
     assert "not in the cluster of l:1, such as b:1" in node.refusal(AppendEntriesRequest(5, LEADER))
     assert not node.core.term
+
+
+def test_a_refusal_holds_for_the_next_leader_of_that_cluster():
+    node = empty_node("b:1")
+    assert not follows(node, {"b:1": EMPTY, "l:1": leading("ALM")})
+    node.tick(STALE_LIST)
+    assert "not in the cluster of m:1" in node.refusal(AppendEntriesRequest(6, LEADER._replace(id="M", address="m:1")))
+
+
+def test_a_stale_list_does_not_delay_a_later_leader():
+    node = empty_node("b:1")
+    assert follows(node, {"l:1": leading("L")}, after=STALE_LIST)
