@@ -21,11 +21,11 @@ def test_each_requirement_has_a_pin_that_satisfies_it():
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text())
     project = settings["project"]
     texts = [*settings["build-system"]["requires"], *project["dependencies"]]
-    for extra in project["optional-dependencies"].values():
-        texts += extra
+    for group in (*project["optional-dependencies"].values(), *settings["dependency-groups"].values()):
+        texts += [each for each in group if isinstance(each, str)]
     unpinned = []
     for requirement in map(Requirement, texts):
         name = canonicalize_name(requirement.name)
-        if name != project["name"] and (name not in pins or pins[name] not in requirement.specifier):
+        if name not in pins or pins[name] not in requirement.specifier:
             unpinned.append(str(requirement))
     assert unpinned == [], "run scripts/pin"

@@ -36,7 +36,7 @@ def record_programs() -> None:
                 (printed / name).write_text(text)
         for page, name in TESTING_PAGES.items():
             blocks = [text for kind, text in BLOCK.findall((release / page).read_text()) if kind == "python"]
-            blocks = [text for text in blocks if "TestClient" not in text]  # The extra "test" lacks its HTTP library.
+            blocks = [text for text in blocks if "TestClient" not in text]  # The group "test" lacks its HTTP library.
             (printed / name).write_text("\n\n".join(blocks))
         with tarfile.open(PREVIOUS_PROGRAMS, "w:xz") as archive:
             for folder in ("examples", "printed"):

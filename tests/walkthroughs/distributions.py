@@ -1,6 +1,5 @@
 """Builds the distributions from a copy of the working tree, so that stale build products cannot get into them."""
 
-import re
 import shutil
 import subprocess
 import sys
@@ -23,11 +22,6 @@ def copy_project(directory: Path) -> Path:
         (directory / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(ROOT / name, directory / name)
     return directory
-
-
-def set_repository_url(project: Path, url: str) -> None:
-    file = project / "pyproject.toml"
-    file.write_text(re.sub(r"(?m)^repository-url = .*", f'repository-url = "{url}"', file.read_text()))
 
 
 def build(project: Path) -> Distributions:

@@ -9,7 +9,7 @@ import pytest
 from tests.docs.walk_through import ROOT, blocks, commands, kept_ports, run, save_files
 from tests.support.platforms import in_each_shell, needs_zsh
 
-NOT_CLONED = shutil.ignore_patterns(".*", "__pycache__", "*.egg-info", "build", "data", "dist", "node_modules")
+NOT_CLONED = shutil.ignore_patterns(".*", "__pycache__", "build", "data", "dist", "node_modules")
 
 RUN_ELSEWHERE = ["scripts/demo", "scripts/test"]
 """``tests/e2e/test_demo.py`` runs the first; the second runs the tests."""
