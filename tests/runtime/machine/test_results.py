@@ -1,11 +1,14 @@
-"""The limit on nested results. ``tests/sqlite`` covers their types."""
+"""The limit on nested results, and the zone of a time. ``tests/sqlite`` covers the other types."""
 
+import random
 import threading
-from datetime import date
+from datetime import date, time, tzinfo
 from functools import reduce
+from zoneinfo import ZoneInfo
 
 import msgpack
 import pytest
+from google.protobuf.struct_pb2 import ListValue
 
 from pyraft_lite.runtime.machine import results
 
@@ -18,7 +21,7 @@ def nested(levels):
 
 def test_only_a_result_beyond_the_limit_is_refused():
     assert results.decode(results.encode(nested(150))) == nested(150)
-    with pytest.raises(TypeError, match="over 150 nested tuples"):
+    with pytest.raises(TypeError, match="over 150 levels"):
         results.encode(nested(151))
 
 
@@ -34,3 +37,49 @@ def test_a_deeper_result_of_a_previous_release_decodes_on_a_small_stack():
         threading.stack_size(previous)
     thread.join()
     assert decoded == [nested(250)]
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_all_containers_count_toward_one_limit(seed):
+    draw, value = random.Random(seed), nested(0)
+    for _ in range(results.MAX_DEPTH):
+        value = draw.choice([[0, value], (value, []) if value != nested(0) else (value,), {"key": value}])
+    assert results.unpack(results.pack(value)) == value
+    for deeper in ([value], (value,), {1: value}, {nested(results.MAX_DEPTH): 1}):
+        with pytest.raises(TypeError, match="over 150 levels"):
+            results.pack(deeper)
+
+
+def test_a_result_that_contains_itself_is_rejected():
+    value = []
+    value += [value, value]
+    with pytest.raises(TypeError, match="over 150 levels"):
+        results.pack(value)
+
+
+def test_a_message_that_protobuf_cannot_read_again_is_rejected():
+    message = ListValue()
+    reduce(lambda outer, _: outer.values.add().list_value, range(200), message).values.add()
+    with pytest.raises(TypeError, match="flatten it"):
+        results.pack(message)
+
+
+def test_a_time_keeps_its_zone_and_fold():
+    moment = time(2, 30, tzinfo=ZoneInfo("Europe/Paris"), fold=1)
+    assert repr(results.unpack(results.pack(moment))) == repr(moment)
+
+
+def test_the_previous_release_and_this_one_read_each_others_times():
+    assert results.unpack(msgpack.packb(msgpack.ExtType(5, msgpack.packb("02:30:00")))) == time(2, 30)
+    unpacker = msgpack.Unpacker()
+    unpacker.feed(msgpack.unpackb(results.pack(time(2, 30, tzinfo=ZoneInfo("Europe/Paris")))).data)
+    assert unpacker.unpack() == "02:30:00"
+
+
+def test_a_time_in_a_zone_without_a_name_or_offset_is_rejected():
+    class Seasonal(tzinfo):
+        def utcoffset(self, moment):
+            return None
+
+    with pytest.raises(TypeError, match="use ZoneInfo"):
+        results.pack(time(2, 30, tzinfo=Seasonal()))
