@@ -8,13 +8,20 @@ import pytest
 
 from pyraft_lite.node import http
 from pyraft_lite.node.services.cluster_status import StatusService
-from pyraft_lite.pb.private.raft_status_pb2 import ClusterResponse
+from pyraft_lite.pb.private.raft_status_pb2 import ClusterResponse, Member, NodeResponse
 from pyraft_lite.runtime import State
 from pyraft_lite.testing.processes import free_ports
 from tests.node.scripted_raft import ScriptedRaft
 from tests.support.engines import chosen_engine
 
 PAGES = 20
+
+MEMBERS = [
+    Member(address="a:50051", node=NodeResponse(role="Leader", http_address="localhost:8080")),
+    Member(address="b:50051", node=NodeResponse(role="Follower", http_address="Web-B:80")),
+    Member(address="no-page:50051", node=NodeResponse(role="Follower")),
+    Member(address="dead:50051", error="no answer"),
+]
 
 
 class CountingStatus(StatusService):
@@ -25,7 +32,7 @@ class CountingStatus(StatusService):
 
     async def cluster(self) -> ClusterResponse:
         self.queries += 1
-        return ClusterResponse(verdict=str(self.queries))
+        return ClusterResponse(verdict=str(self.queries), members=MEMBERS)
 
 
 async def next_verdict(page: aiohttp.ClientResponse) -> str:
@@ -69,3 +76,33 @@ async def test_more_connections_replace_the_oldest(monkeypatch: pytest.MonkeyPat
         await server.stop()
         for _, writer in clients:
             writer.close()
+
+
+async def test_only_the_pages_of_members_may_read_the_updates(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(http, "INTERVAL", 0.01)
+    allowed = ["http://localhost:8080", "http://127.0.0.1:8080", "http://web-b", "http://dead:8080"]
+    others = ["http://localhost:3000", "https://localhost:8080", "http://a:8080", "http://no-page", "https://dead"]
+    others += ["http://dead.example.com", "null", "http://[", "http://dead:port"]
+    server = http.HttpServer(ScriptedRaft(), chosen_engine(), CountingStatus())
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    await server.start(address)
+    async with asyncio.timeout(10), aiohttp.ClientSession() as browser:
+        for origin in [*allowed, *others]:
+            async with browser.get(f"http://{address}/api/events", headers={"Origin": origin}) as page:
+                assert page.headers.get("Access-Control-Allow-Origin") == (origin if origin in allowed else None)
+                assert await next_verdict(page)
+        await server.stop()
+
+
+async def test_head_gets_no_updates() -> None:
+    server = http.HttpServer(ScriptedRaft(), chosen_engine(), CountingStatus())
+    (port,) = free_ports(1)
+    await server.start(f"127.0.0.1:{port}")
+    async with asyncio.timeout(10):
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        writer.write(b"HEAD /api/events HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
+        headers, _, body = (await reader.read()).partition(b"\r\n\r\n")
+        writer.close()
+        await server.stop()
+    assert headers.startswith(b"HTTP/1.1 200")
+    assert not body
