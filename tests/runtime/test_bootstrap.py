@@ -243,7 +243,8 @@ def test_a_peers_json_may_begin_with_a_byte_order_mark(tmp_path: Path, encoding:
     [
         (b"", "line 1 column 1"),
         (b'[{"id": "a",\n"address": "h:1",}]', "line 2 column "),
-        (b"\xff", "can't decode byte 0xff"),
+        (b"\xff", "is not valid UTF-8"),
+        (b'[{"id": "a", "address": "h:1", "id": "b", "address": "h:2"}]', "'id' occurs twice"),
         pytest.param(b"[" * 100_000, "", id="deeply nested"),
         (b"{}", "Expected `array`, got `object`"),
         (b"[]", "need at least one voter"),

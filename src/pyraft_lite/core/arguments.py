@@ -1,5 +1,8 @@
 """Checks of the application's arguments, which would otherwise fail later, inside the node."""
 
+from collections import Counter
+from typing import Any
+
 
 def check_type(name: str, value: object, kind: type) -> None:
     """Raises TypeError unless ``value`` is a ``kind``. The message omits the value, which may be a secret."""
@@ -16,6 +19,13 @@ def to_bytes(name: str, value: bytes) -> bytes:
     except TypeError:
         example = "text.encode() or message.SerializeToString()"
         raise TypeError(f"{name} must be bytes, not {type(value).__name__}: encode it, as in {example}") from None
+
+
+def unique_names(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Returns the members of a JSON object. Raises ValueError for a repeated name, which would hide a value."""
+    if len(found := dict(pairs)) < len(pairs):
+        raise ValueError(f"{Counter(name for name, _ in pairs).most_common(1)[0][0]!r:.100} occurs twice")
+    return found
 
 
 def spells_false(value: object) -> bool:

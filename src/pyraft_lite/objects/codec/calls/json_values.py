@@ -3,13 +3,14 @@
 import json
 import math
 import re
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Iterable, Iterator
 from decimal import Decimal
 from typing import Any, cast
 
 import msgspec
 
+from pyraft_lite.core.arguments import unique_names
 from pyraft_lite.objects.codec.calls.annotations import Schema
 from pyraft_lite.objects.codec.calls.forms import OWN, Form, MismatchError
 from pyraft_lite.objects.codec.calls.json_pydantic import PydanticMapping, is_pydantic
@@ -23,19 +24,13 @@ canonical = msgspec.json.Encoder(decimal_format="number", order="sorted").encode
 
 def parse(text: str) -> Any:
     """Parses JSON without rounding its numbers. Raises ValueError if it is malformed, or has a name twice."""
-    return json.loads(text, object_pairs_hook=_unique, parse_float=_number, parse_constant=str)
+    return json.loads(text, object_pairs_hook=unique_names, parse_float=_number, parse_constant=str)
 
 
 def _number(text: str) -> Decimal:
     """An ``int`` parameter accepts ``5.0``, but through a float, which would round a large number."""
     whole, _, fraction = text.partition(".")
     return Decimal(whole if len(whole) > 15 and fraction and not fraction.strip("0") else text)
-
-
-def _unique(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    if len(found := dict(pairs)) < len(pairs):
-        raise ValueError(f"{Counter(name for name, _ in pairs).most_common(1)[0][0]!r:.100} occurs twice")
-    return found
 
 
 class JsonType:
@@ -143,7 +138,7 @@ def _dump_other(value: Any) -> Any:
 def _to_json(value: Any) -> Any:
     """Replaces the keys and the floats that JSON lacks with text."""
     if isinstance(value, dict):
-        return _unique([(x if isinstance(x, str) else json.dumps(x), _to_json(each)) for x, each in value.items()])
+        return unique_names([(x if isinstance(x, str) else json.dumps(x), _to_json(each)) for x, each in value.items()])
     if isinstance(value, list | tuple):
         return [*map(_to_json, value)]
     return json.dumps(value) if isinstance(value, float) and not math.isfinite(value) else value
