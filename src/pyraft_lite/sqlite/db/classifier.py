@@ -9,6 +9,7 @@ from enum import Enum, auto
 from itertools import pairwise
 from typing import NamedTuple
 
+from pyraft_lite.program.sql_comments import check_comments
 from pyraft_lite.sqlite.db.functions import DATE_FUNCTIONS
 from pyraft_lite.sqlite.db.statements import placeholders, tokens
 
@@ -80,6 +81,7 @@ class Classifier:
     def classify(self, sql: str) -> Statement:
         if statement := self._cache.get(sql):
             return statement
+        check_comments(sql)
         words = [each for each in tokens(sql) if each != ";"]
         kind = _kind_of(words)
         statement = Statement(kind)

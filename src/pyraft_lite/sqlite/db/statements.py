@@ -4,16 +4,9 @@ import re
 import sqlite3
 from collections.abc import Iterator
 
-_TOKEN = re.compile(
-    r"""
-      (?P<comment> --[^\n]* | /\*.*?(?:\*/|\Z) )
-    | (?P<string> '(?:[^']+|'')*+' )  # The inner + keeps a long text from holding the GIL.
-    | (?P<quoted> "(?:[^"]|"")*+" | `(?:[^`]|``)*+` | \[[^]]*] )
-    | \w+
-    | [^\s\ufeff]
-    """,
-    re.VERBOSE | re.DOTALL,
-)
+from pyraft_lite.program.sql_comments import COMMENT_OR_QUOTED
+
+_TOKEN = re.compile(COMMENT_OR_QUOTED.pattern + r"| \w+ | [^\s\ufeff]", COMMENT_OR_QUOTED.flags)
 
 _PLACEHOLDER = re.compile(
     r"(?P<placeholder> \?\d+ | (?:[:@#]|(?<![\w$])\$) (?:[\w$]|[^\x00-\x7f])+ ) |" + _TOKEN.pattern, _TOKEN.flags
