@@ -57,6 +57,26 @@ for thread in threads:
 assert not in_ssl, in_ssl
 """
 
+IMPORTS = """
+import logging, pathlib
+import pyraft_lite.admin.raftadmin, pyraft_lite.node.node, pyraft_lite.clients.grpcio_channel
+from grpc_lite.tls import Tls
+
+def loaded():
+    return {name for name in sys.modules if name.startswith("cryptography")}
+
+def reload():
+    key.write_bytes(other_key.read_bytes())
+    assert "does not belong" in tls.refresh().reason
+    assert loaded() == before, loaded() - before
+
+logging.disable()
+assert not loaded()
+certificate, key, authority, other_key = map(pathlib.Path, sys.argv[1:])
+tls, before = Tls(certificate, key, authority), loaded()
+in_child(reload)
+"""
+
 STUCK_CALL = """
 from grpc_lite import fork_guard
 
@@ -89,6 +109,12 @@ def run(program: str, *arguments: object, before_fork: str = "None") -> None:
 def test_a_child_can_use_tls_after_a_fork_during_handshakes(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     run(HANDSHAKES, size(15, 300), *authority.issue("node"), authority.file, before_fork="note_threads_in_ssl()")
+
+
+def test_cryptography_is_imported_with_the_first_tls_and_not_by_a_child(tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    _, other_key = authority.issue("other")
+    run(IMPORTS, *authority.issue("node"), authority.file, other_key)
 
 
 def test_a_stuck_call_does_not_prevent_a_fork() -> None:

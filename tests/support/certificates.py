@@ -1,11 +1,14 @@
 """Issues certificates for tests."""
 
+import sys
 from pathlib import Path
 from typing import Any
 
 import trustme
 
 from grpc_lite.tls import Tls
+
+RAFT_CERTIFICATES = Path(sys.executable).with_name("raft-certificates")
 
 
 class Authority:

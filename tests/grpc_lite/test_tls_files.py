@@ -1,0 +1,91 @@
+"""PEM files and secrets work as editors and shells save them, and no block in them is dropped."""
+
+import base64
+import textwrap
+
+import grpc
+import pytest
+
+from grpc_lite.server.server import AsyncioServer
+from grpc_lite.tls import Tls
+from grpc_lite.tls_secret import Secret
+from pyraft_lite import grpcio_channel
+from pyraft_lite.admin.secret import write_secret
+from tests.support.certificates import Authority
+from tests.support.programs import TIMEOUT
+
+PARAMETERS = "-----BEGIN EC PARAMETERS-----\nBggqhkjOPQMBBw==\n-----END EC PARAMETERS-----\n"
+
+FORMS = {
+    "CR": lambda text: text.replace("\n", "\r").encode(),
+    "CRLF": lambda text: text.replace("\n", "\r\n").encode(),
+    "UTF-8 with a mark": lambda text: text.encode("utf-8-sig"),
+    "UTF-16LE": lambda text: f"\ufeff{text}".encode("utf-16-le"),
+    "UTF-16BE": lambda text: f"\ufeff{text}".encode("utf-16-be"),
+    "indented": lambda text: textwrap.indent(text, "  ").encode(),
+    "no final newline": lambda text: text.rstrip().encode(),
+    "one line": lambda text: text.replace("\n", " ").encode(),
+    "comment": lambda text: f"# BEGIN Zürich\n{text}".encode(),
+    "parameters": lambda text: (PARAMETERS + text).encode(),
+}
+
+LOSSES = {
+    "UTF-16 after UTF-8": (lambda old, new: old.encode() + new.encode("utf-16"), "one encoding"),
+    "UTF-16 without a mark": (lambda old, new: old.encode() + new.encode("utf-16-le"), "mixes encodings"),
+    "UTF-8 after UTF-16": (lambda old, new: old.encode("utf-16") + (new * 2).encode(), "mixes encodings"),
+    "Latin-1": (lambda old, new: f"{old}# Zürich\n{new}".encode("latin-1"), "not valid UTF-8"),
+    "Base64": (lambda old, new: old.encode() + base64.b64encode(new.encode()), "Base64-encoded"),
+    "truncated": (lambda old, new: (old + new[:-40]).encode(), "truncated"),
+    "dashes": (lambda old, new: (old + new.replace("-----", "\N{EM DASH}")).encode(), "corrupt"),
+    "commented out": (lambda old, new: f"{old}# {new}".encode(), "commented out"),
+    "PKCS #7": (lambda old, new: (old + new.replace("CERTIFICATE", "PKCS7")).encode(), "a PKCS7 block"),
+}
+
+
+@pytest.fixture
+def secrets(tmp_path):
+    for name in ("old", "new"):
+        write_secret(tmp_path / name)
+    return (tmp_path / "old").read_text(), (tmp_path / "new").read_text()
+
+
+@pytest.mark.parametrize("form", FORMS)
+async def test_a_server_and_grpcio_use_files_in_any_form(form, tmp_path):
+    save, old, new = FORMS[form], Authority(tmp_path), Authority(tmp_path)
+    certificate, key = new.issue("127.0.0.1")
+    old.file.write_bytes(save(old.file.read_text()) + save(new.file.read_text()))
+    for file in (certificate, key):
+        file.write_bytes(save(file.read_text()))
+    tls = Tls(certificate, key, old.file)
+    server = AsyncioServer(tls=tls, plaintext=False)
+    address = f"127.0.0.1:{await server.start('127.0.0.1:0')}"
+    try:
+        async with grpcio_channel(address, aio=True, tls=tls) as channel:
+            with pytest.raises(grpc.RpcError, match="UNIMPLEMENTED"):
+                await channel.unary_unary("/No/Method")(b"", timeout=TIMEOUT)
+    finally:
+        await server.stop()
+
+
+@pytest.mark.parametrize("form", FORMS)
+def test_both_secrets_are_trusted_in_any_form(form, secrets, tmp_path):
+    (tmp_path / "both").write_bytes(b"".join(map(FORMS[form], secrets)))
+    assert Secret(tmp_path / "both").server.cert_store_stats()["x509"] == 2
+
+
+@pytest.mark.parametrize("loss", LOSSES)
+def test_a_file_is_rejected_if_a_block_would_be_lost(loss, secrets, tmp_path):
+    join, reason = LOSSES[loss]
+    old, both = tmp_path / "old", tmp_path / "both"
+    both.write_bytes(join(*secrets))
+    for load in (lambda: Secret(both), lambda: Tls(old, old, both)):
+        with pytest.raises(ValueError, match=f"cannot use {both} .*{reason}") as raised:
+            load()
+        assert not any(line in str(raised.value) for line in "".join(secrets).splitlines())
+
+
+def test_a_second_secret_needs_its_certificate(secrets, monkeypatch):
+    old, new = secrets
+    monkeypatch.setenv("RAFT_TLS_SECRET", old + new.partition("-----BEGIN CERTIFICATE")[0])
+    with pytest.raises(ValueError, match="RAFT_TLS_SECRET as the TLS secret: it has a key with no certificate"):
+        Secret()
