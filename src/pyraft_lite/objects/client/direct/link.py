@@ -8,6 +8,7 @@ from grpc_lite.client.blocking import BlockingConnection
 from grpc_lite.client.connection import GrpcConnection
 from grpc_lite.client.send_queue import has_poll
 from grpc_lite.status import CallError
+from pyraft_lite.clients.backoff import Backoff
 from pyraft_lite.clients.leader_channel import LeaderChannel
 
 IDLE_TIMEOUT = 2.0
@@ -21,10 +22,8 @@ CHECK_INTERVAL = 0.5
 
 CONNECT_TIMEOUT = 2.0
 
-FIRST_BACKOFF = 1.0
+FIRST_BACKOFF, MAX_BACKOFF = 1.0, 60.0
 """Seconds until a failed connection to the same leader is replaced. A node with too many clients may have closed it."""
-
-MAX_BACKOFF = 60.0
 
 RELEASE_INTERVAL = 0.005
 """Seconds between two checks whether a thread still holds the connection."""
@@ -46,7 +45,7 @@ class Link:
         self._holder: dict[None, object] = {}  # Unlike a lock, it tells an interrupted thread whether it has acquired.
         self._calls = 0
         self._called_at = 0.0
-        self._backoff = FIRST_BACKOFF
+        self._backoff = Backoff(FIRST_BACKOFF, MAX_BACKOFF)
         self._task: asyncio.Task[None] | None = None
         self._is_closed = False
 
@@ -105,11 +104,9 @@ class Link:
             with closing(connection):
                 await self._lend(connection)
         if self._is_wanted(primary):
-            await asyncio.wait([primary.retired], timeout=self._backoff)
-        if self._is_wanted(primary):  # The wait may have changed that.
-            self._backoff = min(2 * self._backoff, MAX_BACKOFF)
-        else:
-            self._backoff = FIRST_BACKOFF
+            await asyncio.wait([primary.retired], timeout=self._backoff.advance())
+        if not self._is_wanted(primary):  # The wait may have changed that.
+            self._backoff.reset()
 
     def _is_wanted(self, primary: GrpcConnection) -> bool:
         return self._channel.is_serving(primary) and system.monotonic() - self._called_at < IDLE_TIMEOUT
