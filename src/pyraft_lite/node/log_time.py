@@ -2,11 +2,10 @@
 
 import asyncio
 import logging
-from math import inf
 
-from grpc_lite import system
 from pyraft_lite.core.entry import NANOSECONDS
 from pyraft_lite.runtime import Raft, State
+from pyraft_lite.runtime.node_log import NodeLog
 from pyraft_lite.status.clocks import SEE_RUNBOOK, describe_log_time
 
 CHECK_INTERVAL = 1.0
@@ -27,12 +26,8 @@ def log_time_ahead(raft: Raft) -> float | None:
 
 async def watch_log_time(raft: Raft) -> None:
     """Warns as soon as this node leads a log whose time is ahead, and then every hour."""
-    warned_at = -inf
+    log = NodeLog(logger, REPEAT_INTERVAL, REPEAT_INTERVAL)
     while True:
         await asyncio.sleep(CHECK_INTERVAL)
-        problem = describe_log_time(log_time_ahead(raft) or 0)
-        if not problem:
-            warned_at = -inf
-        elif system.monotonic() - warned_at >= REPEAT_INTERVAL:
-            warned_at = system.monotonic()
-            logger.warning("%s, and new writes get that time: %s", problem, SEE_RUNBOOK)
+        if problem := describe_log_time(log_time_ahead(raft) or 0):
+            log.write(logging.WARNING, "new writes are dated in the future", error=f"{problem}: {SEE_RUNBOOK}")
