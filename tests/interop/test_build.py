@@ -27,7 +27,7 @@ def test_install_reports_that_apt_is_missing(tmp_path: Path) -> None:
 
 def test_build_reports_that_go_is_missing(tmp_path: Path) -> None:
     error = error_of("tests/interop/go/build", tmp_path)
-    assert error.startswith("tests/interop/go/build: Go is not installed: install Go 1.24 or newer")
+    assert error.startswith("tests/interop/go/build: Go is not installed: install Go 1.27 or newer")
 
 
 def test_build_reports_that_go_is_too_old(tmp_path: Path) -> None:
@@ -35,4 +35,4 @@ def test_build_reports_that_go_is_too_old(tmp_path: Path) -> None:
     go.write_text("#!/bin/sh\necho go version go1.19.8 linux/amd64\n")
     go.chmod(0o755)
     error = error_of("tests/interop/go/build", tmp_path)
-    assert error.startswith("tests/interop/go/build: Go 1.19 is too old: install Go 1.24 or newer")
+    assert error.startswith("tests/interop/go/build: Go 1.19 is too old: install Go 1.27 or newer")

@@ -1,8 +1,8 @@
 module raftpeer
 
-go 1.24
+go 1.27
 
-// The log store and grpc-go have the versions that Jille/raft-grpc-example pins.
+// These programs stand in for Jille/raft-grpc-example, so they keep its log store, its grpc-go, and hashicorp/raft 1.7.
 require (
 	github.com/Jille/raft-grpc-leader-rpc v1.1.0
 	github.com/Jille/raft-grpc-transport v1.6.1

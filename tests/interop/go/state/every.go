@@ -41,7 +41,7 @@ func (e *Every) all() [][]byte {
 	return e.words[:len(e.words):len(e.words)]
 }
 
-func (e *Every) Apply(entry *raft.Log) interface{} {
+func (e *Every) Apply(entry *raft.Log) any {
 	e.mutex.Lock()
 	defer e.mutex.Unlock()
 	e.words = append(e.words, entry.Data)

@@ -3,7 +3,7 @@ package state
 
 import (
 	"io"
-	"io/ioutil"
+
 	"sort"
 	"strings"
 	"sync"
@@ -32,7 +32,7 @@ func (l *Longest) Words() []string {
 	return append([]string(nil), l.words[:]...)
 }
 
-func (l *Longest) Apply(entry *raft.Log) interface{} {
+func (l *Longest) Apply(entry *raft.Log) any {
 	// Newlines separate the words of a snapshot.
 	word := strings.ReplaceAll(strings.ToValidUTF8(string(entry.Data), "\uFFFD"), "\n", " ")
 	l.mutex.Lock()
@@ -54,7 +54,7 @@ func (l *Longest) Snapshot() (raft.FSMSnapshot, error) {
 
 func (l *Longest) Restore(source io.ReadCloser) error {
 	defer source.Close()
-	text, err := ioutil.ReadAll(source)
+	text, err := io.ReadAll(source)
 	if err != nil {
 		return err
 	}

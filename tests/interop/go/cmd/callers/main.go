@@ -46,10 +46,8 @@ func main() {
 	var calling sync.WaitGroup
 	var ended [codes.Unauthenticated + 1]int64
 	done := make(chan struct{})
-	for i := 0; i < concurrency; i++ {
-		calling.Add(1)
-		go func() {
-			defer calling.Done()
+	for range concurrency {
+		calling.Go(func() {
 			for {
 				select {
 				case <-done:
@@ -58,7 +56,7 @@ func main() {
 					atomic.AddInt64(&ended[call(channel, 0)], 1)
 				}
 			}
-		}()
+		})
 	}
 
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {

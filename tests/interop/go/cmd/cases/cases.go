@@ -204,7 +204,7 @@ func timeoutOnSleepingServer(ctx context.Context, c *client) error {
 // -- many calls, and connections --
 
 func rpcSoak(ctx context.Context, c *client) error {
-	for number := 0; number < soak; number++ {
+	for number := range soak {
 		if err := echoes(ctx, c, large); err != nil {
 			return fmt.Errorf("call %d: %v", number, err)
 		}
@@ -213,7 +213,7 @@ func rpcSoak(ctx context.Context, c *client) error {
 }
 
 func channelSoak(ctx context.Context, c *client) error {
-	for number := 0; number < soak; number++ {
+	for number := range soak {
 		another, err := connect(c.server)
 		if err != nil {
 			return err

@@ -57,9 +57,9 @@ type plain struct{}
 
 func (plain) Name() string { return "plain" }
 
-func (plain) Marshal(message interface{}) ([]byte, error) { return message.([]byte), nil }
+func (plain) Marshal(message any) ([]byte, error) { return message.([]byte), nil }
 
-func (plain) Unmarshal(data []byte, message interface{}) error {
+func (plain) Unmarshal(data []byte, message any) error {
 	*message.(*[]byte) = append([]byte(nil), data...)
 	return nil
 }

@@ -20,7 +20,7 @@ func runCallers(o options, kind kind) *record {
 	record := newRecord(0)
 	record.begun = record.begun.Add(o.warmup)
 	end := record.begun.Add(o.duration)
-	var number uint64
+	var number atomic.Uint64
 	var callers sync.WaitGroup
 	var next func(caller uint64)
 	next = func(caller uint64) {
@@ -29,7 +29,7 @@ func runCallers(o options, kind kind) *record {
 			callers.Done()
 			return
 		}
-		servers.call(caller, kind, kind.encode(atomic.AddUint64(&number, 1), o.size), func(err error) {
+		servers.call(caller, kind, kind.encode(number.Add(1), o.size), func(err error) {
 			if err != nil {
 				record.failed(began, reason(err))
 				time.AfterFunc(retryAfter, func() { next(caller) })
@@ -58,7 +58,7 @@ func runAtRate(o options, kind kind) *record {
 	record := newRecord(total)
 	var calls sync.WaitGroup
 	calls.Add(total)
-	for each := 0; each < total; each++ {
+	for each := range total {
 		due := record.begun.Add(time.Duration(float64(each) / o.rate * float64(time.Second)))
 		time.Sleep(time.Until(due))
 		number := uint64(each)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"math"
+	"slices"
 	"sort"
 	"sync"
 	"time"
@@ -99,7 +100,7 @@ func quantile(durations []time.Duration, part float64) float64 {
 	if len(durations) == 0 {
 		return 0
 	}
-	sort.Slice(durations, func(i, j int) bool { return durations[i] < durations[j] })
+	slices.Sort(durations)
 	return milliseconds(durations[int(part*float64(len(durations)-1))])
 }
 

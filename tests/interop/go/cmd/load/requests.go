@@ -61,7 +61,7 @@ func addWord(number uint64, size int) []byte { return field(nil, 1, value(number
 
 func addWords(number uint64, size int) []byte {
 	var message []byte
-	for each := 0; each < batch; each++ {
+	for each := range batch {
 		message = field(message, 1, value(number+uint64(each), size))
 	}
 	return message

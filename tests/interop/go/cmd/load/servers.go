@@ -88,7 +88,7 @@ type servers struct {
 }
 
 func connect(o options) *servers {
-	all := &servers{turn: turn{count: int32(len(o.targets))}}
+	all := &servers{count: int32(len(o.targets))}
 	for _, target := range o.targets {
 		var connections []*server
 		for each := 0; each < o.connections; each++ {

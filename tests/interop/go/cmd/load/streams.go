@@ -15,8 +15,8 @@ import (
 // raw is a codec for messages that are already encoded.
 type raw struct{}
 
-func (raw) Marshal(v interface{}) ([]byte, error) { return *v.(*[]byte), nil }
-func (raw) Unmarshal(data []byte, v interface{}) error {
+func (raw) Marshal(v any) ([]byte, error) { return *v.(*[]byte), nil }
+func (raw) Unmarshal(data []byte, v any) error {
 	*v.(*[]byte) = append([]byte(nil), data...)
 	return nil
 }
@@ -29,7 +29,7 @@ type channels struct {
 }
 
 func openChannels(o options) (*channels, error) {
-	all := &channels{turn: turn{count: int32(len(o.targets))}}
+	all := &channels{count: int32(len(o.targets))}
 	params := grpc.ConnectParams{
 		Backoff:           backoff.Config{BaseDelay: redial, Multiplier: 1.5, Jitter: 0.2, MaxDelay: 5 * redial},
 		MinConnectTimeout: time.Second,
