@@ -1,6 +1,5 @@
 """``constraints.txt`` pins everything that the scripts install, within the bounds of ``pyproject.toml``."""
 
-import re
 import tomllib
 from pathlib import Path
 
@@ -9,15 +8,14 @@ from packaging.utils import canonicalize_name
 
 ROOT = Path(__file__).parents[1]
 LINES = [line for line in (ROOT / "constraints.txt").read_text().splitlines() if not line.startswith("#")]
+PINS = [Requirement(line) for line in LINES]
 
 
-def test_each_line_is_a_different_name_with_a_version():
-    assert [line for line in LINES if not re.fullmatch(r"[a-z0-9-]+==[\w.]+", line)] == []
-    assert len({line.partition("==")[0] for line in LINES}) == len(LINES)
+def test_each_line_is_an_exact_version():
+    assert [str(pin) for pin in PINS if [each.operator for each in pin.specifier] != ["=="]] == []
 
 
-def test_each_requirement_has_a_pin_that_satisfies_it():
-    pins = dict(line.split("==") for line in LINES)
+def test_each_requirement_has_pins_that_satisfy_it():
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text())
     project = settings["project"]
     texts = [*settings["build-system"]["requires"], *project["dependencies"]]
@@ -26,6 +24,7 @@ def test_each_requirement_has_a_pin_that_satisfies_it():
     unpinned = []
     for requirement in map(Requirement, texts):
         name = canonicalize_name(requirement.name)
-        if name not in pins or pins[name] not in requirement.specifier:
+        versions = [each.version for pin in PINS if pin.name == name for each in pin.specifier]
+        if not versions or not all(version in requirement.specifier for version in versions):
             unpinned.append(str(requirement))
     assert unpinned == [], "run scripts/pin"

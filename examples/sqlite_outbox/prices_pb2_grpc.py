@@ -4,7 +4,7 @@ import grpc
 
 import prices_pb2 as prices__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 
 

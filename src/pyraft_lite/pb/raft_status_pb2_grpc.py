@@ -4,7 +4,7 @@ import grpc
 
 from pyraft_lite.pb import raft_status_pb2 as pyraft__lite_dot_pb_dot_raft__status__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 
 

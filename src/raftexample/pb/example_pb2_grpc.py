@@ -4,7 +4,7 @@ import grpc
 
 from raftexample.pb import example_pb2 as raftexample_dot_pb_dot_example__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 
 

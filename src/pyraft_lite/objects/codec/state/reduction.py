@@ -141,8 +141,13 @@ def _reduce_by_own_method(value: Any) -> Any:
 
 def _reduce_with_state(value: Any) -> Any:
     """Adds the result of a subclass's ``__getstate__``, which the ``__reduce__`` of its standard base ignores."""
-    build, args, _, items, pairs = (*_reduce_by_own_method(value), None, None, None)[:5]
+    build, args, _, items, pairs, _ = padded(_reduce_by_own_method(value))
     return build, args, value.__getstate__(), items, pairs
+
+
+def padded(parts: tuple[Any, ...]) -> tuple[Any, ...]:
+    """Returns all six parts of a reduction, with None for the optional ones that it omits."""
+    return (*parts, None, None, None, None)[:6]
 
 
 def _reduce_by_standard_base(base: type, value: Any) -> Any:
@@ -150,7 +155,7 @@ def _reduce_by_standard_base(base: type, value: Any) -> Any:
     kind, parts = type(value), value.__reduce_ex__(4)
     if parts[0] is not kind:
         return parts
-    _, args, state, items, pairs = (*parts, None, None, None)[:5]
+    _, args, state, items, pairs, _ = padded(parts)
     if isinstance(value, BaseException):
         state = {**attributes_of(value), **(state or {})} or state  # With the slots.
         if base.__module__ != "builtins":  # It has returned the arguments of its own constructor.
