@@ -60,6 +60,18 @@ def test_the_readme_of_the_bank_works(tmp_path: Path, monkeypatch: pytest.Monkey
 
 
 @pytest.mark.xdist_group("documented ports")
+@pytest.mark.timeout(240)
+def test_the_readme_of_the_locks_works(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PATH", f"{ROOT}/.venv/bin", prepend=":")
+    copy = shutil.copytree(ROOT / "examples/lmdb_locks", tmp_path / "copy")
+    with kept_ports((50061, 50062, 50063)):
+        output, _ = run([*commands("examples/lmdb_locks/README.md"), *STOP], copy, timeout=220)
+    assert output.count("printer is held with the token") == 2
+    assert 'printer is free\n["term", ' in output
+    assert "6 passed" in output
+
+
+@pytest.mark.xdist_group("documented ports")
 def test_the_readme_of_the_outbox_works(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", f"{ROOT}/.venv/bin", prepend=":")
     copy = shutil.copytree(ROOT / "examples/sqlite_outbox", tmp_path / "copy")

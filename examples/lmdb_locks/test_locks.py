@@ -1,0 +1,88 @@
+"""Tests of the state machine without a node, and of three real nodes."""
+
+import time
+import uuid
+from pathlib import Path
+
+import grpc
+import pytest
+
+import locks_pb2 as pb
+from database import Database
+from locks_pb2_grpc import LocksStub
+from pyraft_lite import Deduplicated, Entry, EntryType, grpcio_channel
+from pyraft_lite.testing import LocalCluster, check_fsm
+from tables import MAX_KEY_BYTES, SECOND
+
+SERVER = Path(__file__).with_name("server.py")
+GRANT = pb.GrantRequest(ttl_seconds=5)
+
+
+def new_request_id():
+    return [("raft-request-id", str(uuid.uuid4()))]
+
+
+def entry(index, second, term=1, **kind):
+    return Entry(index, term, EntryType.COMMAND, pb.Command(**kind).SerializeToString(), b"%d" % index, second * SECOND)
+
+
+def records(database):
+    with database.read() as tables:
+        return list(tables.records())
+
+
+@pytest.fixture
+def database(tmp_path):
+    database = Database()
+    database.open(tmp_path)
+    database.apply_batch([entry(1, 0, grant=GRANT), entry(2, 0, acquire=pb.LockRequest(key="a", lease=1))], "mark")
+    yield database
+    database.close()
+
+
+def test_the_state_machine_survives_snapshots_restarts_and_crashes():
+    commands = [
+        entry(1, 0, grant=GRANT),
+        entry(2, 1, grant=GRANT),
+        entry(3, 1, acquire=pb.LockRequest(key="a", lease=1)),
+        entry(4, 1, acquire=pb.LockRequest(key="a", lease=2)),
+        entry(5, 2, renew=pb.LeaseRequest(lease=2)),
+        entry(6, 6, acquire=pb.LockRequest(key="a", lease=2)),
+        entry(7, 60, term=2, release=pb.LockRequest(key="a", lease=2)),
+        entry(8, 60, term=2, revoke=pb.LeaseRequest(lease=2)),
+    ]
+    check_fsm(lambda: Deduplicated(Database()), [*commands, *commands], state=records)
+
+
+@pytest.mark.parametrize(("second", "term", "token"), [(4, 1, 2), (5, 1, 0), (60, 2, 2)])
+def test_a_lease_expires_unless_the_leader_is_new(database, second, term, token):
+    database.apply_batch([entry(3, second, term, tick=True)], "mark")
+    with database.read() as tables:
+        assert tables.lock("a").token == token
+
+
+def test_an_invalid_command_stops_no_node(database):
+    sizes = MAX_KEY_BYTES, MAX_KEY_BYTES + 1, 0
+    commands = [entry(3, 1, acquire=pb.LockRequest(key="k" * size, lease=1)) for size in sizes]
+    longest, *rejections = database.apply_batch([*commands, Entry(4, 1, EntryType.COMMAND, b"hello")], "mark")
+    assert longest.token == 3
+    assert [type(each) for each in rejections] == [str, str, str]
+
+
+def test_a_lock_outlasts_a_lost_quorum_but_not_its_holder(tmp_path):
+    with LocalCluster(SERVER, tmp_path) as cluster, grpcio_channel(cluster.addresses) as channel:
+        stub = LocksStub(channel)
+        lease = stub.Grant(GRANT, metadata=new_request_id(), timeout=60)
+        lock = stub.Acquire(pb.LockRequest(key="printer", lease=lease.id), metadata=new_request_id(), timeout=60)
+        lost = [cluster.leader(), next(name for name in "abc" if name != cluster.leader())]
+        for name in lost:
+            cluster.kill(name)
+        time.sleep(6)
+        for name in lost:
+            cluster.start(name)
+        assert list(stub.KeepAlive(iter([pb.LeaseRequest(lease=lease.id)]), timeout=60, wait_for_ready=True)) == [lease]
+        assert stub.GetLock(pb.KeyRequest(key="printer"), timeout=60) == lock
+        with pytest.raises(grpc.RpcError, match="INVALID_ARGUMENT"):
+            stub.GetLock(pb.KeyRequest(key="k" * 600), timeout=60)
+        while stub.GetLock(pb.KeyRequest(key="printer"), timeout=60).lease:
+            time.sleep(0.1)
