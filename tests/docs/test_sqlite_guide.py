@@ -3,10 +3,7 @@
 import asyncio
 import gc
 import logging
-import re
 import sqlite3
-import subprocess
-import sys
 from contextlib import closing, suppress
 
 import pytest
@@ -15,7 +12,7 @@ import sqlalchemy as sa
 from pyraft_lite import Raft, State
 from pyraft_lite.sqlite import CommandFailedError, SqliteFSM
 from pyraft_lite.sqlite.testing import LocalDatabase
-from tests.docs.walk_through import ROOT, blocks
+from tests.docs.walk_through import blocks
 from tests.node.scripted_raft import run
 from tests.node.test_service_status import leading, options_for
 
@@ -102,10 +99,7 @@ async def test_its_calls_work_on_a_node_and_a_backup_holds_a_plain_file(tmp_path
         assert [await guide["pay_and_check"](bank, b"id") for _ in range(2)] == [(1, 750)] * 2
         assert await guide["totals"](bank) == [750, 250]
         assert (await run("raftadmin", options.listen, "backup", str(tmp_path / "bank.backup")))[0] == 0
-    (extract,) = re.findall(r"^tar .*", (ROOT / "docs/operations/sqlite-storage.md").read_text(), re.MULTILINE)
-    if sys.platform == "darwin":
-        extract = extract.replace("--wildcards", "")
-    await asyncio.to_thread(subprocess.run, extract, shell=True, cwd=tmp_path, check=True)
+    assert (await run("raftadmin", str(tmp_path / "bank.backup"), "extract", str(tmp_path / "bank.db")))[0] == 0
     with closing(sqlite3.connect(tmp_path / "bank.db")) as db:
         assert db.execute("SELECT * FROM accounts").fetchall() == [("ada", 750)]
 

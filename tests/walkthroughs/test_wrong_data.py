@@ -151,7 +151,7 @@ class Service:
 
     def check(self, acknowledged: list[str]) -> None:
         assert acknowledged
-        self.shell("raftadmin $NODES backup end.backup", "tar -xOf end.backup --wildcards '*/state.bin' > end.db")
+        self.shell("raftadmin $NODES backup end.backup", "raftadmin end.backup extract - > end.db")
         expected = self.expected | {ref: repr((ref, ref, "new", None, None)) for ref in acknowledged}
         assert sorted(expected.items() - bookings_in(self.directory / "end.db").items())[:5] == []
 
