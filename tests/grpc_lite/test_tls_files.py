@@ -26,6 +26,7 @@ FORMS = {
     "no final newline": lambda text: text.rstrip().encode(),
     "one line": lambda text: text.replace("\n", " ").encode(),
     "comment": lambda text: f"# BEGIN Zürich\n{text}".encode(),
+    "subject": lambda text: f"subject=O = BACK-END, CN = ACME-ENDPOINT-CA\n{text}".encode(),
     "parameters": lambda text: (PARAMETERS + text).encode(),
 }
 
