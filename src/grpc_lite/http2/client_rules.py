@@ -6,7 +6,7 @@ from grpc_lite.http2 import frames
 from grpc_lite.http2.connection import MAX_OUTPUT, Connection, Event, Stream
 from grpc_lite.http2.field_rules import defect_in_response
 from grpc_lite.http2.frames import MAX_WINDOW, PREFACE
-from grpc_lite.http2.headers import MAX_HEADERS, Headers, encode_literally
+from grpc_lite.http2.headers import MAX_HEADERS, Headers, ShapedHeaders, encode_literally
 
 
 class ClientConnection(Connection):
@@ -70,7 +70,7 @@ class ClientConnection(Connection):
             stream.never_ran = True
         return super().abort(reason)
 
-    def _headers_received(self, number: int, headers: Headers | None, ended: bool) -> None:
+    def _headers_received(self, number: int, headers: ShapedHeaders | None, ended: bool) -> None:
         stream = self._find_receiving(number)
         if stream is None:
             return

@@ -1,11 +1,13 @@
-"""Adds ``on_failure`` and ``has_ended`` to a context of grpcio, as the server ``asyncio`` has them."""
+"""Gives a context of grpcio the additional members that those of the server ``asyncio`` have."""
 
 import asyncio
 from typing import Any
 
 import grpc
 
-from grpc_lite.metadata import MetadataLike, metadata_pairs
+from grpc_lite.http2.field_rules import OF_CONNECTIONS
+from grpc_lite.http2.headers import Headers
+from grpc_lite.metadata import Metadata, MetadataLike, encode_metadata, metadata_pairs
 from grpc_lite.server.context import SUCCESS
 from grpc_lite.server.context_view import ContextView
 from grpc_lite.server.interface import OnFailure
@@ -16,6 +18,20 @@ class GrpcioContext(ContextView):
 
     on_failure: OnFailure | None = None
     has_ended = False
+
+    def metadata_value(self, name: bytes) -> str | bytes | None:
+        return dict(self._metadata()).get(name.decode())
+
+    def encoded_metadata(self) -> Headers:
+        # The server accepts text that is not ASCII, which a client may send only as bytes.
+        pairs = [(key, value.encode() if isinstance(value, str) else value) for key, value in self._metadata()]
+        return encode_metadata([each for each in pairs if each[0].encode() not in OF_CONNECTIONS])
+
+    def connection_cache(self) -> dict[object, Any]:
+        return {}  # grpcio does not reveal which calls share a connection.
+
+    def _metadata(self) -> Metadata:
+        return tuple(self._context.invocation_metadata() or ())
 
     async def abort(self, code: grpc.StatusCode, details: str = "", trailing_metadata: MetadataLike = ()) -> Any:
         if trailing_metadata:

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from grpc_lite.http2 import headers as header_blocks
+from grpc_lite.http2.field_rules import defect_in_request
 from grpc_lite.http2.frames import COMPRESSION_ERROR, ENHANCE_YOUR_CALM, ProtocolError
 from grpc_lite.http2.headers import (
     MAX_DECODED,
@@ -136,10 +136,48 @@ def test_unique_values_evict_the_repeated_ones_in_a_table_of_any_size(seed):
     assert check(blocks) == sent
 
 
-def test_a_string_that_fits_in_no_table_is_not_cached():
-    header_blocks._decode_recent.cache_clear()
-    check([hpack.Encoder().encode([(b"authorization", b"x" * length)]) for length in (400, 2 * TABLE)])
-    assert header_blocks._decode_recent.cache_info().currsize == 1
+def huffman_field(code):
+    return b"\0" + string(b"name") + integer(len(code), 7, 0x80) + code
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_huffman_strings_are_decoded_or_rejected_as_by_hpack(seed):
+    random, coder = Random(seed), hpack.Encoder().huffman_coder
+    for _ in range(300):
+        alphabet = random.choice([b"aeiost012", bytes(range(32, 127)), bytes(range(256))])
+        code = bytearray(coder.encode(bytes(random.choices(alphabet, k=random.randrange(random.choice([5, 300]))))))
+        if code and random.random() < 0.4:
+            code[random.choice([-1, random.randrange(len(code))])] = random.choice([0xFF, random.randrange(256)])
+        code += b"\xff" * random.choice([0, 0, 0, 1, 4])
+        check([huffman_field(bytes(code)), indexed(2)])
+
+
+@pytest.mark.parametrize("letter", [b"a", b"Z"], ids=["5 bits", "8 bits"])
+@pytest.mark.parametrize(("size", "fits"), [(43_000, True), (65_496, True), (65_536, False), (70_000, False)])
+def test_a_huge_huffman_string_fails_only_its_block(letter, size, fits):
+    code = hpack.Encoder().huffman_coder.encode(letter * 8) * (size // 8)
+    decoder = HeaderDecoder()
+    decoder.decode(inserted(b"a", b"b"))
+    assert decoder.decode(b"\x40" + huffman_field(code)[1:]) == (((b"name", letter * size),) if fits else None)
+    with pytest.raises(ProtocolError, match="not in the table"):  # Such an entry empties the table.
+        decoder.decode(indexed(NEWEST))
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_a_shape_is_malformed_exactly_if_its_headers_are(seed):
+    random, encoder, decoder = Random(seed), hpack.Encoder(), HeaderDecoder()
+    valid = {
+        b":method": b"POST",
+        b":scheme": b"http",
+        b":path": b"/a",
+        b":authority": b"a",
+        b"te": b"trailers",
+        b"id": b"1",
+    }
+    for _ in range(200):
+        name, value = random.choice([*valid, b"id", b"Id"]), random.choice([b"", b"x", b"x\0", b"\r", b"x\ny"])
+        headers = decoder.decode(encoder.encode([*(valid | {name: value}).items()]))
+        assert defect_in_request(headers.shape) == defect_in_request(tuple(headers))
 
 
 PLACES = st.sampled_from([2, 3, NEWEST, NEWEST + 1, NEWEST + 2]) | st.integers(1, 70)

@@ -77,10 +77,8 @@ class Call(CallWrites):
         context = self._context()
         if context is None or context.has_ended:
             return None
-        for key, value in context.invocation_metadata() or ():
-            if key == name:
-                return str(value)
-        return None
+        value = context.metadata_value(name.encode())
+        return None if value is None else str(value)
 
     def refuses_writes_without_id(self) -> bool:
         if self._header(MARK[0]) is None:
