@@ -1,7 +1,9 @@
 """``Deduplicated`` around a ``DiskFSM`` skips the same commands as in memory, also after restarts and conversions."""
 
 import io
+import os
 import shutil
+import string
 from random import Random
 
 import pytest
@@ -149,3 +151,14 @@ def test_a_database_skips_the_same_commands_as_a_plain_state_machine(seed, tmp_p
             wrapper.recall_snapshot(io.BytesIO(snapshot))
             wrapper.recall_commands(log)
     wrapper.close()
+
+
+async def test_restore_gets_a_file_descriptor_at_the_start_of_the_snapshot(options):  # noqa: F811
+    class ReadsDescriptor(Raw):
+        """Reads as a child process does that has the snapshot as its standard input."""
+
+        def restore(self, source):
+            self.value = os.read(source.fileno(), 100)
+
+    await play(options, ReadsDescriptor(), string.ascii_letters + "|")
+    assert await play(options, ReadsDescriptor(), "") == ([], string.ascii_letters.encode())

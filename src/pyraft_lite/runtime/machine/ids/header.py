@@ -29,6 +29,8 @@ def enter_header(source: BinaryIO) -> bool:
     """Returns whether a snapshot has a header, and if so, moves to the table of ids in it."""
     start = source.tell()
     if source.read(len(MAGIC)) != MAGIC:
+        # A seek within the buffer would not rewind the file descriptor, which restore may pass to a child process.
+        source.seek(0, io.SEEK_END)
         source.seek(start)
         return False
     if source.read(len(FORMAT)) != FORMAT:
