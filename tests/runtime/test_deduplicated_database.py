@@ -5,14 +5,16 @@ import os
 import shutil
 import string
 from random import Random
+from types import SimpleNamespace
 
+import numpy
 import pytest
 
 from pyraft_lite import Deduplicated, Entry, EntryType, ResultNotStoredError
 from pyraft_lite.core.errors import IncompatibleError, RaftError
 from pyraft_lite.runtime.deduplicated import as_runnable
 from pyraft_lite.runtime.machine.ids import table
-from pyraft_lite.runtime.machine.ids.header import MAGIC
+from pyraft_lite.runtime.machine.ids.header import MAGIC, persist_without_ids
 from tests.node.test_disk_fsm import options, running  # noqa: F401
 from tests.runtime.test_deduplicated import MINUTE, START, stored
 from tests.support.lmdb_fsm import SIZES, LmdbFSM
@@ -162,3 +164,10 @@ async def test_restore_gets_a_file_descriptor_at_the_start_of_the_snapshot(optio
 
     await play(options, ReadsDescriptor(), string.ascii_letters + "|")
     assert await play(options, ReadsDescriptor(), "") == ([], string.ascii_letters.encode())
+
+
+@pytest.mark.parametrize("count", [0, 1, 100])
+def test_a_snapshot_may_start_with_an_array_of_dates(count):
+    dates, written = numpy.arange(count).astype("datetime64[s]"), io.BytesIO()
+    persist_without_ids(SimpleNamespace(persist=lambda sink: sink.write(dates)), written.write)
+    assert written.getvalue() == dates.tobytes()

@@ -6,8 +6,8 @@ The node therefore puts an empty header in front of these bytes, and removes it 
 """
 
 import io
+import struct
 from collections.abc import Callable
-from pickle import PickleBuffer
 from typing import Any, BinaryIO
 
 from pyraft_lite.core.errors import IncompatibleError
@@ -71,12 +71,14 @@ def persist_without_ids(view: FSMSnapshot, write: Callable[[bytes], int]) -> Non
         nonlocal start
         if start is None:
             return write(data)
-        given = PickleBuffer(data).raw()  # The bytes of any array, without a copy.
-        missing = len(MAGIC) - len(start)
-        if given.nbytes < missing:
+        # Like a file, struct and join accept any array. A memoryview rejects some, such as NumPy's dates.
+        try:
+            (head,) = struct.unpack_from(f"{len(MAGIC) - len(start)}s", data)
+        except struct.error:  # The data is shorter.
+            given = b"".join([data])
             start += given
-            return given.nbytes
-        if start + given[:missing] == MAGIC:
+            return len(given)
+        if start + head == MAGIC:
             write_header(FrozenTable(Clock(), []), write)
         write(bytes(start))
         start = None
