@@ -21,7 +21,7 @@ async def keep_alive(stub: LocksStub, lease: pb.Lease) -> None:
             await asyncio.sleep(interval)
 
     while True:
-        call = stub.KeepAlive(requests())
+        call = stub.KeepAlive(requests(), wait_for_ready=True)  # Otherwise, it raises at once while no node leads.
         responses = aiter(call)
         try:
             while True:

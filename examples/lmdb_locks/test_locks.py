@@ -1,5 +1,6 @@
 """Tests of the state machine without a node, and of three real nodes."""
 
+import asyncio
 import time
 import uuid
 from pathlib import Path
@@ -8,9 +9,10 @@ import grpc
 import pytest
 
 import locks_pb2 as pb
+from client import keep_alive
 from database import Database
 from locks_pb2_grpc import LocksStub
-from pyraft_lite import Deduplicated, Entry, EntryType, grpcio_channel
+from pyraft_lite import Deduplicated, Entry, EntryType, LeaderChannel, grpcio_channel
 from pyraft_lite.testing import LocalCluster, check_fsm
 from tables import MAX_KEY_BYTES, SECOND
 
@@ -86,3 +88,16 @@ def test_a_lock_outlasts_a_lost_quorum_but_not_its_holder(tmp_path):
             stub.GetLock(pb.KeyRequest(key="k" * 600), timeout=60)
         while stub.GetLock(pb.KeyRequest(key="printer"), timeout=60).lease:
             time.sleep(0.1)
+
+
+def test_a_holder_keeps_trying_while_no_node_leads(tmp_path):
+    async def hold_through_an_outage(cluster):
+        async with LeaderChannel(cluster.addresses, request_ids=True) as channel:
+            stub = LocksStub(channel)
+            lease = await stub.Grant(pb.GrantRequest(ttl_seconds=1), timeout=60)
+            for name in "abc":
+                cluster.kill(name)
+            await asyncio.wait_for(keep_alive(stub, lease), 3)
+
+    with LocalCluster(SERVER, tmp_path) as cluster, pytest.raises(TimeoutError):
+        asyncio.run(hold_through_an_outage(cluster))
