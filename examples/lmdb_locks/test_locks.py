@@ -74,7 +74,9 @@ def test_an_invalid_command_stops_no_node(database):
 def test_a_lock_outlasts_a_lost_quorum_but_not_its_holder(tmp_path):
     with LocalCluster(SERVER, tmp_path) as cluster, grpcio_channel(cluster.addresses) as channel:
         stub = LocksStub(channel)
-        lease = stub.Grant(GRANT, metadata=new_request_id(), timeout=60)
+        metadata = new_request_id()
+        lease = stub.Grant(GRANT, metadata=metadata, timeout=60)
+        assert stub.Grant(GRANT, metadata=metadata, timeout=60) == lease  # This fails without Deduplicated.
         lock = stub.Acquire(pb.LockRequest(key="printer", lease=lease.id), metadata=new_request_id(), timeout=60)
         lost = [cluster.leader(), next(name for name in "abc" if name != cluster.leader())]
         for name in lost:

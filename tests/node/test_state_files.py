@@ -50,6 +50,11 @@ async def test_an_import_must_be_explicit(importing):
         await play(replace(importing, restore_format="backup"), Raw(), "")
 
 
+async def test_an_import_needs_its_file(importing):
+    with pytest.raises(RaftError, match="without --restore FILE"):
+        await play(replace(importing, restore=None, bootstrap=True), Raw(), "")
+
+
 @pytest.mark.parametrize(
     "change",
     [bytes, gzip.compress, lambda data: data[:600], lambda data: stale_note("old") + data],

@@ -17,7 +17,7 @@ from pyraft_lite.runtime.disk_fsm import DiskFSM, DiskSnapshot
 from pyraft_lite.runtime.machine import disk_checks
 from pyraft_lite.runtime.machine.ids.wrapper import View, Wrapper, missing_result, outcome_of
 
-_RESULT_UNKNOWN = missing_result("a node has restarted since then; read the state instead of repeating the command")
+_RESULT_UNKNOWN = missing_result("a node has restarted since then, so the client must read the state")
 
 
 class DeduplicatedDatabase(Wrapper[DiskFSM], DiskFSM):
