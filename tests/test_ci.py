@@ -13,7 +13,7 @@ from tests.support.platforms import needs_linux
 from tests.support.programs import TIMEOUT
 
 ROOT = Path(__file__).parents[1]
-GATE = ["test", "check", "docs", "core", "compat", "writes", "interop"]
+GATE = ["test", "check", "docs", "core", "compat", "writes", "interop", "python311"]
 
 RECORDER = """#!/bin/sh
 echo "$0 $*" >>commands
@@ -26,19 +26,19 @@ pytestmark = needs_linux("the scripts of CI")
 @pytest.fixture
 def project(tmp_path):
     """A copy of the two scripts. The programs that they start record their arguments, and ``FAILING`` fails."""
-    for folder in (".ci", "scripts", "tests/interop"):
+    for folder in (".ci", "scripts", "tests/interop", ".venv/bin", "build/oldest/bin", "bin"):
         (tmp_path / folder).mkdir(parents=True)
     for name in (".ci/run", "scripts/nightly", "scripts/steps.sh", "pyproject.toml"):
         shutil.copy(ROOT / name, tmp_path / name)
-    scripts = [f"scripts/{name}" for name in ("test", "check", "docs", "interop", "simulate")]
-    for name in (*scripts, "tests/interop/install"):
+    scripts = [f"scripts/{name}" for name in ("test", "check", "docs", "interop", "setup", "simulate")]
+    for name in (*scripts, "tests/interop/install", ".venv/bin/uv", "build/oldest/bin/python", "bin/python3.11"):
         (tmp_path / name).write_text(RECORDER)
         (tmp_path / name).chmod(0o755)
     return tmp_path
 
 
 def run(project, *command, failing=""):
-    environment = {"PATH": os.environ["PATH"], "FAILING": failing}
+    environment = {"PATH": f"{project}/bin:{os.environ['PATH']}", "FAILING": failing}
     return subprocess.run(command, cwd=project, env=environment, capture_output=True, text=True, timeout=TIMEOUT)
 
 

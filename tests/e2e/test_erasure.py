@@ -77,7 +77,12 @@ def test_the_documented_steps_erase_a_value_from_all_files(tmp_path, monkeypatch
             admin(cluster.addresses, "backup", str(old_backup))
             assert old_backup.read_bytes().count(ERASED.encode()) == 2  # For the key and for the session.
 
+            for name in names:  # A running node follows a step of its clock only after a delay.
+                cluster.stop(name)
             next_day.touch()
+            for name in names:
+                cluster.launch(name)
+            cluster.wait_until_healthy()
             cluster.call_any_command()
             admin(cluster.addresses, "backup", str(new_backup))
             assert ERASED.encode() not in new_backup.read_bytes()

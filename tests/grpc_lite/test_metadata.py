@@ -9,12 +9,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from grpc_lite.http2.headers import HeaderDecoder, encode_literally
 from grpc_lite.metadata import (
-    decode_metadata,
+    EncodedMetadata,
     encode_metadata,
     encode_timeout,
     parse_timeout,
 )
+from grpc_lite.server.request_headers import parse_headers
 from grpc_lite.status import CallError, encode_status, percent_encode
 
 ASCII = st.text(st.characters(min_codepoint=32, max_codepoint=126), max_size=30)
@@ -62,6 +64,29 @@ def test_long_details_are_cut_between_characters_so_that_clients_accept_them(tex
     assert text.startswith(urllib.parse.unquote_to_bytes(encoded).decode())
 
 
+def received(headers):
+    request = (b":method", b"POST"), (b":path", b"/a"), (b"content-type", b"application/grpc"), (b"te", b"trailers")
+    return parse_headers(HeaderDecoder().decode(encode_literally((*request, *headers))))
+
+
+def decode_metadata(headers):
+    return received(headers).metadata
+
+
+@given(METADATA)
+def test_relayed_metadata_is_unchanged_and_each_value_is_found(metadata):
+    request = received(encode_metadata(metadata))
+    relayed = EncodedMetadata(request.encoded_metadata())
+    assert encode_metadata(relayed) == encode_metadata(metadata)
+    assert (list(relayed), () + relayed, relayed + ()) == (metadata, tuple(metadata), tuple(metadata))  # noqa: RUF005
+    assert {name: request.metadata_value(name.encode()) for name, _ in metadata} == dict(metadata)
+
+
+def test_reading_one_value_rejects_a_different_malformed_one():
+    with pytest.raises(CallError, match="invalid metadata some-bin"):
+        received([(b"some-bin", b"!")]).metadata_value(b"other")
+
+
 @given(METADATA)
 def test_metadata_comes_back(metadata: list[tuple[str, str | bytes]]) -> None:
     assert list(decode_metadata(encode_metadata(metadata))) == metadata
@@ -83,8 +108,8 @@ def test_names_go_out_in_lower_case() -> None:
 
 
 def test_headers_of_http2_and_grpc_are_no_metadata() -> None:
-    names = (b"content-type", b"te", b"host", b"grpc-timeout", b"grpc-encoding", b"grpc-accept-encoding")
-    assert decode_metadata([*((name, b"x") for name in names), (b"user-agent", b"me")]) == (("user-agent", "me"),)
+    own = [(b"host", b"x"), (b"grpc-timeout", b"1S"), (b"grpc-encoding", b"gzip"), (b"grpc-accept-encoding", b"x")]
+    assert decode_metadata([*own, (b"user-agent", b"me")]) == (("user-agent", "me"),)
 
 
 def test_headers_that_describe_another_message_are_not_sent() -> None:

@@ -139,6 +139,7 @@ async def test_a_follower_asks_the_leader_without_a_new_connection(monkeypatch):
 async def test_a_follower_without_its_leader_gives_no_verdict(silent):
     members = Configuration((Server("a", silent), Server("b", silent), Server("c", silent)))
     raft = ScriptedRaft(State.FOLLOWER, Peer("a", silent), id="b", configuration=members)
+    raft.me = Peer("b", silent)
     transport = GrpcTransport()
     answer = await Follower(raft, None, None, transport).cluster()
     await transport.close()
