@@ -12,7 +12,7 @@ import pytest
 from examples.counter import Counter
 from grpc_lite import addresses
 from pyraft_lite.clients.targets import FORWARD_TO
-from pyraft_lite.node.services.interceptor import FORWARDED
+from pyraft_lite.node.calls.interceptor import FORWARDED
 from pyraft_lite.pb.private import raft_admin_pb2 as pb
 from pyraft_lite.pb.private.raft_admin_pb2_grpc import RaftAdminStub
 from pyraft_lite.pb.private.raft_backup_pb2 import BackupRequest

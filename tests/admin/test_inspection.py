@@ -20,7 +20,7 @@ from pyraft_lite.admin import inspection, raftadmin
 from pyraft_lite.admin.backup import from_best_member
 from pyraft_lite.admin.entrance import Target
 from pyraft_lite.clients.targets import FORWARD_TO
-from pyraft_lite.node.services.interceptor import FORWARDED
+from pyraft_lite.node.calls.interceptor import FORWARDED
 from pyraft_lite.objects.hosting import serving
 from pyraft_lite.objects.services import inspect_service
 from pyraft_lite.pb.private.raft_inspect_pb2 import DumpRequest, LogRequest

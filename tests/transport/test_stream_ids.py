@@ -13,7 +13,7 @@ from pyraft_lite.runtime.effects.repeater import Repeater
 from pyraft_lite.runtime.transport import TransportError
 from pyraft_lite.transport.grpc_transport import GrpcTransport
 from tests.clients.test_reconnects import echo, leader, watch  # noqa: F401
-from tests.node.services.test_forwarder import Cluster
+from tests.node.calls.test_forwarder import Cluster
 from tests.support.stream_ids import exhausted, limit_stream_ids
 from tests.support.timing import WAIT_TIMEOUT, until
 from tests.transport.peers import ALICE, PATIENT, Handler, append, calling, serving

@@ -9,7 +9,7 @@ from grpc_lite.metadata import encode_timeout, parse_timeout
 from grpc_lite.server import methods
 from grpc_lite.server.observing import reported_status
 from grpc_lite.server.server import AsyncioServer
-from pyraft_lite.node.services.interceptor import Interceptor
+from pyraft_lite.node.calls.interceptor import Interceptor
 from pyraft_lite.program.security import PLAINTEXT
 from tests.node.scripted_raft import ScriptedRaft
 from tests.support.timing import WAIT_TIMEOUT, until

@@ -12,7 +12,7 @@ from grpc_lite.server.engines import ENGINES, new_server
 from grpc_lite.server.server import AsyncioServer
 from pyraft_lite import CallError, Config, LeaderChannel, Node, NodeOptions, Security, Settings, State
 from pyraft_lite.clients.targets import FORWARD_TO
-from pyraft_lite.node.services.relay import Stubs
+from pyraft_lite.node.calls.relay import Stubs
 from pyraft_lite.pb.private.raft_status_pb2 import ClusterRequest, NodeRequest
 from pyraft_lite.pb.private.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.testing.processes import begin_cluster, free_ports
@@ -120,7 +120,7 @@ async def test_forwarding_presents_a_corrected_certificate_at_once_but_not_a_wro
             authority.issue(wrong, file="node")
             assert (await stubs.method(address, "Call")(StringValue())).value == "node"
         with monkeypatch.context() as patch:  # The working connection is full, so the channel adds a second one.
-            patch.setattr("pyraft_lite.node.services.relay.MAX_STREAMS", 0)
+            patch.setattr("pyraft_lite.node.calls.relay.MAX_STREAMS", 0)
             assert (await stubs.method(address, "Call")(StringValue())).value == "slip"
         authority.issue("node")
         assert (await stubs.method(address, "Call")(StringValue())).value == "node"

@@ -11,7 +11,7 @@ import pytest
 from grpc_lite.client.connection import GrpcConnection
 from pyraft_lite import CallError, Tls
 from pyraft_lite.clients.targets import FORWARD_TO
-from pyraft_lite.node.services.origin import FORWARDED
+from pyraft_lite.node.calls.origin import FORWARDED
 from pyraft_lite.pb.private.raft_sql_pb2 import SqlReadRequest, SqlWriteRequest
 from pyraft_lite.pb.private.raft_sql_pb2_grpc import RaftSqlStub
 from pyraft_lite.program.security import Security

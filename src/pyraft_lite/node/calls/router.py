@@ -8,11 +8,11 @@ import grpc
 from grpc_lite.server.interface import CallContext, MethodHandler
 from grpc_lite.status import CallError
 from pyraft_lite.clients.targets import FORWARD_TO
-from pyraft_lite.node.services.forwarder import Forwarder
-from pyraft_lite.node.services.interceptor import Interceptor
-from pyraft_lite.node.services.origin import has_peer_name, identify, origin_of
-from pyraft_lite.node.services.relay import Answer, Phase, Relay, Responses
-from pyraft_lite.node.services.routing import Stage
+from pyraft_lite.node.calls.forwarder import Forwarder
+from pyraft_lite.node.calls.interceptor import Interceptor
+from pyraft_lite.node.calls.origin import has_peer_name, identify, origin_of
+from pyraft_lite.node.calls.relay import Answer, Phase, Relay, Responses
+from pyraft_lite.node.calls.routing import Stage
 from pyraft_lite.program.security import Security
 from pyraft_lite.runtime import Raft
 

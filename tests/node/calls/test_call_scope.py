@@ -14,7 +14,7 @@ from opentelemetry.instrumentation.grpc import aio_server_interceptor
 
 from grpc_lite.server.engines import ENGINES
 from pyraft_lite.sqlite import SqliteFSM
-from tests.node.services.intercepting import Wrap, passing, serve
+from tests.node.calls.intercepting import Wrap, passing, serve
 from tests.parity.methods import DENIED, OK
 from tests.parity.servers import NAME, Stub, call, plain_server, register, two_nodes
 from tests.support.timing import until

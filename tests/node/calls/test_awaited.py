@@ -9,7 +9,7 @@ from textwrap import indent
 
 import pytest
 
-from pyraft_lite.node.services.awaited import is_awaited
+from pyraft_lite.node.calls.awaited import is_awaited
 
 AWAITED = [
     "await abort()",

@@ -4,7 +4,7 @@ from itertools import product
 
 import pytest
 
-from pyraft_lite.node.services.routing import CallFacts, NodeFacts, Route, Stage, route
+from pyraft_lite.node.calls.routing import CallFacts, NodeFacts, Route, Stage, route
 
 NODES = {
     "leader": NodeFacts(leads=True, knows_leader=True),

@@ -7,7 +7,7 @@ from collections.abc import Hashable, Iterable
 import pytest
 
 from grpc_lite.server.engines import ENGINES
-from tests.node.services.intercepting import passing, serve
+from tests.node.calls.intercepting import passing, serve
 from tests.parity.methods import DENIED, OK
 from tests.parity.servers import call
 

@@ -11,7 +11,7 @@ from grpc import StatusCode
 from grpc_lite.status import NOTHING_WRITTEN
 from pyraft_lite import State
 from pyraft_lite.core.events import Tick
-from tests.node.services.intercepting import Wrap
+from tests.node.calls.intercepting import Wrap
 from tests.parity.servers import NAME, Stub, call, new_node, register
 from tests.runtime.raft_cluster import Journal
 from tests.support.timing import until

@@ -2,7 +2,7 @@
 
 Clients retry UNAVAILABLE, RESOURCE_EXHAUSTED and CANCELLED, unless the trailer ``NO_RETRY`` forbids it. A change of
 leader or a shutdown gives UNAVAILABLE if a retry is safe, and otherwise UNKNOWN. The rule is the same for methods,
-streams and interceptors, and ``tests/node/services/retries.txt`` has each case.
+streams and interceptors, and ``tests/node/calls/retries.txt`` has each case.
 
 The application's own aborts, and the statuses that a follower relays, keep their codes. Other exceptions become
 UNKNOWN. ``served_call.py`` adds the trailers that tell the client about the call's writes.
@@ -15,7 +15,7 @@ from grpc import StatusCode
 
 from grpc_lite.status import CallError, forbids_retry
 from pyraft_lite.core.errors import DiskFullError, OverloadedError, RaftError, ShutdownError
-from pyraft_lite.node.services.failures import PreconditionError
+from pyraft_lite.node.calls.failures import PreconditionError
 from pyraft_lite.transport.error_codes import status_code
 
 NO_REQUEST: Any = object()

@@ -12,8 +12,8 @@ import pytest
 from grpc_lite.server.interface import CallContext
 from pyraft_lite.core.errors import LeadershipLostError, NotLeaderError
 from pyraft_lite.core.messages import Peer
-from pyraft_lite.node.services.interceptor import Interceptor
-from pyraft_lite.node.services.retries import Declarations
+from pyraft_lite.node.calls.interceptor import Interceptor
+from pyraft_lite.node.calls.retries import Declarations
 from pyraft_lite.program.security import PLAINTEXT
 from pyraft_lite.runtime.api import State
 from tests.node.scripted_raft import ScriptedRaft

@@ -12,7 +12,7 @@ from grpc_lite.client.channel import Channel
 from pyraft_lite import CallError
 from pyraft_lite.clients.retries import judge
 from pyraft_lite.core.errors import DiskFullError, LeadershipLostError, NotLeaderError, OverloadedError
-from pyraft_lite.node.services.failures import unwrap_group
+from pyraft_lite.node.calls.failures import unwrap_group
 from raftexample.application import encode_word
 from tests.parity.servers import NAME, Stub, call, new_node, register, start, two_nodes
 

@@ -14,7 +14,7 @@ from grpc_lite.server.handlers import behaviour_of, handler_like
 from grpc_lite.status import NO_RETRY, NOTHING_WRITTEN
 from pyraft_lite import CallError
 from pyraft_lite.core import errors
-from pyraft_lite.node.services.failures import PreconditionError
+from pyraft_lite.node.calls.failures import PreconditionError
 from raftexample.application import encode_word
 from tests.parity.servers import NAME, Stub, register, start, two_nodes
 

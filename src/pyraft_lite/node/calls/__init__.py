@@ -1,0 +1,1 @@
+"""The path of an application's call through a node."""
