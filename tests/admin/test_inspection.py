@@ -23,11 +23,11 @@ from pyraft_lite.clients.targets import FORWARD_TO
 from pyraft_lite.node.calls.interceptor import FORWARDED
 from pyraft_lite.objects.hosting import serving
 from pyraft_lite.objects.services import inspect_service
+from pyraft_lite.objects.testing.simulation import play
 from pyraft_lite.pb.private.raft_inspect_pb2 import DumpRequest, LogRequest
 from pyraft_lite.pb.private.raft_inspect_pb2_grpc import RaftInspectStub
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import WAIT_TIMEOUT
-from pyraft_lite.testing.simulation import play
 from tests.admin.test_backup import run
 from tests.admin.test_entrance import from_outside
 from tests.e2e.harness import STEADY, Cluster

@@ -28,8 +28,8 @@ from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.messages import ExactResponse, Member, Raised
 from pyraft_lite.objects.methods import methods_of
 from pyraft_lite.objects.services.json_methods import JsonMethod
+from pyraft_lite.objects.testing.simulation import play
 from pyraft_lite.testing.processes import free_ports
-from pyraft_lite.testing.simulation import play
 from tests.objects.combined import flags, jobs
 from tests.objects.combined.app import App
 from tests.objects.combined.flags import Flags

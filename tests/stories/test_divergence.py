@@ -17,10 +17,10 @@ from pyraft_lite.objects.machine.machine import ObjectMachine
 from pyraft_lite.objects.messages import Check, Digests, Watch
 from pyraft_lite.objects.replica.checks import comparison
 from pyraft_lite.objects.replica.checks.comparison import Comparison
+from pyraft_lite.objects.testing.simulation import play
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
 from pyraft_lite.runtime.guard import Outcome
 from pyraft_lite.storage import JournaledStore
-from pyraft_lite.testing.simulation import play
 from tests.support.sim.depot import Depot, Extended
 from tests.support.sim.depot_harness import (
     elect,

@@ -6,7 +6,7 @@ from functools import partial
 import pytest
 
 from pyraft_lite.objects.hosting import serving
-from pyraft_lite.testing.simulation import play
+from pyraft_lite.objects.testing.simulation import play
 from tests.support.sim.busy import FOREVER, Workshop
 
 JOBS = 60

@@ -17,7 +17,7 @@ from pyraft_lite.admin.status_table import show
 from pyraft_lite.node.metrics import NodeMetrics
 from pyraft_lite.objects.hosting import serving
 from pyraft_lite.objects.machine import idempotency
-from pyraft_lite.testing.simulation import play
+from pyraft_lite.objects.testing.simulation import play
 from tests.advice.test_flags import status, wait_until_healthy
 from tests.objects.hosting.test_leader_work import play_work
 from tests.stories.test_blocked_links import black_hole

@@ -11,9 +11,9 @@ from pyraft_lite.admin.backup import save
 from pyraft_lite.admin.entrance import Target
 from pyraft_lite.objects.replay.plan import make_plan
 from pyraft_lite.objects.replay.run import Replay
+from pyraft_lite.objects.testing.simulation import play
 from pyraft_lite.pb.raft_status_pb2 import ClusterResponse
 from pyraft_lite.sim import Violation
-from pyraft_lite.testing.simulation import play
 from tests.docs.walk_through import blocks
 from tests.support.replays import replay_unbroken_parts
 from tests.support.sim.depot_harness import program, snapshot_error, status, stop

@@ -18,11 +18,11 @@ from pyraft_lite.clients.reasons import NO_EFFECT
 from pyraft_lite.core import errors
 from pyraft_lite.objects.client.sending import Sender
 from pyraft_lite.objects.hosting import serving
+from pyraft_lite.objects.testing.simulation import play
 from pyraft_lite.pb.raft_calls_pb2 import CallRequest
 from pyraft_lite.pb.raft_calls_pb2_grpc import CallsStub
 from pyraft_lite.runtime import Raft
 from pyraft_lite.testing.processes import free_ports
-from pyraft_lite.testing.simulation import play
 from tests.support.timing import set_probe_interval
 
 FAILURES = errors.NotLeaderError, errors.TransferInProgressError, errors.DiskFullError, errors.LeadershipLostError

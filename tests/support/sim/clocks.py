@@ -14,12 +14,12 @@ from pyraft_lite import idempotency_key
 from pyraft_lite.core.entry import NANOSECONDS
 from pyraft_lite.locks import Locks
 from pyraft_lite.objects.hosting import serving
+from pyraft_lite.objects.testing.simulation import play
+from pyraft_lite.objects.testing.world.cluster import World
+from pyraft_lite.objects.testing.world.loop import PROCESS
+from pyraft_lite.objects.testing.world.machines import Machine
 from pyraft_lite.sim import Violation
 from pyraft_lite.store import Store
-from pyraft_lite.testing.simulation import play
-from pyraft_lite.testing.world.cluster import World
-from pyraft_lite.testing.world.loop import PROCESS
-from pyraft_lite.testing.world.machines import Machine
 from tests.support.sim.harness import operate
 
 DAY = 86_400

@@ -8,13 +8,13 @@ from unittest.mock import patch
 from grpc_lite.client.channel import Channel
 from pyraft_lite.objects.hosting import serving
 from pyraft_lite.objects.machine.machine import ObjectMachine
+from pyraft_lite.objects.testing.simulation import play
 from pyraft_lite.pb import raft_admin_pb2
 from pyraft_lite.pb.raft_admin_pb2_grpc import RaftAdminStub
 from pyraft_lite.pb.raft_status_pb2 import ClusterRequest
 from pyraft_lite.pb.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.runtime.guard import Outcome
 from pyraft_lite.storage.backups import open_backup
-from pyraft_lite.testing.simulation import play
 from tests.support.sim.depot import Depot
 from tests.support.sim.divergence import converge, outcome
 from tests.support.sim.harness import changed, operate

@@ -11,12 +11,12 @@ from pathlib import Path
 from pyraft_lite.core import State
 from pyraft_lite.core.configuration import Server
 from pyraft_lite.core.entry import Entry
+from pyraft_lite.objects.testing.world.machines import PORT, Machine, Program
+from pyraft_lite.objects.testing.world.network import NetworkedLoop
+from pyraft_lite.objects.testing.world.operator import Operator
 from pyraft_lite.runtime import Raft
 from pyraft_lite.sim import Violation
 from pyraft_lite.sim.faults import Fault, Kind, cut_links
-from pyraft_lite.testing.world.machines import PORT, Machine, Program
-from pyraft_lite.testing.world.network import NetworkedLoop
-from pyraft_lite.testing.world.operator import Operator
 
 STALL = 2000
 """How much slower a stalled disk is."""

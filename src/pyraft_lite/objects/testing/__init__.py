@@ -1,0 +1,1 @@
+"""The test tools for replicated classes, which ``pyraft_lite.testing`` exports."""
