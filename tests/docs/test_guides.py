@@ -67,7 +67,7 @@ async def test_a_server_beside_a_node_finishes_its_calls_before_the_node_stops(t
     class Existing:
         async def Call(self, request, context):
             node.stop()
-            await until(lambda: node.raft.stop_requested_at)
+            await until(lambda: node.raft.internal.stop_requested_at)
             async with LeaderChannel(node.raft.me.address) as channel:
                 return await Stub(channel).Call(request, timeout=30)
 

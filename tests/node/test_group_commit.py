@@ -36,4 +36,4 @@ async def test_waiting_calls_share_log_writes(tmp_path, monkeypatch, engine):
         node.stop()
         await running
     assert len(indexes) == CALLS
-    assert sum(node.raft.writes.counts) < CALLS / 4
+    assert sum(node.raft.internal.writes.counts) < CALLS / 4

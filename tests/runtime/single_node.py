@@ -23,7 +23,7 @@ async def single_node(directory, fsm, **config):
         raft.observe(lambda change: change.state is State.LEADER and elected.set())
         await raft.start()
         try:
-            raft.announce_serving()
+            raft.internal.announce_serving()
             await elected.wait()
             await until(lambda: raft.configuration.cluster_id)  # The last entry that a leader logs by itself.
             await raft.barrier()

@@ -33,7 +33,7 @@ async def test_wrong_type_fails_only_its_call(tmp_path, call):
         with pytest.raises(TypeError, match="must be"):
             await call(raft)
         assert await raft.barrier() == before + 1
-        assert not any(limit.count for limit in raft.limits)
+        assert not any(limit.count for limit in raft.internal.limits)
 
 
 async def test_caller_may_reuse_its_buffer_and_its_list(tmp_path):

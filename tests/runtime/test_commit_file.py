@@ -35,7 +35,7 @@ async def test_leaders_replace_entries_while_the_disk_is_busy(tmp_path, monkeypa
             kept = chance.randint(commit, len(log))
             log = (*log[:kept], *commands(kept + 1, *[term] * chance.randint(1, 9)))
             commit = chance.randint(commit, len(log))
-            node.raft.handle(AppendEntriesRequest(term, peer("B"), 0, 0, log, commit), answers.put_nowait)
+            node.raft.internal.handle(AppendEntriesRequest(term, peer("B"), 0, 0, log, commit), answers.put_nowait)
             await until(store.entered.is_set)
         store.gate.set()
         assert [(await answers.get()).success for _ in range(2)] == [True, True]

@@ -151,7 +151,7 @@ async def test_a_newer_snapshot_of_the_leader_wins(is_automatic, tmp_path, caplo
         Entry(3, 1, EntryType.CONFIGURATION, after.encode()),
     )
     appended = asyncio.Event()
-    follower.raft.handle(AppendEntriesRequest(1, leader, 0, 0, log, leader_commit=2), lambda _: appended.set())
+    follower.raft.internal.handle(AppendEntriesRequest(1, leader, 0, 0, log, leader_commit=2), lambda _: appended.set())
     await appended.wait()
     await follower.until_applied(2)
     taking = None if is_automatic else asyncio.create_task(follower.raft.snapshot())
@@ -161,7 +161,7 @@ async def test_a_newer_snapshot_of_the_leader_wins(is_automatic, tmp_path, caplo
         yield b"x"
 
     request = InstallSnapshotRequest(1, leader, SnapshotMeta("", 3, 1, after, 3, 1))
-    assert (await follower.raft.handle_snapshot(request, content())).success
+    assert (await follower.raft.internal.handle_snapshot(request, content())).success
     gate.set()
     if taking is not None:
         with pytest.raises(NothingToSnapshotError):

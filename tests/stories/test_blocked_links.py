@@ -94,7 +94,7 @@ def test_a_leader_behind_a_closed_port_gives_way_within_a_minute():
             await add_word(successor, "word")
             await asyncio.sleep(120)
         assert world.leader is successor is not leader
-        assert all(each.raft.link_faults[leader.raft.id, "connections"] for each in followers)
+        assert all(each.raft.internal.link_faults[leader.raft.id, "connections"] for each in followers)
 
     play_tracker(story)
 

@@ -21,7 +21,7 @@ def log_time_ahead(raft: Raft) -> float | None:
     log_time = raft.log_time() / NANOSECONDS
     if raft.application is not None:  # A class keeps its time in its snapshots, and thus through a restore.
         log_time = max(log_time, raft.application.applied_time())
-    return max(log_time - raft.agreed_time, 0)
+    return max(log_time - raft.internal.agreed_time, 0)
 
 
 async def watch_log_time(raft: Raft) -> None:

@@ -17,7 +17,9 @@ def leader_with_reports(monkeypatch, voters, entries):
     statuses = dict(enumerate(NodeResponse(applied_index=9, trouble={"differing_entry": each}) for each in entries))
     monkeypatch.setattr(f"{MODULE}.ask_other_voters", lambda *_: asyncio.sleep(0, statuses))
     configuration = SimpleNamespace(voters=range(voters))
-    raft = SimpleNamespace(state=State.LEADER, managed=object(), applied_index=9, configuration=configuration)
+    raft = SimpleNamespace(
+        state=State.LEADER, internal=SimpleNamespace(managed=object()), applied_index=9, configuration=configuration
+    )
     schedule = Schedule(raft, 60)
     schedule.note_marker(5)
     return raft, schedule

@@ -18,7 +18,7 @@ async def test_an_interrupted_backup_does_not_count(tmp_path):
     async with aclosing(service.Read(BackupRequest(), None)) as parts:
         await anext(parts)
         await anext(parts)
-    assert raft.backup_time == 0
+    assert raft.internal.backup_time == 0
     async for _ in service.Read(BackupRequest(), None):
-        assert raft.backup_time == 0
-    assert raft.backup_time > 0
+        assert raft.internal.backup_time == 0
+    assert raft.internal.backup_time > 0

@@ -119,7 +119,7 @@ async def test_a_transfer_after_a_stall_is_not_blamed_on_it(tmp_path, caplog):
     cluster.timeout = WAIT_TIMEOUT
     await cluster.form("ab")
     raft = cluster.nodes["a"].raft
-    raft.loop_stalls._last = stalls.Stall(system.boot_time(), WAIT_TIMEOUT, NO_CPU)
+    raft.internal.loop_stalls._last = stalls.Stall(system.boot_time(), WAIT_TIMEOUT, NO_CPU)
     await raft.leadership_transfer()
     for name in "ba":
         await cluster.stop(name)
@@ -131,7 +131,7 @@ async def test_a_stall_that_the_leader_has_survived_does_not_hide_a_lost_quorum(
     cluster = Cluster(tmp_path)
     await cluster.form("ab")
     await cluster.stop("b")
-    cluster.nodes["a"].raft.loop_stalls._last = stalls.Stall(system.boot_time(), cluster.timeout, NO_CPU)
+    cluster.nodes["a"].raft.internal.loop_stalls._last = stalls.Stall(system.boot_time(), cluster.timeout, NO_CPU)
     await until(lambda: "stepping down" in caplog.text)
     await cluster.stop("a")
     assert "failed to contact quorum" in caplog.text

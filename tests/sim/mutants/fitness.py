@@ -7,8 +7,8 @@ from math import inf
 from pyraft_lite.node.replicas import handover
 from pyraft_lite.node.replicas.fitness import ServiceGuard
 from pyraft_lite.node.replicas.handover import Handover
-from pyraft_lite.runtime import Raft
 from pyraft_lite.runtime.guard import Guard
+from pyraft_lite.runtime.internals import Internals
 from pyraft_lite.sqlite.cluster.transactions import Transactions
 from tests.sim.mutants.mutant import NodeMutant, mutant
 from tests.support.sim.fitness import run_fitness
@@ -71,7 +71,7 @@ def a_snapshot_is_sent_despite_a_successor(patch):
 @fitness_mutant(profile="waiting_voters")
 def a_diverged_snapshot_overwrites_data(patch):
     """An outvoted leader without a successor treats a member with data like an empty one."""
-    patch.setattr(Raft, "empty_peers", property(lambda raft: set(raft.lags)))
+    patch.setattr(Internals, "empty_peers", property(lambda raft: set(raft.lags)))
 
 
 @fitness_mutant(profile="restarted_voters")

@@ -90,7 +90,7 @@ async def test_transfers_avoid_a_stuck_voter(cluster, monkeypatch):
     with closing(sqlite3.connect(cluster.directory / "b/disk-fsm/state.db", timeout=WAIT_TIMEOUT)) as viewer:
         viewer.execute("BEGIN IMMEDIATE")
         await store.submit(b"[]")
-        await until(cluster.nodes["b"].raft.busy)
+        await until(cluster.nodes["b"].raft.internal.busy)
         for leader, successor in ["ac", "ca"] * 4:
             await cluster.nodes[leader].raft.barrier()
             await cluster.nodes[leader].raft.leadership_transfer()
@@ -163,7 +163,7 @@ async def test_an_outvoted_leader_overwrites_a_member_only_once_it_is_empty(clus
     await until(lambda: leader.stalls)
     await cluster.wait_for_verdict('as in the runbook "Withheld snapshot"')
     await store.submit(b"[]")
-    assert cluster.nodes["c"].raft.latest_snapshot is None
+    assert cluster.nodes["c"].raft.internal.latest_snapshot is None
     await cluster.stop("c")
     shutil.rmtree(cluster.directory / "c")
     replaced = await cluster.start("c")
@@ -197,7 +197,7 @@ async def test_a_deploy_takes_a_snapshot_only_where_it_has_not_split_the_replica
     )
     await wait_for_version_file(cluster, "b", "2")
     assert good.latest_snapshot
-    assert bad.latest_snapshot is cluster.nodes["a"].raft.latest_snapshot is None
+    assert bad.latest_snapshot is cluster.nodes["a"].raft.internal.latest_snapshot is None
     assert not bad.guard.is_outvoted
 
 
@@ -205,16 +205,16 @@ async def test_a_lone_node_takes_one_snapshot_for_each_new_version_of_execute(cl
     store = await cluster.form("a", version="1", bootstrap=True)
     await store.submit(script(INSERT))
     await wait_for_version_file(cluster, "a", "1")
-    assert cluster.nodes["a"].raft.latest_snapshot is None
+    assert cluster.nodes["a"].raft.internal.latest_snapshot is None
     raft = await deploy(cluster, "a", "2")
     await wait_for_version_file(cluster, "a", "2")
-    snapshot = raft.latest_snapshot
+    snapshot = raft.internal.latest_snapshot
     assert snapshot.index == raft.last_index
     for version, execute in ("2", Scripts.execute), ("3", SqliteFSM.execute):
         monkeypatch.setattr(Scripts, "execute", execute)
         raft = await deploy(cluster, "a", version)
         await until(lambda: not any("snapshot of a deploy" in each.get_name() for each in asyncio.all_tasks()))
-        assert raft.latest_snapshot.id == snapshot.id
+        assert raft.internal.latest_snapshot.id == snapshot.id
 
 
 async def test_with_versions_any_voter_from_before_the_term_is_a_successor(cluster):

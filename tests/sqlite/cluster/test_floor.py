@@ -21,7 +21,7 @@ COUNT = "SELECT count(*) FROM parent"
 
 async def shrink(cluster, name, free):
     """Leaves a node so much space. Until it notices a shortage, its log may take a further reserve."""
-    machine = cluster.nodes[name].raft.managed
+    machine = cluster.nodes[name].raft.internal.managed
     leave_free(cluster.directory / name, 3 * FLOOR)
     await until(lambda: not machine.space.log_may_preallocate)
     leave_free(cluster.directory / name, free)

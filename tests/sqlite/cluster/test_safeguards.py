@@ -103,7 +103,7 @@ async def test_a_round_reports_a_corrupt_page_that_no_call_reads(cluster):
     await cluster.start("b")
     await cluster.nodes["b"].raft.wait_applied(await leader.barrier())
     leader.guard.verify()
-    await until(lambda: cluster.nodes["b"].raft.managed.is_corrupt)
+    await until(lambda: cluster.nodes["b"].raft.internal.managed.is_corrupt)
     await cluster.wait_for_verdict("its database is corrupt")
 
 
@@ -114,14 +114,14 @@ async def test_a_node_that_is_outvoted_for_lost_rows_keeps_its_larger_snapshot(c
     for node in cluster.nodes.values():
         await node.raft.wait_applied(leader.applied_index)
     await follower.snapshot()
-    intact = follower.latest_snapshot
+    intact = follower.internal.latest_snapshot
     cluster.edit("b", "DELETE FROM parent")
     leader.guard.verify()
     await until(lambda: follower.guard.postpones_snapshots)
     monkeypatch.setattr(upkeep, "MIN_GAIN", 100_000)
     with spy_on(upkeep.Upkeep, "_trim_files") as trims:  # Between two of them, the node considers a snapshot.
         await until(lambda: sum(call.args[0]._raft is follower for call in trims.call_args_list) >= 2)
-    assert follower.latest_snapshot == intact
+    assert follower.internal.latest_snapshot == intact
 
 
 async def test_a_reelected_leader_tries_its_migration_again(cluster, monkeypatch):

@@ -286,7 +286,7 @@ async def test_deleted_data_leaves_the_file_and_the_snapshot(cluster, monkeypatc
     store, file = await cluster.form("a"), cluster.directory / "a/disk-fsm/state.db"
     assert file.stat().st_size > 1_000_000
     await store.submit(script("DELETE FROM parent"))
-    await until(lambda: max(cluster.nodes["a"].raft.latest_snapshot.size, file.stat().st_size) < 100_000)
+    await until(lambda: max(cluster.nodes["a"].raft.internal.latest_snapshot.size, file.stat().st_size) < 100_000)
 
 
 async def test_overlapping_reads_do_not_keep_the_wal_growing(cluster, monkeypatch):

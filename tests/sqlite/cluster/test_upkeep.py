@@ -52,7 +52,7 @@ async def test_the_check_of_a_snapshot_neither_pins_the_wal_nor_stops_checkpoint
         await until(lambda: (cluster.directory / "a/disk-fsm/state.db-wal").stat().st_size == 0)
     finally:
         finish.set()
-    await until(lambda: cluster.nodes["a"].raft.latest_snapshot)
+    await until(lambda: cluster.nodes["a"].raft.internal.latest_snapshot)
     assert not list(cluster.directory.glob("a/snapshots/*/state.bin-*"))
 
 
@@ -141,18 +141,18 @@ async def test_a_recurring_failure_causes_one_check_and_hides_no_corruption(clus
             await getattr(store, method)(lambda db: run(db, statement))
 
     await fail(SEARCH)
-    await until(lambda: raft.latest_snapshot)
-    checked = raft.latest_snapshot
+    await until(lambda: raft.internal.latest_snapshot)
+    checked = raft.internal.latest_snapshot
     for _ in range(10):
         await fail(SEARCH)
         await asyncio.sleep(2 * upkeep.INTERVAL)
-    assert raft.latest_snapshot == checked
+    assert raft.internal.latest_snapshot == checked
 
     zero_page(cluster.directory / "a/disk-fsm/state.db", b"needle")
     await fail("SELECT * FROM parent NOT INDEXED")
     await until(lambda: "its database is corrupt" in raft.snapshot_error)
-    assert raft.managed.is_corrupt
-    assert raft.latest_snapshot == checked
+    assert raft.internal.managed.is_corrupt
+    assert raft.internal.latest_snapshot == checked
 
 
 @pytest.mark.parametrize("is_low", [False, True])

@@ -119,7 +119,7 @@ async def test_a_revision_that_would_lose_a_trigger_is_rolled_back(cluster):
     store = await cluster.form("a", CREATE, DEPENDENTS["trigger"])
     await store.query("SELECT * FROM users")
     await cluster.restart("a", CREATE, DEPENDENTS["trigger"], REBUILD)
-    await until(lambda: "the trigger noted" in cluster.nodes["a"].raft.managed.revisions.error)
+    await until(lambda: "the trigger noted" in cluster.nodes["a"].raft.internal.managed.revisions.error)
     store = await cluster.restart("a", CREATE, DEPENDENTS["trigger"])
     assert await store.query("SELECT name FROM sqlite_schema WHERE type = 'trigger'", local=True) == [("Noted",)]
 
@@ -217,7 +217,7 @@ def decisions(monkeypatch):
 
 async def forget_first_deploy(cluster, decisions):
     """A voter that has just joined may still decide on the first revision."""
-    await until(lambda: not any(node.raft.managed.revisions.pending for node in cluster.nodes.values()))
+    await until(lambda: not any(node.raft.internal.managed.revisions.pending for node in cluster.nodes.values()))
     decisions.clear()
 
 
@@ -229,9 +229,9 @@ async def test_a_revision_waits_at_the_floor_while_an_old_voter_serves_reads(clu
     await forget_first_deploy(cluster, decisions)
     with monkeypatch.context() as patch:
         patch.setattr(machine, "_measure", lambda *_: Space(volume=1024 * MIB, free=48 * MIB))
-        await until(lambda: all(node.raft.managed.rejects_writes for node in cluster.nodes.values()))
+        await until(lambda: all(node.raft.internal.managed.rejects_writes for node in cluster.nodes.values()))
         new = await cluster.start("c", CREATE, ADD_COLUMN)
-        revisions = cluster.nodes["c"].raft.managed.revisions
+        revisions = cluster.nodes["c"].raft.internal.managed.revisions
         await until(lambda: decisions)
         assert not any(decisions)
         with pytest.raises(NotLeaderError, match="until revision r2 has disk space"):
@@ -262,7 +262,7 @@ async def test_a_diverged_voter_does_not_ask_to_run_its_revision(cluster, decisi
 
 async def test_a_cluster_is_unavailable_if_the_revision_has_failed_on_every_voter(cluster):
     await cluster.form("ab", "1 / 0")
-    await until(lambda: all(node.raft.managed.revisions.error for node in cluster.nodes.values()))
+    await until(lambda: all(node.raft.internal.managed.revisions.error for node in cluster.nodes.values()))
     status = await cluster.wait_for_verdict("revision r1")
     assert status.verdict.startswith("unavailable")
 
@@ -276,7 +276,7 @@ async def test_a_cluster_is_unavailable_if_its_last_old_voter_has_diverged(clust
     await until(lambda: voter.guard.findings().outcome == "different")
     for name in "ba":
         await cluster.restart(name, CREATE, UNIQUE)
-        await until(lambda name=name: cluster.nodes[name].raft.managed.revisions.error)
+        await until(lambda name=name: cluster.nodes[name].raft.internal.managed.revisions.error)
     status = await cluster.wait_for_verdict("revision r2")
     assert status.verdict.startswith("unavailable: the leader cannot run its revisions")
 
@@ -295,7 +295,7 @@ async def test_a_revision_is_retried_after_a_loss_of_leadership(cluster, monkeyp
 
 async def test_a_changed_stamp_runs_no_revision_before_a_restart(cluster):
     store = await cluster.form("a", CREATE, ADD_COLUMN)
-    revisions = cluster.nodes["a"].raft.managed.revisions
+    revisions = cluster.nodes["a"].raft.internal.managed.revisions
     await store.transaction(run, "UPDATE alembic_version SET version_num = 'typo'")
     await until(lambda: revisions.unknown)  # Its reset shows that the node has seen the next stamp.
     await store.transaction(run, "UPDATE alembic_version SET version_num = 'r1'")

@@ -28,7 +28,7 @@ async def test_a_rejected_export_takes_no_snapshot(site, request, cause):
     for save in (backup.save, backup.save_stale):
         with pytest.raises(CallError, match="has no history"):
             await site.export(save)
-    assert site.node.raft.latest_snapshot is None
+    assert site.node.raft.internal.latest_snapshot is None
 
 
 async def test_a_node_restarts_with_durations_as_timedeltas(site, cluster):
@@ -58,7 +58,7 @@ async def test_a_small_disk_is_healthy_with_a_remark(mount_tmpfs, site, cluster,
     mount_tmpfs(site.data, size_mib)
     await site.start(PADDED)
     await site.write(LARGE)
-    await until(lambda: site.node.raft.managed.space.content > 4 * MIB)
+    await until(lambda: site.node.raft.internal.managed.space.content > 4 * MIB)
     await site.node.history.flush()
     verdict = (await cluster.wait_for_verdict("healthy")).verdict
     assert verdict.startswith("healthy")
@@ -94,7 +94,7 @@ async def test_a_quiet_node_forgets_but_takes_no_harmful_or_needless_snapshot(si
         await until(lambda: is_outvoted.call_count > 5)
         raft.snapshot.assert_not_called()
 
-    await until(lambda: raft.latest_snapshot)
+    await until(lambda: raft.internal.latest_snapshot)
     monkeypatch.setattr(retention, "is_base_due", lambda *_: True)
     await history.flush()
     assert history.reach.index >= index

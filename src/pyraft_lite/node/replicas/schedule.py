@@ -61,7 +61,7 @@ class Schedule:
         Such a report moves no leadership by itself: it does not show who is right, so leadership could circle.
         """
         raft, index = self._raft, self._raft.applied_index
-        if raft.state is not State.LEADER or raft.managed is None or index == self._polled_index:
+        if raft.state is not State.LEADER or raft.internal.managed is None or index == self._polled_index:
             return False
         if system.monotonic() < self._early_at + EARLY_INTERVAL:
             return False

@@ -56,7 +56,7 @@ async def _take(raft: Raft, comparison: Comparison) -> bool:
         return False
     if await machine.state_thread.run(any, comparison.look_again()):  # A query or a thread has changed the state.
         return False
-    return await raft.idle_snapshot(lambda: _is_small_and_equal(comparison))
+    return await raft.internal.idle_snapshot(lambda: _is_small_and_equal(comparison))
 
 
 def _is_small_and_equal(comparison: Comparison) -> bool:

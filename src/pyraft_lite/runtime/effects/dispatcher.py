@@ -29,17 +29,22 @@ class IncomingRpc:
     chunks: AsyncIterator[bytes] | None = None
 
 
-class Hooks(Protocol):
+class Owner(Protocol):
     """The public members of a ``Raft`` that effects use. A program may replace them, so each use reads them again."""
 
-    gate: Gate
-    before_join: Callable[[], Awaitable[object]] | None
     removed: asyncio.Event
     milestones: deque[effects.Milestone]
     elections: dict[str, int]
     snapshots_sent: Counter[str]
 
     def supervise(self, name: str, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]: ...
+
+
+class InternalMembers(Protocol):
+    """The members of ``Raft.internal`` that effects use."""
+
+    gate: Gate
+    before_join: Callable[[], Awaitable[object]] | None
 
 
 @dataclass(eq=False, slots=True, kw_only=True)
@@ -61,7 +66,8 @@ class Dispatcher:
     step_downs: StepDowns
     role_observers: list[Callable[[effects.RoleChanged], object]]
     member_observers: list[Callable[[], None]]
-    hooks: Hooks
+    owner: Owner
+    internal: InternalMembers
     stop: Callable[[str], None]
     _leader_watch: asyncio.Task[None] | None = field(default=None, init=False)
 
@@ -74,7 +80,7 @@ class Dispatcher:
                 self.requests.send_on_stream(effect)
             case effects.Send():
                 send = partial(self.requests.transport.send, effect.to, effect.request)
-                self.hooks.supervise("a request", self.requests.request(effect, send))
+                self.owner.supervise("a request", self.requests.request(effect, send))
             case effects.Respond():
                 effect.rpc.respond(effect.response)
             case effects.Apply():
@@ -92,33 +98,33 @@ class Dispatcher:
             case effects.LogMessage() if not self.step_downs.replaces(effect):
                 self.log.write(effect.level, effect.message, **effect.fields)
             case effects.Milestone():
-                self.hooks.milestones.append(effect)
+                self.owner.milestones.append(effect)
                 if effect.cause and self.core.state is State.LEADER:
-                    self.hooks.elections[effect.cause] += 1
+                    self.owner.elections[effect.cause] += 1
             case effects.CloseStream():
                 self.requests.transport.close_stream(effect.to)
             case effects.CompactLog():
                 self.writer.compact(effect.to_index)
             case effects.SendSnapshot():
-                self.hooks.snapshots_sent[effect.to.id] += 1
+                self.owner.snapshots_sent[effect.to.id] += 1
                 sending = self.requests.request(effect, partial(self.snapshots.send, effect))
-                self.hooks.supervise("sending a snapshot", sending)
+                self.owner.supervise("sending a snapshot", sending)
             case effects.TakeSnapshot():
                 self.snapshots.require(effect.index)
             case effects.ReceiveSnapshot():
-                self.hooks.supervise("receiving a snapshot", self.snapshots.receive(effect, effect.rpc.chunks))
+                self.owner.supervise("receiving a snapshot", self.snapshots.receive(effect, effect.rpc.chunks))
             case effects.RestoreBackup():
-                self.hooks.supervise("restoring a backup", self.snapshots.restore_backup(effect))
+                self.owner.supervise("restoring a backup", self.snapshots.restore_backup(effect))
             case effects.RestoreSnapshot():
                 self.fsm.restore(effect.meta)
             case effects.MembersChanged():
                 notify(self.member_observers)
             case effects.Join():
-                self.hooks.supervise("joining", self.requests.join(effect, self.core.me, self.hooks.before_join))
+                self.owner.supervise("joining", self.requests.join(effect, self.core.me, self.internal.before_join))
             case effects.Probe():
-                self.hooks.supervise("probing the leader", self.requests.probe(effect, self.core.me))
+                self.owner.supervise("probing the leader", self.requests.probe(effect, self.core.me))
             case effects.Removed():
-                self.hooks.removed.set()
+                self.owner.removed.set()
                 notify(self.member_observers)
             case effects.Stopped():
                 self.stop(effect.reason)
@@ -133,8 +139,8 @@ class Dispatcher:
             self._leader_watch.cancel()
         if change.state is State.FOLLOWER and change.leader.address:
             watching = self.requests.watch_leader(change.leader.address)
-            self._leader_watch = self.hooks.supervise("watching the leader", watching)
+            self._leader_watch = self.owner.supervise("watching the leader", watching)
         is_transfer = self.core.election_cause == effects.Cause.TRANSFER
         is_member = self.core.configurations.latest.get(self.core.me.id) is not None
-        self.hooks.gate.role_changed(change, is_transfer=is_transfer, is_member=is_member)
+        self.internal.gate.role_changed(change, is_transfer=is_transfer, is_member=is_member)
         notify(self.role_observers, change)

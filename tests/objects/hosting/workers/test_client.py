@@ -313,12 +313,12 @@ def test_the_linearizability_check_ignores_a_local_query_that_reads_the_log(star
 def stalled(host):
     """Keeps a follower from learning of new entries, while its state thread stays free."""
     raft, requests = host.client.node.hosted.raft, []
-    raft.handle = lambda *request: requests.append(request)
+    raft.internal.handle = lambda *request: requests.append(request)
 
     def resume():
-        del raft.handle
+        del raft.internal.handle
         for request in requests:
-            raft.handle(*request)
+            raft.internal.handle(*request)
 
     try:
         yield

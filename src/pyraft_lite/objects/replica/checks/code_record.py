@@ -51,7 +51,7 @@ class CodeRecord:
     async def kept_while_running(self, node: Node) -> AsyncIterator[None]:
         """Deletes the file after the block, if the node has stopped with a snapshot of all its commands."""
         yield
-        snapshot = node.raft.latest_snapshot
+        snapshot = node.raft.internal.latest_snapshot
         if snapshot is not None and snapshot.index >= self._comparison.last_command and not node.raft.failure:
             with suppress(OSError):  # The next start then treats the stop as a crash.
                 self._file.unlink()

@@ -52,7 +52,7 @@ class Succession:
             TransferError: Every candidate that answers has diverged.
         """
         with suppress(TimeoutError, RaftError):  # For example a full disk. The next leader's own check remains.
-            if self._raft.stop_requested_at == inf:  # A node that stops has no time for its backlog.
+            if self._raft.internal.stop_requested_at == inf:  # A node that stops has no time for its backlog.
                 await self._raft.read_index()
             async with asyncio.timeout(STEP_DOWN_TIMEOUT), self._rounds.lock:
                 check = await self._rounds.spot_check()
