@@ -234,6 +234,8 @@ async def test_a_handwritten_stub_forwards_calls(tmp_path):
 
     async with two_nodes(tmp_path, adding(acting(act), forward=stub)) as cluster:
         assert (await call(cluster.follower))["responses"] == ["node"]
+        async with Channel(cluster.follower) as channel:
+            assert (await start(channel, "Call", "", metadata=[("user", "Zoë".encode())])).value == "node"
 
 
 async def test_only_the_certificate_of_a_node_can_vouch_for_a_client(tmp_path):
