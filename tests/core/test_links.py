@@ -5,7 +5,7 @@ import pytest
 from pyraft_lite.core import Settings, State
 from pyraft_lite.core.effects import LogMessage, Probe, ReadReady
 from pyraft_lite.core.events import Probed, ReadIndex, TransferLeadership
-from pyraft_lite.core.link import SAMPLES
+from pyraft_lite.core.link import ROUND_TRIP_SAMPLES
 from pyraft_lite.core.messages import AppendEntriesRequest, AppendEntriesResponse, TimeoutNowRequest
 from pyraft_lite.core.reachability import ProbeHistory
 from tests.core.driver import Node, follower, leader, peer
@@ -17,7 +17,7 @@ from tests.sim.mutants.links import the_read_lease_counts_from_arrival
 def distant(round_trip: float, is_go: bool = False, **more) -> Node:
     """Returns a leader that has measured its links."""
     node = leader(**more)
-    for _ in range(SAMPLES):
+    for _ in range(ROUND_TRIP_SAMPLES):
         node.tick(after=0.2)
         node.now += round_trip
         node.answer_all()

@@ -9,11 +9,11 @@ import pytest
 from pyraft_lite.core import log as log_module
 from pyraft_lite.core.entry import Entry, EntryType, Position
 from pyraft_lite.core.errors import StorageError
-from pyraft_lite.core.log import RECENT_BYTES, RaftLog
+from pyraft_lite.core.log import MAX_RECENT_BYTES, RaftLog
 from tests.core.driver import DictStore, commands
 
 PLENTY = 10**9
-LARGE = bytes(RECENT_BYTES // 32)
+LARGE = bytes(MAX_RECENT_BYTES // 32)
 
 
 def indexes(log: RaftLog, low: int, high: int, max_bytes: int = PLENTY) -> list[int]:

@@ -1,7 +1,7 @@
 """A leader logs an error only for trouble that a restart does not explain."""
 
 from pyraft_lite.core.configuration import Change, ChangeCommand
-from pyraft_lite.core.effects import OUTAGE, Level, LogMessage
+from pyraft_lite.core.effects import OUTAGE_SECONDS, Level, LogMessage
 from pyraft_lite.core.events import ChangeMembership
 from tests.core.driver import leader, peer
 
@@ -26,21 +26,21 @@ def test_restarts_of_a_follower_are_no_errors():
     node = leader()
     for number in range(3):
         node.propose(number)
-        assert set(levels_while_down(node, OUTAGE - 2)) <= {Level.WARNING}
+        assert set(levels_while_down(node, OUTAGE_SECONDS - 2)) <= {Level.WARNING}
         let_it_return(node)
 
 
 def test_each_outage_is_one_error_even_without_writes():
     node = leader()
     for _ in range(2):
-        assert levels_while_down(node, 2 * OUTAGE).count(Level.ERROR) == 1
+        assert levels_while_down(node, 2 * OUTAGE_SECONDS).count(Level.ERROR) == 1
         let_it_return(node)
 
 
 def test_a_new_member_has_time_to_start():
     node = leader("AC")
-    assert not levels_while_down(node, OUTAGE)
+    assert not levels_while_down(node, OUTAGE_SECONDS)
     node.step(ChangeMembership("add", Change(ChangeCommand.ADD_NONVOTER, "B", peer("B").address)))
     node.durable()
-    assert Level.ERROR not in levels_while_down(node, OUTAGE - 2)
+    assert Level.ERROR not in levels_while_down(node, OUTAGE_SECONDS - 2)
     assert Level.ERROR in levels_while_down(node, 4)

@@ -11,7 +11,7 @@ from pyraft_lite.core.effects import Apply, ReadReady, Send
 from pyraft_lite.core.errors import LeadershipLostError, NotLeaderError
 from pyraft_lite.core.events import ChangeMembership, ReadIndex
 from pyraft_lite.core.messages import AppendEntriesRequest
-from pyraft_lite.core.reads import LATE, RACE_INTERVAL
+from pyraft_lite.core.reads import ASK_ALL_AFTER_SECONDS, RACE_INTERVAL_SECONDS
 from tests.core.driver import Node, candidate, follower, leader, new_leader, peer
 
 LEASE = Settings(lease_reads=True)
@@ -60,12 +60,12 @@ def test_a_dead_follower_delays_only_one_read():
     read(node)
     node.answer_all("B", "C")
     assert asked_by_a_read(node, "late") == ["B"]
-    assert node.deadline == pytest.approx(node.now + LATE)
+    assert node.deadline == pytest.approx(node.now + ASK_ALL_AFTER_SECONDS)
     node.tick_at_deadline()
     node.answer_all("C")
     assert "late" in node.outcomes
     for token in range(10):
-        assert asked_by_a_read(node, token, after=RACE_INTERVAL / 3) == ["C"]
+        assert asked_by_a_read(node, token, after=RACE_INTERVAL_SECONDS / 3) == ["C"]
         node.answer_all("C")
         assert token in node.outcomes
 
@@ -74,7 +74,7 @@ def test_a_follower_that_has_become_faster_is_found():
     node = leader()
     read(node)
     node.answer_all("B", "C")
-    assert asked_by_a_read(node, "race", after=RACE_INTERVAL) == ["B", "C"]
+    assert asked_by_a_read(node, "race", after=RACE_INTERVAL_SECONDS) == ["B", "C"]
     node.answer_all("C")
     node.answer_all("B")
     assert asked_by_a_read(node, "next") == ["C"]
@@ -84,7 +84,7 @@ def test_on_long_links_each_read_asks_all_so_that_a_lost_packet_costs_nothing():
     node = leader()
     for token in range(3):
         assert asked_by_a_read(node, token) == ["B", "C"]
-        node.tick(after=2 * LATE)
+        node.tick(after=2 * ASK_ALL_AFTER_SECONDS)
         node.answer_all("B", "C")
 
 

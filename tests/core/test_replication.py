@@ -13,7 +13,7 @@ from pyraft_lite.core.messages import (
     RequestVoteResponse,
     SnapshotMeta,
 )
-from pyraft_lite.core.replication import QUIET
+from pyraft_lite.core.replication import COMMIT_NOTICE_DELAY_SECONDS
 from pyraft_lite.core.settings import MAX_MESSAGE_BYTES
 from tests.core.driver import AmongOurs, Node, elect, follower, log_of, snapshot_of, with_disk, with_disks
 
@@ -317,20 +317,20 @@ def test_the_commit_notice_follows_the_last_of_several_commits() -> None:
     for token in "xy":
         node.propose(token)
         node.settle()
-        node.tick(after=QUIET / 2)
+        node.tick(after=COMMIT_NOTICE_DELAY_SECONDS / 2)
     assert spans(node) == []
-    node.tick(after=QUIET / 2)
+    node.tick(after=COMMIT_NOTICE_DELAY_SECONDS / 2)
     assert {request.leader_commit for to in "BC" for _, request in node.appends(to)} == {4}
 
 
 def test_constant_commits_postpone_the_notice_no_longer_than_the_commit_timeout() -> None:
-    node = leader(settings=Settings(commit_timeout=3 * QUIET / 4))
+    node = leader(settings=Settings(commit_timeout=3 * COMMIT_NOTICE_DELAY_SECONDS / 4))
     node.propose("x")
     node.settle()
-    node.tick(after=QUIET / 2)
+    node.tick(after=COMMIT_NOTICE_DELAY_SECONDS / 2)
     node.propose("y")
     node.settle()
-    node.tick(after=QUIET / 4)
+    node.tick(after=COMMIT_NOTICE_DELAY_SECONDS / 4)
     assert [request.leader_commit for _, request in node.appends("B")] == [4]
 
 

@@ -41,7 +41,7 @@ def member(role, shift=0, before=0, after=0):
     ids=["fast", "slow", "late request", "late response", "previous release"],
 )
 async def test_only_a_wrong_clock_gets_a_remark(monkeypatch, follower, remark):
-    monkeypatch.setattr(clocks, "CLOCK_TOLERANCE", 0.01)
+    monkeypatch.setattr(clocks, "CLOCK_TOLERANCE_SECONDS", 0.01)
     monkeypatch.setattr(cluster_status, "TIMEOUT", WAIT_TIMEOUT)
     async with member("Leader") as a, member("Follower", **follower) as b:
         raft = ScriptedRaft(configuration=Configuration((Server("a", a), Server("b", b))))

@@ -16,7 +16,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from pyraft_lite.core import HardState
 from pyraft_lite.core.effects import StoreWrite
-from pyraft_lite.core.entry import ENTRY_OVERHEAD, ZERO_TIME, Entry, EntryType, Position
+from pyraft_lite.core.entry import ENTRY_OVERHEAD_BYTES, ZERO_TIME, Entry, EntryType, Position
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.storage import JournaledStore, journaled_store
 from tests.storage.store_model import Model, commands, state, writes
@@ -57,7 +57,7 @@ def test_entries_are_read_as_they_were_written(store: JournaledStore) -> None:
 
 def test_reads_return_at_least_one_entry(store: JournaledStore) -> None:
     store.write(StoreWrite(entries=commands(1, 9)))
-    size = ENTRY_OVERHEAD + 1
+    size = ENTRY_OVERHEAD_BYTES + 1
     for max_bytes, last in ((3 * size, 5), (3 * size - 1, 4), (0, 3)):
         assert [*store.entries(3, 9, max_bytes)] == [*commands(3, last)]
 

@@ -9,13 +9,13 @@ from pyraft_lite.core.settings import MAX_MESSAGE_BYTES
 
 NANOSECONDS = 1_000_000_000
 
-CLOCK_TOLERANCE = 3.0
+CLOCK_TOLERANCE_SECONDS = 3.0
 """Seconds by which two clocks, or a clock and the log's time, may differ before that is reported."""
 
 ZERO_TIME = -62_135_596_800 * NANOSECONDS
 """Go's zero ``time.Time`` (year 1) in nanoseconds since the Unix epoch. Bootstrap entries have this time."""
 
-ENTRY_OVERHEAD = 64
+ENTRY_OVERHEAD_BYTES = 64
 """An upper limit of the encoded size of an entry without data and extensions, in bytes."""
 
 
@@ -65,7 +65,7 @@ class Entry(NamedTuple):
     @property
     def size(self) -> int:
         """An upper bound on the encoded size of the entry, in bytes."""
-        return len(self.data) + len(self.extensions) + ENTRY_OVERHEAD
+        return len(self.data) + len(self.extensions) + ENTRY_OVERHEAD_BYTES
 
 
 def fitting(entries: Sequence[Entry], max_bytes: int) -> Sequence[Entry]:

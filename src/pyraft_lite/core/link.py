@@ -7,16 +7,16 @@ link, it would lose most of a round trip. So further requests may leave there, b
 from collections import deque
 from math import inf
 
-LONG = 0.01
+LONG_ROUND_TRIP_SECONDS = 0.01
 """Seconds of a round trip from which a link is long."""
 
-SHORTEST_PAUSE = 0.002
+MIN_SPACING_SECONDS = 0.002
 """Seconds between two further requests."""
 
-MAX_EXTRA = 60
+MAX_EXTRA_REQUESTS = 60
 """Further requests in flight. A follower reads at most 64 ahead."""
 
-SAMPLES = 8
+ROUND_TRIP_SAMPLES = 8
 """How many heartbeats measure a link. The fastest one counts, so that busy nodes do not look like distant ones."""
 
 
@@ -43,16 +43,16 @@ class Link:
 
     def __init__(self) -> None:
         self.extra = 0
-        self._pause = SHORTEST_PAUSE
-        self._round_trips: deque[float] = deque(maxlen=SAMPLES)
+        self._pause = MIN_SPACING_SECONDS
+        self._round_trips: deque[float] = deque(maxlen=ROUND_TRIP_SAMPLES)
 
     def measure(self, round_trip: float) -> None:
         """Notes how long a heartbeat took."""
         self._round_trips.append(round_trip)
         shortest = min(self._round_trips)
         covered = 2 * shortest  # A response also waits for the disk, or for a lost packet.
-        self._pause = max(SHORTEST_PAUSE, covered / MAX_EXTRA)
-        self.extra = round(covered / self._pause) if shortest >= LONG else 0
+        self._pause = max(MIN_SPACING_SECONDS, covered / MAX_EXTRA_REQUESTS)
+        self.extra = round(covered / self._pause) if shortest >= LONG_ROUND_TRIP_SECONDS else 0
 
     def has_room_at(self, window: Window, limit: int) -> float:
         """Returns when the next request may leave; ``inf`` if it must wait for a response."""

@@ -14,7 +14,7 @@ from pyraft_lite.core.entry import Entry, Position, fitting
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.core.settings import TRAILING_LOGS
 
-RECENT_BYTES = 8 * 1024 * 1024
+MAX_RECENT_BYTES = 8 * 1024 * 1024
 """The most bytes of entries in memory; above it, the older half is removed. So replication rarely reads the disk."""
 
 
@@ -172,7 +172,7 @@ class RaftLog:
         """Advances the durable index: the write ``seq`` and all before it are durable."""
         while self._writing and self._writing[0][0] <= seq:
             self.durable_index = max(self.durable_index, self._writing.popleft()[1])
-        if self._recent_bytes > RECENT_BYTES:
+        if self._recent_bytes > MAX_RECENT_BYTES:
             self._evict(min(len(self._recent) // 2, self.durable_index + 1 - self._recent_from))
 
     def _evict(self, count: int) -> None:

@@ -10,13 +10,13 @@ from pyraft_lite.core.configuration import Server
 from pyraft_lite.core.messages import AppendEntriesRequest, AppendEntriesResponse, Response
 from pyraft_lite.core.settings import Settings
 
-FIRST = 3
+START_AFTER_INTERVALS = 3
 """Intervals after a follower's last handled response from which repeats are due. Regular heartbeats take up to two."""
 
-LAST = 3
+STOP_AFTER_HEARTBEAT_TIMEOUTS = 3
 """Heartbeat timeouts after that response at which they end."""
 
-LONGEST_STALL = 4.0
+MAX_STALL_SECONDS = 4.0
 """Seconds that all of our clients wait for a silent leader. If it stayed for longer, it would commit each attempt that
 they abandon."""
 
@@ -44,8 +44,9 @@ class Repeat(NamedTuple):
         A follower that does not answer gets none: this leader may be cut off, and would only delay the election.
         """
         timeout = self.settings.heartbeat_timeout
-        last = min(LAST * timeout, LONGEST_STALL - timeout)  # The follower then waits for one more timeout.
-        is_late = FIRST * interval(self.settings) < now - self.handled_at < last
+        # After the last repeat, the follower waits for one more timeout before it starts an election.
+        last = min(STOP_AFTER_HEARTBEAT_TIMEOUTS * timeout, MAX_STALL_SECONDS - timeout)
+        is_late = START_AFTER_INTERVALS * interval(self.settings) < now - self.handled_at < last
         return is_late and now < max(self.handled_at, accepted_at) + timeout
 
 

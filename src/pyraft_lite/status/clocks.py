@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from pyraft_lite.core.entry import CLOCK_TOLERANCE
+from pyraft_lite.core.entry import CLOCK_TOLERANCE_SECONDS
 from pyraft_lite.pb.private.raft_status_pb2 import Member
 from pyraft_lite.status.comparison import find_leader
 
@@ -28,7 +28,7 @@ def remark_on_clocks(members: Sequence[Member], offsets: Mapping[str, Offset]) -
 
 def describe_log_time(seconds_ahead: float) -> str:
     """Returns "" unless the log's time is well ahead of the voters' clocks."""
-    if seconds_ahead <= CLOCK_TOLERANCE:
+    if seconds_ahead <= CLOCK_TOLERANCE_SECONDS:
         return ""
     return f"the log's time is {_roughly(seconds_ahead)} ahead of the voters' clocks"
 
@@ -36,7 +36,7 @@ def describe_log_time(seconds_ahead: float) -> str:
 def _describe_skew(offsets: Mapping[str, Offset]) -> str:
     fastest = max((each.least for each in offsets.values()), default=0)
     slowest = min((each.most for each in offsets.values()), default=0)
-    if fastest - slowest <= CLOCK_TOLERANCE:
+    if fastest - slowest <= CLOCK_TOLERANCE_SECONDS:
         return ""
     middle = (fastest + slowest) / 2
     ahead = sorted(name for name, each in offsets.items() if each.least > middle)
