@@ -135,7 +135,7 @@ class StopSequence:
         await self._start_waiting_calls()
         await self._apply_own_log()
         await self._transfer_leadership()
-        await self._raft.internal.gate.linger()
+        await self._raft.internal.drain.linger()
 
     async def _start_waiting_calls(self) -> None:
         """Lets a burst that has arrived before the stop start while this node still leads."""

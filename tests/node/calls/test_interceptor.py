@@ -123,7 +123,7 @@ async def test_a_call_whose_first_command_was_proposed_is_not_forwarded(begins_a
 
     def apply(command: bytes, _: bytes) -> int | NotLeaderError:
         if command == b"one":
-            raft.internal.gate.terms_led += begins_as is State.FOLLOWER  # It is elected just in time.
+            raft.internal.drain.terms_led += begins_as is State.FOLLOWER  # It is elected just in time.
             return 1
         raft.become(State.FOLLOWER)
         return NotLeaderError()

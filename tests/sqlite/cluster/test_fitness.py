@@ -114,16 +114,18 @@ async def test_a_corrupt_leader_gives_way(cluster):
 
 
 async def test_without_execute_an_outvoted_leader_gives_way_even_to_a_restarted_voter(cluster, monkeypatch):
-    monkeypatch.setattr("pyraft_lite.runtime.calls.gate.LINGER", 2 * handover.POLL_INTERVAL)  # b sees a while it stops.
+    monkeypatch.setattr(
+        "pyraft_lite.runtime.calls.drain.LINGER", 2 * handover.POLL_INTERVAL
+    )  # b sees a while it stops.
     monkeypatch.setattr(Scripts, "execute", SqliteFSM.execute)
     await cluster.form("abc")
     cluster.edit("b", INSERT)
     assert await run_round(cluster) == {"a": "equal", "b": "different", "c": "equal"}
     await cluster.stop("c")
     stopped = cluster.nodes["a"].raft
-    terms_led = stopped.gate.terms_led
+    terms_led = stopped.drain.terms_led
     await cluster.restart("a")  # Transfers the leadership to b.
-    assert stopped.gate.terms_led == terms_led
+    assert stopped.drain.terms_led == terms_led
     await until(lambda: cluster.nodes["a"].raft.state is State.LEADER)
     assert await cluster.stores[await cluster.leader()].transaction(run, "SELECT * FROM parent") == []
 

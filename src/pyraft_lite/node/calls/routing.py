@@ -29,7 +29,7 @@ class Route(Enum):
 
     Attributes:
         HERE: Continue on this node. A failed call keeps its error.
-        WAIT: Ask again once the gate has changed.
+        WAIT: Ask again once the node's facts may have changed.
         LEADER: Forward the call.
         RETURN: Tell the node that has forwarded the call that it has not started.
         REENTER: Leave the interceptors, and arrive again.
@@ -43,20 +43,20 @@ class Route(Enum):
 
 
 class CallFacts(NamedTuple):
-    """Only unary methods that the stub has are gated. ``may_have_led`` covers the run that has failed."""
+    """Only unary methods that the stub has are holdable. ``may_have_led`` covers the run that has failed."""
 
     stage: Stage
-    is_gated: bool
+    is_holdable: bool
     was_forwarded: bool
     may_have_led: bool = False
 
 
 class NodeFacts(NamedTuple):
-    """For the last three, see :class:`~pyraft_lite.runtime.calls.gate.Gate`."""
+    """For the last three, see :class:`~pyraft_lite.runtime.calls.drain.Drain`."""
 
     leads: bool = False
     knows_leader: bool = False
-    is_closed: bool = False
+    is_holding: bool = False
     is_starting: bool = False
     has_just_led: bool = False
 
@@ -64,14 +64,14 @@ class NodeFacts(NamedTuple):
 def route(call: CallFacts, node: NodeFacts) -> Route:
     """Returns the next step of a call."""
     if call.stage is Stage.ARRIVED:
-        if call.is_gated and call.was_forwarded and node.has_just_led:
+        if call.is_holdable and call.was_forwarded and node.has_just_led:
             return Route.RETURN
-        return Route.WAIT if call.is_gated and node.is_closed else Route.HERE
+        return Route.WAIT if call.is_holdable and node.is_holding else Route.HERE
     if call.may_have_led or call.was_forwarded:
         return Route.HERE
     if node.leads:
-        return Route.REENTER if call.is_gated and call.stage is Stage.FAILED else Route.HERE
+        return Route.REENTER if call.is_holdable and call.stage is Stage.FAILED else Route.HERE
     if node.knows_leader:
         return Route.LEADER
-    expects_leader = node.is_closed or node.is_starting
-    return Route.WAIT if call.is_gated and expects_leader else Route.HERE
+    expects_leader = node.is_holding or node.is_starting
+    return Route.WAIT if call.is_holdable and expects_leader else Route.HERE

@@ -9,7 +9,7 @@ from typing import Any, Protocol
 
 from pyraft_lite.core import RawNode, State, effects
 from pyraft_lite.core.entry import Position
-from pyraft_lite.runtime.calls.gate import Gate
+from pyraft_lite.runtime.calls.drain import Drain
 from pyraft_lite.runtime.calls.operations import notify
 from pyraft_lite.runtime.calls.proposals import Proposals
 from pyraft_lite.runtime.effects.peer_requests import PeerRequests
@@ -43,7 +43,7 @@ class Owner(Protocol):
 class InternalMembers(Protocol):
     """The members of ``Raft.internal`` that effects use."""
 
-    gate: Gate
+    drain: Drain
     before_join: Callable[[], Awaitable[object]] | None
 
 
@@ -142,5 +142,5 @@ class Dispatcher:
             self._leader_watch = self.owner.supervise("watching the leader", watching)
         is_transfer = self.core.election_cause == effects.Cause.TRANSFER
         is_member = self.core.configurations.latest.get(self.core.me.id) is not None
-        self.internal.gate.role_changed(change, is_transfer=is_transfer, is_member=is_member)
+        self.internal.drain.role_changed(change, is_transfer=is_transfer, is_member=is_member)
         notify(self.role_observers, change)
