@@ -1,4 +1,4 @@
-"""The retries of ``grpcio_channel``. grpcio's own retry policy cannot add the mark to an attempt.
+"""The retries of ``grpcio_channel``. grpcio's own retry policy cannot add the retry header to an attempt.
 
 A client interceptor would cost each call a task or a new callable. So the channel's callables are wrapped instead, and
 a call that succeeds at once runs little of this code. grpcio itself still resends a call that no server has received.
@@ -13,7 +13,7 @@ import grpc
 
 from pyraft_lite.clients.grpcio_calls import AioCall, FutureCall, Request, Sending
 from pyraft_lite.clients.plaintext_hint import GrpcioHint
-from pyraft_lite.clients.retry_marks import note_outgoing_call
+from pyraft_lite.clients.retry_header import note_outgoing_call
 
 
 def wrap_callables(channel: Any, unary: Callable[[Any], Any]) -> None:

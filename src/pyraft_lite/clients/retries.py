@@ -1,6 +1,6 @@
-"""Decides for all clients whether a failed attempt is retried, and whether the retry is marked.
+"""Decides for all clients whether a failed attempt is retried, and whether the retry has the retry header.
 
-``retry_marks.py`` explains the mark.
+``retry_header.py`` explains that header.
 """
 
 from collections.abc import Iterable
@@ -11,7 +11,7 @@ import grpc
 from grpc_lite.metadata import Metadata, MetadataLike, metadata_pairs
 from grpc_lite.status import NO_RETRY, RETRIED, CallError, forbids_retry
 from pyraft_lite.clients.backoff import Backoff
-from pyraft_lite.clients.retry_marks import MARK, reports_no_write
+from pyraft_lite.clients.retry_header import RETRY_HEADER, reports_no_write
 
 
 class NotSentError(CallError):
@@ -29,7 +29,7 @@ class Verdict(NamedTuple):
 
     Attributes:
         is_retried: Another attempt may succeed soon.
-        may_have_written: All further attempts must be marked.
+        may_have_written: All further attempts must have the retry header.
     """
 
     is_retried: bool
@@ -47,10 +47,10 @@ def judge(error: grpc.aio.AioRpcError, *, never_ran: bool = False) -> Verdict:
     )
 
 
-def with_mark(metadata: MetadataLike) -> Metadata:
-    """Returns the metadata with one mark. A method that passes its own metadata on may already have it."""
-    others = (pair for pair in metadata_pairs(metadata, decode_names=True) if pair[0].lower() != MARK[0])
-    return (*others, MARK)
+def with_retry_header(metadata: MetadataLike) -> Metadata:
+    """Returns the metadata with one retry header. A method that passes its own metadata on may already have it."""
+    others = (pair for pair in metadata_pairs(metadata, decode_names=True) if pair[0].lower() != RETRY_HEADER[0])
+    return (*others, RETRY_HEADER)
 
 
 class Retries:
@@ -76,5 +76,5 @@ class Retries:
             return None
         self._count -= 1
         if verdict.may_have_written:
-            self.metadata = with_mark(self.metadata)
+            self.metadata = with_retry_header(self.metadata)
         return pause

@@ -13,7 +13,7 @@ from grpc_lite.client.channel import Channel
 from grpc_lite.server.engines import ENGINES
 from grpc_lite.status import NO_RETRY, NOTHING_WRITTEN
 from pyraft_lite import CallError, Deduplicated, LeadershipLostError, NotLeaderError, request_id
-from pyraft_lite.clients.retry_marks import MARK
+from pyraft_lite.clients.retry_header import RETRY_HEADER
 from pyraft_lite.sqlite import SqliteFSM
 from tests.parity.servers import NAME, Stub, call, new_node, register, two_nodes
 from tests.runtime.raft_cluster import Journal
@@ -75,15 +75,15 @@ WRITES = {
 }
 
 
-# -- marked calls ----------------------------------------------------------------------------------------------------
+# -- calls with the retry header -------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("engine", ENGINES)
 @pytest.mark.parametrize("write", WRITES)
-async def test_a_marked_call_cannot_write_without_an_id(tmp_path, write, engine):
+async def test_a_doubtful_retry_cannot_write_without_an_id(tmp_path, write, engine):
     async with serving(tmp_path, lambda node, _: WRITES[write](node), engine=engine) as cluster:
         for address in (cluster.leader, cluster.follower):
-            code, details = (await call(address, metadata=[MARK, ID]))["status"]
+            code, details = (await call(address, metadata=[RETRY_HEADER, ID]))["status"]
             assert code is StatusCode.UNKNOWN
             assert "request_id(context)" in details
             assert "repeatable" in details
@@ -93,14 +93,14 @@ async def test_a_marked_call_cannot_write_without_an_id(tmp_path, write, engine)
 
 
 @pytest.mark.parametrize("write", ["transaction", "submit", "apply"])
-async def test_a_marked_call_writes_with_an_id_after_a_lookup(tmp_path, write):
+async def test_a_doubtful_retry_writes_with_an_id_after_a_lookup(tmp_path, write):
     async def act(node, context):
         await node.store.transaction(count)
         await WRITES[write](node, request_id(context))
 
     async with serving(tmp_path, act) as cluster:
         for _ in range(2):
-            assert (await call(cluster.follower, metadata=[MARK, ID]))["raised"] is None
+            assert (await call(cluster.follower, metadata=[RETRY_HEADER, ID]))["raised"] is None
         assert await cluster.store.read(count) == 1
 
 
@@ -115,14 +115,14 @@ async def test_a_marked_call_writes_with_an_id_after_a_lookup(tmp_path, write):
         ({"unrepeatable": {"Call": lambda request, error: 1 / 0}}, 0),
     ],
 )
-async def test_the_application_can_allow_the_write_of_a_marked_call(tmp_path, keywords, rows):
+async def test_the_application_can_allow_the_write_of_a_doubtful_retry(tmp_path, keywords, rows):
     async with serving(tmp_path, lambda node, _: WRITES["transaction"](node), **keywords) as cluster:
-        await call(cluster.leader, metadata=[MARK])
+        await call(cluster.leader, metadata=[RETRY_HEADER])
         assert await cluster.store.read(count) == rows
 
 
 @pytest.mark.parametrize("engine", ENGINES)
-async def test_the_mark_covers_the_cleanup_after_an_abort_but_not_a_worker_that_outlives_the_call(tmp_path, engine):
+async def test_the_header_covers_the_cleanup_after_an_abort_but_not_a_worker_that_outlives_the_call(tmp_path, engine):
     call_is_over, workers = asyncio.Event(), []
 
     async def work(node):
@@ -140,7 +140,7 @@ async def test_the_mark_covers_the_cleanup_after_an_abort_but_not_a_worker_that_
                 asyncio.get_running_loop().call_later(0.1, call_is_over.set)
 
     async with serving(tmp_path, act, engine=engine) as cluster:
-        await call(cluster.leader, metadata=[MARK])
+        await call(cluster.leader, metadata=[RETRY_HEADER])
         await asyncio.gather(*workers)
         assert await cluster.store.query("SELECT item FROM items") == [(b"worker",)]
 

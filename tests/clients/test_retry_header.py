@@ -1,4 +1,4 @@
-"""Each client marks its retries after an attempt that may have written, and only then."""
+"""Each client adds the retry header after an attempt that may have written, and only then."""
 
 import asyncio
 from contextlib import asynccontextmanager
@@ -14,7 +14,7 @@ from grpc_lite.server.server import AsyncioServer
 from grpc_lite.status import NO_RETRY, NOTHING_WRITTEN, OVERLOADED, REASON
 from pyraft_lite import CallError, LeaderChannel, LeaderStream, grpcio_channel
 from pyraft_lite.clients.leader_channel import RAFT_LEADER
-from pyraft_lite.clients.retry_marks import MARK, served_call
+from pyraft_lite.clients.retry_header import RETRY_HEADER, served_call
 from raftexample.pb.example_pb2 import AddWordRequest, AddWordResponse, AddWordsRequest, AddWordsResponse
 from raftexample.pb.example_pb2_grpc import ExampleServicer, ExampleStub, add_ExampleServicer_to_server
 from tests.clients.test_grpcio_channel import LATE_PINGS, WAIT_TIMEOUT, AsyncCounting, Counting, serving
@@ -38,25 +38,25 @@ def pauses(monkeypatch):
     return failures
 
 
-def marks_in(context):
-    return [tuple(each) for each in context.invocation_metadata()].count(MARK)
+def retry_headers_in(context):
+    return [tuple(each) for each in context.invocation_metadata()].count(RETRY_HEADER)
 
 
 class Failing(ExampleServicer):
     """Fails its first calls with UNAVAILABLE and the given trailers. A stream fails after it has read two requests.
 
     Attributes:
-        marks: How many marks each call had.
-        words: The requests that it has read, each with the marks of its call.
+        retry_headers: How many retry headers each call had.
+        words: The requests that it has read, each with the retry headers of its call.
     """
 
-    def __init__(self, *failures, refuses_marked=False):
+    def __init__(self, *failures, refuses_retries=False):
         self.failures = list(failures)
-        self.refuses_marked = refuses_marked
-        self.marks, self.words, self.timeouts = [], [], []
+        self.refuses_retries = refuses_retries
+        self.retry_headers, self.words, self.timeouts = [], [], []
 
     async def AddWord(self, request, context):
-        self.marks.append(marks_in(context))
+        self.retry_headers.append(retry_headers_in(context))
         self.words.append(request.word)
         self.timeouts.append(context.time_remaining())
         if self.failures:
@@ -65,15 +65,15 @@ class Failing(ExampleServicer):
         return AddWordResponse(commit_index=7)
 
     async def AddWords(self, requests, context):
-        self.marks.append(marks := marks_in(context))
+        self.retry_headers.append(retry_headers := retry_headers_in(context))
         self.metadata = dict(context.invocation_metadata())
-        if marks and self.refuses_marked:
+        if retry_headers and self.refuses_retries:
             await context.abort(StatusCode.UNKNOWN, "no request id")
         if self.failures:
             await anext(requests), await anext(requests)
             await context.abort(StatusCode.UNAVAILABLE, "as told", self.failures.pop(0))
         async for request in requests:
-            self.words.append((request.words[0], marks))
+            self.words.append((request.words[0], retry_headers))
             yield AddWordsResponse()
 
 
@@ -109,24 +109,24 @@ async def calling(style, address, **keywords):
 
 
 @pytest.mark.parametrize(
-    ("failures", "marks"),
+    ("failures", "retry_headers"),
     [
         ([CLEAN, CLEAN], [0, 0, 0]),
         ([CLEAN, DOUBTFUL, CLEAN, DOUBTFUL], [0, 0, 1, 1, 1]),
         ([((REASON, OVERLOADED),)], [0, 1]),
     ],
 )
-async def test_all_attempts_after_a_doubtful_one_are_marked(style, failures, marks):
+async def test_all_attempts_after_a_doubtful_one_have_the_header(style, failures, retry_headers):
     async with serving(service := Failing(*failures)) as address, calling(style, address) as call:
         assert (await call()).commit_index == 7
         await call()
-    assert service.marks == [*marks, 0]
+    assert service.retry_headers == [*retry_headers, 0]
 
 
-async def test_a_mark_that_the_caller_passes_on_is_sent_once(style):
+async def test_a_header_that_the_caller_passes_on_is_sent_once(style):
     async with serving(service := Failing(DOUBTFUL)) as address, calling(style, address) as call:
-        await call(metadata=[MARK])
-    assert service.marks == [1, 1]
+        await call(metadata=[RETRY_HEADER])
+    assert service.retry_headers == [1, 1]
 
 
 @pytest.mark.parametrize(("trailers", "attempts"), [((NO_RETRY,), 1), (CLEAN, 5)])
@@ -135,7 +135,7 @@ async def test_a_call_fails_with_the_status_of_its_last_attempt(style, trailers,
         with pytest.raises(grpc.RpcError) as failed:
             await call()
     assert (failed.value.code(), failed.value.details()) == (StatusCode.UNAVAILABLE, "as told")
-    assert len(service.marks) == attempts
+    assert len(service.retry_headers) == attempts
 
 
 async def test_all_attempts_share_the_timeout(style, monkeypatch):
@@ -173,7 +173,7 @@ async def test_streams_are_noted_in_the_call_that_is_being_served():
 
 
 @pytest.mark.parametrize("style", ["__call__", "future", "aio", "aio intercepted"])
-async def test_an_attempt_that_has_found_no_leader_causes_no_mark(style, pauses):
+async def test_an_attempt_that_has_found_no_leader_does_not_add_the_header(style, pauses):
     server, statuses, service = AsyncioServer(), health.aio.HealthServicer(), Failing()
     await statuses.set(RAFT_LEADER, "NOT_SERVING")
     health_pb2_grpc.add_HealthServicer_to_server(statuses, server)
@@ -186,7 +186,7 @@ async def test_an_attempt_that_has_found_no_leader_causes_no_mark(style, pauses)
             await running
     finally:
         await server.stop()
-    assert service.marks == [0]
+    assert service.retry_headers == [0]
 
 
 @pytest.mark.parametrize("style", ["__call__", "aio"])
@@ -201,7 +201,7 @@ async def test_a_stream_of_grpcio_is_not_repeated():
     async with serving(service := Failing(DOUBTFUL)) as address:
         with grpcio_channel(address, options=LATE_PINGS) as channel, pytest.raises(grpc.RpcError, match="as told"):
             await asyncio.to_thread(list, ExampleStub(channel).AddWords(iter([AddWordsRequest()] * 2)))
-    assert service.marks == [0]
+    assert service.retry_headers == [0]
 
 
 async def test_a_future_retries_its_original_request_in_the_background():
@@ -246,7 +246,7 @@ async def test_a_call_that_is_cancelled_between_attempts_is_not_retried(pauses):
             await until(lambda: len(pauses) == 3)
             assert (future.cancel(), call.cancel(), task.cancel()) == (True, True, True)
             await asyncio.sleep(1.2)
-    assert len(service.marks) == 3
+    assert len(service.retry_headers) == 3
     assert (future.cancelled(), call.cancelled(), awaited.cancelled()) == (True, True, True)
     assert future.code() is await call.code() is StatusCode.CANCELLED
     with pytest.raises(grpc.FutureCancelledError):
@@ -277,7 +277,7 @@ async def send_around_a_failure(service):
             futures.append(stream.send(AddWordsRequest(words=[word])))
 
         def begin(requests):
-            if service.marks and len(futures) == 2:
+            if service.retry_headers and len(futures) == 2:
                 send("c")
             return ExampleStub(channel).AddWords(requests, metadata=[("tenant", "blue")])
 
@@ -290,17 +290,17 @@ async def send_around_a_failure(service):
 
 
 @pytest.mark.parametrize("failures", [[DOUBTFUL], [DOUBTFUL, CLEAN]])
-async def test_only_doubtful_requests_are_resent_on_a_marked_stream(failures):
+async def test_only_doubtful_requests_are_resent_with_the_header(failures):
     assert await send_around_a_failure(service := Failing(*failures)) == [None] * 3
     assert service.words == [("a", 1), ("b", 1), ("c", 0)]
 
 
-async def test_a_stream_that_has_written_nothing_is_resent_unmarked():
+async def test_a_stream_that_has_written_nothing_is_resent_without_the_header():
     assert await send_around_a_failure(service := Failing(CLEAN)) == [None] * 3
-    assert (service.marks, service.words) == ([0, 0], [("a", 0), ("b", 0), ("c", 0)])
+    assert (service.retry_headers, service.words) == ([0, 0], [("a", 0), ("b", 0), ("c", 0)])
 
 
-async def test_a_refusal_of_the_marked_stream_fails_only_the_doubtful_requests():
-    *doubtful, last = await send_around_a_failure(service := Failing(DOUBTFUL, refuses_marked=True))
+async def test_a_refusal_of_the_retried_stream_fails_only_the_doubtful_requests():
+    *doubtful, last = await send_around_a_failure(service := Failing(DOUBTFUL, refuses_retries=True))
     assert [(type(each), each.code()) for each in doubtful] == [(CallError, StatusCode.UNKNOWN)] * 2
     assert (last, service.words) == (None, [("c", 0)])

@@ -3,10 +3,10 @@
 A client cannot tell which calls write, so it retries all of them, and the node decides at the write:
 
 1. A node that fails an attempt before any write says so, with the trailer ``NOTHING_WRITTEN``.
-2. After any other attempt that was sent, the client adds the header ``MARK`` to all further attempts.
-3. In a marked call, the node refuses each write that has no request id.
+2. After any other attempt that was sent, the client adds ``RETRY_HEADER`` to all further attempts.
+3. In a call with that header, the node refuses each write that has no request id.
 
-gRPC's own header ``grpc-previous-rpc-attempts`` cannot serve as the mark, since it also follows a clean refusal.
+gRPC's own header ``grpc-previous-rpc-attempts`` cannot replace it, since it also follows a clean rejection.
 """
 
 from collections.abc import Iterable
@@ -15,7 +15,7 @@ from typing import Protocol
 
 from grpc_lite.status import NOTHING_WRITTEN
 
-MARK = ("raft-retry", "1")
+RETRY_HEADER = ("raft-retry", "1")
 """The header of a call of which a previous attempt may have written."""
 
 
@@ -42,7 +42,7 @@ served_call: ContextVar[ServedCall | None] = ContextVar("served_call", default=N
 def note_outgoing_call() -> None:
     """Keeps the call that the current task serves, if any, from reporting that it has written nothing.
 
-    Its retry then carries the mark, which reaches the other service if the method passes its metadata on.
+    Its retry then has the retry header, which reaches the other service if the method passes its metadata on.
     """
     if (call := served_call.get()) is not None:
         call.outside_calls += 1
