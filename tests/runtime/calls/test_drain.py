@@ -160,7 +160,7 @@ async def test_returned_call_waits_for_the_leader_of_a_later_term(drain):
 
 async def test_stop_waits_for_a_successor_only_while_calls_are_held(drain, clock):
     await step_down(drain)
-    clock.now += drains.LINGER
+    clock.now += drains.LINGER_SECONDS
     assert await finishes(drain.linger())
     held, stop = asyncio.create_task(drain.hold()), asyncio.create_task(drain.linger())
     assert not await finishes(stop)

@@ -114,9 +114,8 @@ async def test_a_corrupt_leader_gives_way(cluster):
 
 
 async def test_without_execute_an_outvoted_leader_gives_way_even_to_a_restarted_voter(cluster, monkeypatch):
-    monkeypatch.setattr(
-        "pyraft_lite.runtime.calls.drain.LINGER", 2 * handover.POLL_INTERVAL
-    )  # b sees a while it stops.
+    # The node "b" sees "a" while "a" stops.
+    monkeypatch.setattr("pyraft_lite.runtime.calls.drain.LINGER_SECONDS", 2 * handover.POLL_INTERVAL)
     monkeypatch.setattr(Scripts, "execute", SqliteFSM.execute)
     await cluster.form("abc")
     cluster.edit("b", INSERT)
