@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from examples.counter import Counter
+from examples.classes.counter import Counter
 from pyraft_lite import Replicated, query
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import free_ports
@@ -26,7 +26,7 @@ ADVICE = "on Windows: use WSL or a Linux container"
 
 CLIENTS = """
 import asyncio, sys
-from examples.counter import Counter
+from examples.classes.counter import Counter
 
 address, down = sys.argv[1:]
 with Counter.connect(address, timeout=60) as counter:
@@ -41,7 +41,7 @@ asyncio.run(main())
 """
 
 IN_MEMORY = """
-from examples.counter import Counter
+from examples.classes.counter import Counter
 from pyraft_lite.testing import check_replay
 
 check_replay(Counter, "backup")
@@ -60,7 +60,7 @@ NODES = """
 import pkgutil
 from pathlib import Path
 import grpc_lite, pyraft_lite, raftexample
-from examples.counter import Counter
+from examples.classes.counter import Counter
 from pyraft_lite import Config, Node, NodeOptions, storage, testing
 
 for package in (grpc_lite, pyraft_lite, raftexample):
@@ -138,6 +138,6 @@ def test_hammer_writes_its_report(run, tmp_path):
 def test_every_module_loads_and_a_node_names_wsl_before_it_creates_files(run, tmp_path):
     (tmp_path / "nodes.py").write_text(NODES)
     assert run("nodes").count(ADVICE) == 6
-    assert ADVICE in run("examples.counter", "127.0.0.1:1", "--data", "data", code=1)
+    assert ADVICE in run("examples.classes.counter", "127.0.0.1:1", "--data", "data", code=1)
     assert ADVICE in run("raftexample.raft_example", "--raft_id", "a", "--address", "127.0.0.1:1", code=1)
     assert not (tmp_path / "data").exists()

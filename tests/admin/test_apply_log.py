@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from examples.counter import Counter
+from examples.classes.counter import Counter
 from pyraft_lite.runtime import Applied
 from pyraft_lite.testing import LocalCluster
 from tests.admin.test_sql import ESCAPED, HOSTILE, NODE

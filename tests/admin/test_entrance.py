@@ -9,7 +9,7 @@ from functools import partial
 import grpc
 import pytest
 
-from examples.counter import Counter
+from examples.classes.counter import Counter
 from grpc_lite import addresses
 from pyraft_lite.clients.targets import FORWARD_TO
 from pyraft_lite.node.calls.interceptor import FORWARDED

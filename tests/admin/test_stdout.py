@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from examples.counter import Counter
+from examples.classes.counter import Counter
 from pyraft_lite.testing import LocalCluster
 from tests.compat.recorded import RELEASES
 from tests.support.example_cluster import program

@@ -21,11 +21,12 @@ from tests.support.recorded_releases import PREVIOUS_RELEASE
 pytestmark = pytest.mark.timeout(300)
 
 
-def each_file(pattern):
-    """Runs a test with each path in the archive that matches the pattern."""
+def each_file(*patterns):
+    """Runs a test with each path in the archive that matches one of the patterns."""
     with tarfile.open(PREVIOUS_PROGRAMS) as archive:
-        paths = [name for name in archive.getnames() if PurePosixPath("/", name).match(f"/{pattern}")]
-    assert paths, f"no recorded program matches {pattern}"
+        names = archive.getnames()
+    paths = [name for pattern in patterns for name in names if PurePosixPath("/", name).match(f"/{pattern}")]
+    assert paths, f"no recorded program matches {patterns}"
     return pytest.mark.parametrize("path", paths)
 
 
@@ -50,7 +51,7 @@ def test_an_example_passes_its_own_tests(programs, path):
     run_python(file.parent, "-m", "pytest", file.name)
 
 
-@each_file("examples/*.py")
+@each_file("examples/*.py", "examples/classes/*.py")
 def test_an_example_in_one_file_defines_its_classes(programs, path):
     file, address = programs / path, f"127.0.0.1:{free_ports(1)[0]}"
     run_python(file.parent, "-c", f"import {file.stem}", NODE=address, NODES=address)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from examples.kv_store import KeyValueStore
+from examples.classes.kv_store import KeyValueStore
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import free_ports
 from tests.compat.recorded import (

@@ -19,7 +19,7 @@ NOT_EXCERPTS = ("asyncio.run(main", "PagedTheatre", "Carts", "delete_old_orders"
 @pytest.mark.parametrize(
     ("guide", "files"),
     [
-        ("docs/classes/writing.md", ["jobs.py", "back_office.py"]),
+        ("docs/classes/writing.md", ["classes/jobs.py", "classes/back_office.py"]),
         (GUIDE, ["sqlite_*/*.py"]),
         ("docs/services/recipes.md", ["sqlite_*/*.py"]),
     ],

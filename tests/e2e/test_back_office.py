@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from examples.back_office import App, lead
+from examples.classes.back_office import App, lead
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import WAIT_TIMEOUT
 from tests.docs.walk_through import ROOT
@@ -37,7 +37,7 @@ def test_faults_lose_no_job_and_schedule_none_twice(tmp_path: Path, monkeypatch:
             pass
         submitted.add((abandoned, "abandoned"))
         with (tmp_path / "workers.log").open("ab") as log:
-            command = [sys.executable, str(ROOT / "examples/back_office.py"), "worker"]
+            command = [sys.executable, str(ROOT / "examples/classes/back_office.py"), "worker"]
             workers = [forks.start(command, log) for _ in range(2)]
         try:
             cluster.wait_for(reports, "a report is done")

@@ -29,7 +29,14 @@ class Servers:
 
     def start(self, number: int) -> None:
         own = {"NODE": self.nodes[number], "NODES": ",".join(self.nodes), "DATA": str(self.directory / str(number))}
-        command = [sys.executable, "-m", "uvicorn", "examples.box_office:app", "--port", str(self.ports[number])]
+        command = [
+            sys.executable,
+            "-m",
+            "uvicorn",
+            "examples.classes.box_office:app",
+            "--port",
+            str(self.ports[number]),
+        ]
         with (self.directory / f"{number}.log").open("ab") as log, patch.dict(os.environ, own):
             self.processes[number] = forks.start(command, log, ROOT)
 

@@ -6,7 +6,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from unittest.mock import patch
 
-from examples.counter import Counter
+from examples.classes.counter import Counter
 from pyraft_lite import Node
 from pyraft_lite.core import formation
 from pyraft_lite.core.errors import RaftError

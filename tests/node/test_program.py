@@ -6,7 +6,7 @@ from importlib.metadata import version
 import pytest
 from click.testing import CliRunner
 
-from examples.counter import Counter
+from examples.classes.counter import Counter
 from pyraft_lite.objects.hosting.command_line import read_arguments
 from tests.compat.surface import PROGRAMS
 from tests.objects.harness import run_forked

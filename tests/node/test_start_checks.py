@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from examples.counter import Counter
+from examples.classes.counter import Counter
 from grpc_lite.addresses import ListenError
 from grpc_lite.server.engines import ENGINES
 from pyraft_lite import Config, Node, NodeOptions, RaftError

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from examples import jobs
+from examples.classes import jobs
 from pyraft_lite import command
 
 

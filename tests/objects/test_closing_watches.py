@@ -11,7 +11,7 @@ from threading import Thread
 
 import pytest
 
-from examples.counter import Counter
+from examples.classes.counter import Counter
 from pyraft_lite.objects.connection import Connection
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports

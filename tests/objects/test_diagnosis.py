@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from examples.counter import Counter
+from examples.classes.counter import Counter
 from pyraft_lite import OutcomeUnknownError, call_timeout
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import free_ports

@@ -6,7 +6,7 @@ from tempfile import NamedTemporaryFile
 
 import pytest
 
-from examples.counter import Counter
+from examples.classes.counter import Counter
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import free_ports
 from tests.objects.harness import run_forked
@@ -15,7 +15,7 @@ from tests.support.sizes import size
 PRELUDE = """
 import asyncio, atexit, os, subprocess, sys, threading, warnings
 from contextlib import ExitStack
-from examples.counter import Counter
+from examples.classes.counter import Counter
 
 address, data = sys.argv[1:]
 
@@ -77,7 +77,7 @@ import sys, threading
 
 def add():
     threading.main_thread().join()
-    from examples.counter import Counter
+    from examples.classes.counter import Counter
     with Counter.connect(sys.argv[1], timeout=40) as counter:
         counter.add()
     print("closed")

@@ -7,7 +7,7 @@ from datetime import timedelta
 import pytest
 from fastapi import Depends, FastAPI
 
-from examples.counter import Counter
+from examples.classes.counter import Counter
 from pyraft_lite import Replicated, call_timeout, command, idempotency_key, query
 from pyraft_lite.locks import Locks
 from pyraft_lite.testing.processes import free_ports

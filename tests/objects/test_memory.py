@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from examples.counter import Counter
+from examples.classes.counter import Counter
 from pyraft_lite import RaftError, Replicated, command, query
 from pyraft_lite.storage.backups import open_backup, write_backup
 from tests.compat.releases.v0_11_0.reminders import Reminder, Reminders

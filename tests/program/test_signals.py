@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from examples.counter import Counter
+from examples.classes.counter import Counter
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, LocalNode
 from tests.e2e.harness import FLAGS

@@ -8,7 +8,7 @@ from unittest.mock import patch
 
 import pytest
 
-from examples.counter import Counter
+from examples.classes.counter import Counter
 from grpc_lite import system
 from grpc_lite.client.connection import GrpcConnection
 from pyraft_lite import IdempotencyKeyError, Replicated, command, idempotency_key

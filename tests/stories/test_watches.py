@@ -8,7 +8,7 @@ from math import inf
 
 import pytest
 
-from examples.counter import Counter
+from examples.classes.counter import Counter
 from pyraft_lite.locks import Locks
 from pyraft_lite.objects.hosting import serving
 from pyraft_lite.objects.testing.simulation import play

@@ -4,7 +4,7 @@ import signal
 
 import pytest
 
-from examples.counter import Counter
+from examples.classes.counter import Counter
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import LocalClusterError
 

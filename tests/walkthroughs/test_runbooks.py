@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from msgspec import Raw
 
-from examples.counter import Counter
+from examples.classes.counter import Counter
 from pyraft_lite.objects.errors import UpgradeNeededError
 from pyraft_lite.objects.machine.machine import ObjectMachine
 from tests.docs.walk_through import ROOT

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from examples.scheduler import Runs, run_once
+from examples.classes.scheduler import Runs, run_once
 from pyraft_lite.testing.processes import free_ports
 from tests.docs.walk_through import ROOT
 
@@ -34,7 +34,7 @@ async def test_two_leaders_in_one_period_start_the_job_once() -> None:
 def test_nine_workers_start_no_job_twice_across_failovers(tmp_path: Path) -> None:
     addresses = [f"127.0.0.1:{port}" for port in free_ports(3)]
     log = tmp_path / "log"
-    command = [sys.executable, "-m", "uvicorn", "scheduler:app", "--app-dir", str(ROOT / "examples")]
+    command = [sys.executable, "-m", "uvicorn", "scheduler:app", "--app-dir", str(ROOT / "examples/classes")]
     command += ["--host", "127.0.0.1", "--port", "0", "--workers", "3"]
 
     def reports() -> list[tuple[str, int]]:

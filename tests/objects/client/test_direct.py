@@ -16,7 +16,7 @@ from itertools import count
 
 import pytest
 
-from examples.counter import Counter
+from examples.classes.counter import Counter
 from grpc_lite.client import blocking
 from grpc_lite.client.connection import PROBE_INTERVAL
 from pyraft_lite import OutcomeUnknownError, call_timeout, command, idempotency_key, query

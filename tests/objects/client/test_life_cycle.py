@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from examples.counter import Counter
+from examples.classes.counter import Counter
 from grpc_lite.server import connections
 from pyraft_lite.clients.backoff import Backoff
 from pyraft_lite.locks import Locks

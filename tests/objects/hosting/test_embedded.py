@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from examples.counter import Counter
+from examples.classes.counter import Counter
 from grpc_lite.addresses import ListenError
 from pyraft_lite import OutcomeUnknownError, Replicated, command, query
 from pyraft_lite.core.errors import StorageError

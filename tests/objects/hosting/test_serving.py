@@ -10,7 +10,7 @@ from tests.objects.harness import run_forked
 
 PROGRAM = """
 import logging
-from examples.counter import Counter
+from examples.classes.counter import Counter
 from pyraft_lite import serve
 handlers = [logging.StreamHandler(), logging.FileHandler({file!r})]
 logging.basicConfig(level=logging.INFO, format="own %(levelname)s %(message)s", handlers=handlers)

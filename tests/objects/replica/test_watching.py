@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from examples.counter import Counter
+from examples.classes.counter import Counter
 from pyraft_lite.locks import Locks
 from pyraft_lite.testing import LocalCluster
 

@@ -250,7 +250,7 @@ def test_a_node_without_a_class_is_explained(tmp_path):
 def test_a_class_without_pydantic_does_not_import_it():
     program = """
 import sys
-from examples.jobs import JobQueue
+from examples.classes.jobs import JobQueue
 from pyraft_lite.objects.methods import methods_of
 from pyraft_lite.objects.services.json_methods import JsonMethod
 reasons = {JsonMethod(JobQueue, each).description.unsupported for each in methods_of(JobQueue).values()}

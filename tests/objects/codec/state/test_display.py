@@ -22,7 +22,7 @@ import pydantic
 import pytest
 from pydantic import Secret, SecretBytes, SecretStr
 
-from examples import counter
+from examples.classes import counter
 from pyraft_lite import Replicated
 from pyraft_lite.objects.codec.state.display import JsonWriter
 from pyraft_lite.objects.compat.formats import ClusterVersion

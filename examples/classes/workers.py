@@ -1,4 +1,4 @@
-"""A web application that submits jobs, and a worker that does them. Both run beside the nodes of examples/jobs.py.
+"""A web application that submits jobs, and a worker that does them. Both run beside the nodes of jobs.py.
 
 Run them on any machine, with the addresses of the nodes in the environment::
 
