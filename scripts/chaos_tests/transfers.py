@@ -244,7 +244,7 @@ class Transfers(Load):
     async def finish(self, cluster: Cluster, faults: Counter[str]) -> dict[str, object]:
         """Checks that the comparison finds the replicas equal, and that it finds a cent that one of them has gained."""
         await asyncio.to_thread(_wait_for_comparison, cluster, equal=NODES)
-        # The run may have ended during a deploy, and nodes of different versions never outvote each other.
+        # The run may have ended during a deploy, and a different version never puts a replica in the minority.
         await asyncio.to_thread(cluster.restart_all)
         await asyncio.to_thread(_wait_for_comparison, cluster, equal=NODES)
         victim = cluster.machines[0]

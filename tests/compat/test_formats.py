@@ -27,7 +27,7 @@ def test_a_stored_difference_is_still_reported(tmp_path):
     found = record.current
     assert (found.time, found.fields, found.first, found.last) == (1_800_000_000.5, ["items"], 4, 9)
     assert found.text == "items differs from b after entries 4 to 9"
-    assert record.is_outvoted
+    assert record.is_in_minority
 
 
 def test_a_snapshot_restores_the_copies_of_filled_fields():

@@ -119,7 +119,7 @@ def test_a_survivor_warns_of_dropped_entries_whose_commit_it_has_forgotten(terms
 
 REVEALED_BY = {
     bugs.the_first_election_waits_for_nobody: (test_how_long_a_candidate_waits, ["B"], 30),
-    bugs.a_candidate_outvotes_a_running_survivor: (test_how_long_a_candidate_waits, ["B", "C"], 60),
+    bugs.a_candidate_ignores_a_running_survivor: (test_how_long_a_candidate_waits, ["B", "C"], 60),
     bugs.a_late_survivor_runs_on: (test_a_late_survivor, AppendEntriesRequest(TERM, peer("B"), 5, TERM), True),
 }
 

@@ -17,7 +17,7 @@ STATUSES = {
     "floor": NodeResponse(trouble=FLOOR),
     "full": NodeResponse(trouble=FLOOR, disk_full=True),
     "corrupt": NodeResponse(trouble={"is_corrupt": True}),
-    "outvoted": NodeResponse(findings={"outcome": "different"}),
+    "minority": NodeResponse(findings={"outcome": "different"}),
     "pending": NodeResponse(trouble=PENDING),
     "pending+low": NodeResponse(trouble=PENDING | LOW),
     "pending+floor": NodeResponse(trouble=PENDING | FLOOR),
@@ -33,7 +33,7 @@ TABLE = {
     "floor": ("healthy pending", "pending"),
     "full": ("healthy pending", "pending pending+low"),
     "corrupt": ("healthy low pending pending+low", "pending pending+low"),
-    "outvoted": ("healthy low pending pending+low", "pending pending+low"),
+    "minority": ("healthy low pending pending+low", "pending pending+low"),
     "pending": ("", ""),
     "pending+low": ("floor", ""),
     "pending+floor": ("healthy low floor pending", "pending"),
@@ -43,7 +43,7 @@ TABLE = {
 
 
 def condition(name, beside):
-    return condition_of(STATUSES[name], [STATUSES[beside]])._replace(is_outvoted=name == "outvoted")
+    return condition_of(STATUSES[name], [STATUSES[beside]])._replace(is_in_minority=name == "minority")
 
 
 @pytest.mark.parametrize("leader", STATUSES)
@@ -65,10 +65,10 @@ def test_no_two_nodes_yield_to_each_other():
 @pytest.mark.parametrize(
     ("equal_index", "uptime", "yields"), [(7, 9, True), (0, 9, True), (6, 9, False), (7, 1, False)]
 )
-def test_an_outvoted_leader_needs_a_voter_that_was_equal_and_predates_a_deploy(equal_index, uptime, yields):
+def test_a_leader_in_the_minority_needs_a_voter_that_was_equal_and_predates_a_deploy(equal_index, uptime, yields):
     voter = NodeResponse(findings={"rounds": {"equal_index": equal_index, "uptime": uptime}})
     trust = is_trusted(voter, differs_at=7, least_uptime=5)
-    assert should_yield(condition("outvoted", "healthy"), Condition(), is_trusted=trust) == yields
+    assert should_yield(condition("minority", "healthy"), Condition(), is_trusted=trust) == yields
     assert should_yield(Condition(has_diverged=True, is_corrupt=True), Condition(), is_trusted=trust)
 
 

@@ -129,7 +129,7 @@ class Guard:
         """Raises DivergedError if the state must not be stored."""
 
     @property
-    def is_outvoted(self) -> bool:
+    def is_in_minority(self) -> bool:
         """Whether a majority of a service's members has agreed on a different state than this node's."""
         return False
 

@@ -29,13 +29,13 @@ class Condition(NamedTuple):
     Attributes:
         is_ready: It has caught up, has a usable disk, and is not stuck. A leader does not yield for lack of that.
         rejects_writes: As the leader, it would reject writes, because of its own floor or that of a different voter.
-        is_outvoted: Only a node itself knows this. It has then also diverged.
+        is_in_minority: Only a node itself knows this. It has then also diverged.
     """
 
     is_ready: bool = True
     is_corrupt: bool = False
     has_diverged: bool = False
-    is_outvoted: bool = False
+    is_in_minority: bool = False
     is_low_on_space: bool = False
     is_below_floor: bool = False
     rejects_writes: bool = False
@@ -51,8 +51,8 @@ def handicap(node: Condition) -> tuple[Ability, str]:
         return Ability.NOTHING, "lacks the disk space for its revisions"
     if node.is_corrupt:
         return Ability.READ, "has a corrupt database"
-    if node.is_outvoted:
-        return Ability.READ, "has been outvoted"
+    if node.is_in_minority:
+        return Ability.READ, "has a minority replica"
     if node.is_below_floor:
         return Ability.READ, "is out of disk space"
     return Ability.WRITE, ""
@@ -79,7 +79,7 @@ def should_yield(leader: Condition, voter: Condition, *, is_trusted: bool) -> bo
     if leader.has_diverged and not is_trusted:
         return False
     # Leadership would otherwise circle among volumes that fill at the same rate.
-    return leader.is_outvoted or not voter.is_low_on_space
+    return leader.is_in_minority or not voter.is_low_on_space
 
 
 def should_ask(voter: Condition, leader: Condition, *, can_commit: bool = True) -> bool:
@@ -108,7 +108,7 @@ def rank(
 ) -> tuple[int, bool, bool, bool, int, str]:
     """Sorts the best successor first. A pending revision may still fail.
 
-    An outvoted leader withholds its snapshot, so a voter that needs one cannot catch up during a transfer.
+    A leader in the minority withholds its snapshot, so a voter that needs one cannot catch up during a transfer.
     """
     is_equal = voter.findings.outcome == EQUAL
     is_pending = condition.has_pending_revision

@@ -50,24 +50,24 @@ def test_a_reason_names_few_parts_and_the_nodes():
     own, other = Answer("1", dict.fromkeys("abcdefg", b"1")), Answer("1", {})
     reason = judge(own, {"n2": other, "n3": other}, 3).reason
     assert reason == "the parts 'a', 'b', 'c', 'd', 'e' and 2 more differ from n2 and n3"
-    assert judge(own, {"n2": other, "n3": other}, 3).is_outvoted
-    assert not judge(own, {"n2": other, "n3": Answer("1", dict.fromkeys("abcdefg", b"3"))}, 3).is_outvoted
+    assert judge(own, {"n2": other, "n3": other}, 3).is_in_minority
+    assert not judge(own, {"n2": other, "n3": Answer("1", dict.fromkeys("abcdefg", b"3"))}, 3).is_in_minority
     assert judge(own, {"n2": other}, 3).reason.endswith("from n2 (only 2 of 3 members could be compared)")
     judgment = judge(Answer("2", {"a": b"1"}), {"n2": other, "n3": other}, 3)
     assert judgment.outcome is Outcome.NOT_COMPARED
     assert judgment.reason == "its version differs from that of n2 and n3, and so does its digest of the part 'a'"
 
 
-def test_versions_with_a_common_encoding_differ_but_outvote_nobody():
+def test_versions_with_a_common_encoding_differ_but_put_nobody_in_the_minority():
     old, new = Answer("1", {"schema": b"s"}), Answer("2", {"schema": b"s", "rows": b"r"})
     split = judge(old, {"b": new, "c": new}, 3, "schema")
-    assert (split.outcome, split.parts, split.is_outvoted) == (Outcome.DIFFERENT, ["rows"], False)
+    assert (split.outcome, split.parts, split.is_in_minority) == (Outcome.DIFFERENT, ["rows"], False)
     assert judge(new, {"a": old, "c": new}, 3, "schema").outcome is Outcome.EQUAL
     legacy = Answer("0", {"rows": b"other encoding"})
     assert judge(new, {"a": legacy, "c": legacy}, 3, "schema").outcome is Outcome.NOT_COMPARED
 
 
-def test_an_outvoted_node_alone_makes_no_other_different():
-    own, outvoted = Answer("1", {"rows": b"right"}), Answer("1", {"rows": b"wrong"}, is_outvoted=True)
-    assert judge(own, {"b": outvoted}, 3).outcome is Outcome.NOT_COMPARED
-    assert judge(own, {"b": outvoted, "c": outvoted}, 3).is_outvoted
+def test_a_minority_replica_alone_makes_no_other_different():
+    own, minority = Answer("1", {"rows": b"right"}), Answer("1", {"rows": b"wrong"}, is_in_minority=True)
+    assert judge(own, {"b": minority}, 3).outcome is Outcome.NOT_COMPARED
+    assert judge(own, {"b": minority, "c": minority}, 3).is_in_minority

@@ -32,9 +32,9 @@ def misjudge_corruption(patch, is_corrupt):
     patch.setattr(Handover, "_condition", property(lambda x: condition(x)._replace(is_corrupt=is_corrupt(x._raft))))
 
 
-@fitness_mutant(profile="outvoted_leader")
-def an_outvoted_leader_stays(patch):
-    """An outvoted leader starts no transfer."""
+@fitness_mutant(profile="leader_in_minority")
+def a_leader_in_the_minority_stays(patch):
+    """A leader in the minority starts no transfer."""
     patch.setattr(Handover, "_is_due", False)
 
 
@@ -52,36 +52,36 @@ def a_healthy_leader_gives_way(patch):
 
 @fitness_mutant(profile="restarted_voters")
 def a_restarted_voter_takes_over(patch):
-    """An outvoted leader gives way to a voter that may have a bad deploy of ``execute``."""
+    """A leader in the minority gives way to a voter that may have a bad deploy of ``execute``."""
     patch.setattr(Handover, "_note_role", lambda self, change: setattr(self, "_joined_at", inf))
 
 
 @fitness_mutant(profile="failed_transfer")
 def a_handover_has_no_backoff(patch):
-    """An outvoted leader starts one transfer after the other."""
+    """A leader in the minority starts one transfer after the other."""
     patch.setattr(handover, "BACKOFF", 0)
 
 
-@fitness_mutant(profile="outvoted_leader")
+@fitness_mutant(profile="leader_in_minority")
 def a_snapshot_is_sent_despite_a_successor(patch):
-    """An outvoted leader copies its data to a new node, although a fit voter could."""
+    """A leader in the minority copies its data to a new node, although a fit voter could."""
     patch.setattr(Handover, "before_sending_snapshot", Guard.before_sending_snapshot)
 
 
 @fitness_mutant(profile="waiting_voters")
 def a_diverged_snapshot_overwrites_data(patch):
-    """An outvoted leader without a successor treats a member with data like an empty one."""
+    """Without a successor, a leader in the minority treats a member with data like an empty one."""
     patch.setattr(Internals, "empty_peers", property(lambda raft: set(raft.lags)))
 
 
 @fitness_mutant(profile="restarted_voters")
 def a_snapshot_is_withheld_without_a_successor(patch):
-    """A new node waits forever for the snapshot of an outvoted leader."""
+    """A new node waits forever for the snapshot of a leader in the minority."""
     patch.setattr(handover, "SNAPSHOT_DELAY", inf)
 
 
-@fitness_mutant(profile="outvoted_leader")
-def an_outvoted_leader_runs_transactions(patch):
+@fitness_mutant(profile="leader_in_minority")
+def a_leader_in_the_minority_runs_transactions(patch):
     """Functions compute their writes from a database that is known to be wrong."""
     require_unchanged = Transactions._require_unchanged
 
@@ -93,7 +93,7 @@ def an_outvoted_leader_runs_transactions(patch):
     patch.setattr(Transactions, "_require_unchanged", ignore_guard)
 
 
-@fitness_mutant(profile="outvoted_follower")
+@fitness_mutant(profile="follower_in_minority")
 def a_stop_ignores_fitness(patch):
     """A stopping leader leaves the choice of its successor to Raft."""
     patch.setattr(ServiceGuard, "stepping_down", lambda guard, successor: nullcontext(successor))

@@ -26,7 +26,7 @@ def the_first_election_waits_for_nobody(patch):
 
 
 @mutant("R25", budget=0)
-def a_candidate_outvotes_a_running_survivor(patch):
+def a_candidate_ignores_a_running_survivor(patch):
     """After its wait, a candidate ignores a better one that is still waiting."""
     patch.setattr(FirstElection, "note", lambda *_: None)
 

@@ -113,7 +113,7 @@ async def test_a_corrupt_leader_gives_way(cluster):
     await until(lambda: cluster.nodes["a"].raft.state is State.LEADER)
 
 
-async def test_without_execute_an_outvoted_leader_gives_way_even_to_a_restarted_voter(cluster, monkeypatch):
+async def test_without_execute_a_leader_in_the_minority_gives_way_even_to_a_restarted_voter(cluster, monkeypatch):
     # The node "b" sees "a" while "a" stops.
     monkeypatch.setattr("pyraft_lite.runtime.calls.drain.LINGER_SECONDS", 2 * handover.POLL_INTERVAL)
     monkeypatch.setattr(Scripts, "execute", SqliteFSM.execute)
@@ -137,7 +137,7 @@ async def test_with_execute_restarted_voters_are_no_successors_and_get_the_snaps
     cluster.edit("a", INSERT)
     await leader.snapshot()
     await run_round(cluster)
-    assert leader.guard.is_outvoted
+    assert leader.guard.is_in_minority
     await cluster.stop("c")
     shutil.rmtree(cluster.directory / "c")
     replaced = await cluster.start("c")
@@ -147,14 +147,14 @@ async def test_with_execute_restarted_voters_are_no_successors_and_get_the_snaps
     assert leader.state is State.LEADER
 
 
-async def test_an_outvoted_leader_overwrites_a_member_only_once_it_is_empty(cluster, monkeypatch):
+async def test_a_leader_in_the_minority_overwrites_a_member_only_once_it_is_empty(cluster, monkeypatch):
     monkeypatch.setattr(handover, "SNAPSHOT_DELAY", 0.5)
     store = await cluster.form("abc")
     leader = cluster.nodes["a"].raft
     await start_new_term(cluster)
     cluster.edit("a", INSERT)
     await run_round(cluster)
-    assert leader.guard.is_outvoted
+    assert leader.guard.is_in_minority
     await cluster.stop("c")
     await leader.apply_all([b"[]"] * (leadership.SUCCESSOR_LAG + 1))
     await leader.snapshot()
@@ -199,7 +199,7 @@ async def test_a_deploy_takes_a_snapshot_only_where_it_has_not_split_the_replica
     await wait_for_version_file(cluster, "b", "2")
     assert good.latest_snapshot
     assert bad.latest_snapshot is cluster.nodes["a"].raft.internal.latest_snapshot is None
-    assert not bad.guard.is_outvoted
+    assert not bad.guard.is_in_minority
 
 
 async def test_a_lone_node_takes_one_snapshot_for_each_new_version_of_execute(cluster, monkeypatch):

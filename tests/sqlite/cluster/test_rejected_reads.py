@@ -30,13 +30,13 @@ async def test_an_argument_is_not_taken_for_local(kind, argument):
         assert await store.read(lambda db, name="everybody": name, True) == "everybody"
 
 
-async def test_an_outvoted_replica_forwards_reads_until_it_is_equal(cluster):
+async def test_a_minority_replica_forwards_reads_until_it_is_equal(cluster):
     await cluster.form("abc")
     await run_round(cluster)
     store, node, counts = cluster.stores["c"], cluster.nodes["c"], []
     cluster.edit("c", INSERT)
     await run_round(cluster)
-    await until(lambda: node.raft.guard.is_outvoted)
+    await until(lambda: node.raft.guard.is_in_minority)
     with pytest.raises(NotLeaderError, match="Diverged service"):
         await store.read(lambda db: run(db, COUNT), local=True)
 
@@ -51,5 +51,5 @@ async def test_an_outvoted_replica_forwards_reads_until_it_is_equal(cluster):
 
     cluster.edit("c", "DELETE FROM parent")
     await run_round(cluster)
-    await until(lambda: not node.raft.guard.is_outvoted)
+    await until(lambda: not node.raft.guard.is_in_minority)
     assert await store.query(COUNT, local=True) == [(0,)]

@@ -107,7 +107,7 @@ async def test_a_round_reports_a_corrupt_page_that_no_call_reads(cluster):
     await cluster.wait_for_verdict("its database is corrupt")
 
 
-async def test_a_node_that_is_outvoted_for_lost_rows_keeps_its_larger_snapshot(cluster, monkeypatch):
+async def test_a_node_in_the_minority_for_lost_rows_keeps_its_larger_snapshot(cluster, monkeypatch):
     store = await cluster.form("abc")
     leader, follower = cluster.nodes["a"].raft, cluster.nodes["b"].raft
     await store.submit(script("INSERT INTO parent VALUES (1, zeroblob(500000))"))

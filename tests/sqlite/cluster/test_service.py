@@ -314,7 +314,7 @@ async def test_overlapping_reads_do_not_keep_the_wal_growing(cluster, monkeypatc
         each.cancel()
 
 
-async def test_an_outvoted_node_keeps_its_good_snapshot(cluster):
+async def test_a_minority_replica_keeps_its_good_snapshot(cluster):
     cluster.config = {"snapshot_interval": 0.05, "snapshot_threshold": 1}
     store = await cluster.form("abc")
     good, bad = cluster.nodes["b"].raft, cluster.nodes["c"].raft

@@ -86,12 +86,12 @@ async def test_a_quiet_node_forgets_but_takes_no_harmful_or_needless_snapshot(si
 
     monkeypatch.setattr(DatabaseRecorder, "_oldest_time", lambda _: time.time())
     with monkeypatch.context() as patch:
-        is_outvoted = PropertyMock(return_value=True)
-        patch.setattr(type(raft.guard), "postpones_snapshots", is_outvoted)
+        is_in_minority = PropertyMock(return_value=True)
+        patch.setattr(type(raft.guard), "postpones_snapshots", is_in_minority)
         patch.setattr(raft, "snapshot", AsyncMock())
         await history.flush()
-        is_outvoted.reset_mock()
-        await until(lambda: is_outvoted.call_count > 5)
+        is_in_minority.reset_mock()
+        await until(lambda: is_in_minority.call_count > 5)
         raft.snapshot.assert_not_called()
 
     await until(lambda: raft.internal.latest_snapshot)

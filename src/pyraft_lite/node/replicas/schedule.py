@@ -50,8 +50,8 @@ class Schedule:
         if raft.state is not State.LEADER or len(raft.configuration.servers) < 2 or raft.disk_full:
             return False
         pause = max(self._interval, REST_PER_DIGEST * self._digest_time, REST_PER_FREEZE * raft.freeze_time)
-        # An outvoted leader may log nothing, while a voter that has missed the round needs one to succeed it.
-        if raft.applied_index == self._index and not raft.guard.is_outvoted:
+        # A leader in the minority may log nothing, while a voter that has missed the round needs one to succeed it.
+        if raft.applied_index == self._index and not raft.guard.is_in_minority:
             pause = max(pause, IDLE_INTERVAL)
         return system.monotonic() - self._since >= pause
 

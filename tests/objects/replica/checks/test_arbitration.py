@@ -10,7 +10,7 @@ from pyraft_lite.objects.codec.state.digests import Part, Slice
 from pyraft_lite.objects.machine.field_copies import UNSEEN, FieldCopies
 from pyraft_lite.objects.replica.checks.arbitration import (
     Keep,
-    Outvote,
+    MinorityEvidence,
     OwnState,
     Refuse,
     Wait,
@@ -73,8 +73,8 @@ def table(rows: dict[str, tuple]):
     return pytest.mark.parametrize(("own", "reports", "expected"), rows.values(), ids=rows)
 
 
-def outvoted(*voters: Server, is_rollout: bool = False) -> Outvote:
-    return Outvote(["stock"], [*voters], is_rollout)
+def evidence_from(*voters: Server, is_rollout: bool = False) -> MinorityEvidence:
+    return MinorityEvidence(["stock"], [*voters], is_rollout)
 
 
 LOGGED = {"stock": 9}
@@ -86,40 +86,40 @@ NINE = voter(stock=9)
         "nobody answers": (leader(), [], Keep()),
         "all agree": (leader(), [voter(), voter()], Keep()),
         "one ally, one opponent": (leader(), [NINE, voter()], Keep()),
-        "a majority": (leader(), [NINE, NINE], YieldTo(A, outvote=outvoted(A, B))),
+        "a majority": (leader(), [NINE, NINE], YieldTo(A, evidence=evidence_from(A, B))),
         "a majority against a transferred state": (leader(has_transferred_state=True), [NINE, NINE], Keep()),
         "a majority of the previous release against a transferred state": (
             leader(has_transferred_state=True),
             [voter(stock=9, release=2)] * 2,
-            YieldTo(A, outvote=outvoted(A, B, is_rollout=True)),
+            YieldTo(A, evidence=evidence_from(A, B, is_rollout=True)),
         ),
         "a majority with served copies against a transferred state": (
             leader(copy=UNSEEN, has_transferred_state=True),
             [voter(tags=9, copy=70)] * 2,
-            YieldTo(A, outvote=Outvote(["tags"], [A, B], False)),
+            YieldTo(A, evidence=MinorityEvidence(["tags"], [A, B], False)),
         ),
         "a majority of five": (
             leader(majority=3),
             [voter(), NINE, NINE, NINE],
-            YieldTo(B, outvote=outvoted(B, C, D)),
+            YieldTo(B, evidence=evidence_from(B, C, D)),
         ),
         "a majority with a different release": (
             leader(),
             [NINE, voter(stock=9, release=2)],
-            YieldTo(A, outvote=outvoted(A, B, is_rollout=True)),
+            YieldTo(A, evidence=evidence_from(A, B, is_rollout=True)),
         ),
-        "a majority without repairs": (leader(is_checked=False), [NINE, NINE], Keep(outvote=outvoted(A, B))),
+        "a majority without repairs": (leader(is_checked=False), [NINE, NINE], Keep(evidence=evidence_from(A, B))),
         "opponents that disagree": (leader(), [NINE, voter(stock=8)], Keep()),
         "opponents that are known to differ": (leader(), [voter("stock", stock=9)] * 2, Keep()),
         "opponents that lack a guarded copy": (leader(copy=70), [voter(tags=1, copy=UNSEEN)] * 2, Keep()),
         "one against one": (leader(), [NINE], Keep()),
-        "the log breaks the tie": (leader(logged=LOGGED), [NINE], YieldTo(A, outvote=outvoted(A))),
+        "the log breaks the tie": (leader(logged=LOGGED), [NINE], YieldTo(A, evidence=evidence_from(A))),
         "the log against an ally": (leader(logged=LOGGED), [NINE, voter()], Keep()),
         "the log against a served state": (leader(logged=LOGGED, has_served=True), [NINE], Keep()),
         "the log and a different release": (leader(logged=LOGGED), [voter(stock=9, release=2)], Keep()),
     }
 )
-def test_a_leader_that_knows_of_no_difference_yields_only_if_outvoted(own, reports, expected):
+def test_a_leader_that_knows_of_no_difference_yields_only_if_in_the_minority(own, reports, expected):
     assert decide(own, arriving(reports)) == expected
 
 

@@ -11,8 +11,8 @@ A new leader goes through three steps:
 3. It does as :func:`decide` says.
 
 For example, node c is elected among a, b and c, and knows of no difference. Its digest of ``stock`` is 7, but a and b
-both report 9. They are a majority, so c is outvoted in ``stock``. Now c has one wrong field and a has none, so the
-decision is to yield to a. Had b reported 7, c would have kept its state, and a would have been repaired.
+both report 9. They are a majority, so c is in the minority for ``stock``. Now c has one wrong field and a has none, so
+the decision is to yield to a. Had b reported 7, c would have kept its state, and a would have been repaired.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -74,8 +74,8 @@ class OwnState:
 
 
 @dataclass(frozen=True, slots=True)
-class Outvote:
-    """The voters have shown that a leader differs, which it did not know.
+class MinorityEvidence:
+    """Shows that a leader's state is in the minority, which the leader did not know.
 
     Attributes:
         fields: The fields in which it differs.
@@ -90,9 +90,9 @@ class Outvote:
 
 @dataclass(frozen=True, kw_only=True)
 class _Decision:
-    """Whatever the decision is, the leader first records ``outvote`` as a difference, if there is one."""
+    """Whatever the decision is, the leader first records ``evidence`` as a difference, if there is one."""
 
-    outvote: Outvote | None = None
+    evidence: MinorityEvidence | None = None
 
 
 @dataclass(frozen=True)
@@ -129,26 +129,26 @@ def decide(own: OwnState, reports: Reports) -> Decision:
     if own.is_unconfirmed:  # Even a matching first slice would leave the rest of the state open.
         for server in _find_votes(own, reports):
             return YieldTo(server)
-    outvote = None
+    evidence = None
     if not own.wrong:
-        outvote = _find_outvote(own, reports)
-    if outvote is not None:
-        own = replace(own, wrong=frozenset(outvote.fields), needs_repair=own.is_checked)
-        reports = {server: reports[server] for server in outvote.voters}
+        evidence = _find_minority_evidence(own, reports)
+    if evidence is not None:
+        own = replace(own, wrong=frozenset(evidence.fields), needs_repair=own.is_checked)
+        reports = {server: reports[server] for server in evidence.voters}
 
     if not own.needs_repair:
-        return Keep(outvote=outvote)
+        return Keep(evidence=evidence)
     better = _find_better(own, reports)
     if better is not None:
-        return YieldTo(better, outvote=outvote)
+        return YieldTo(better, evidence=evidence)
     if own.refusal:
-        return Refuse(own.refusal, outvote=outvote)
+        return Refuse(own.refusal, evidence=evidence)
     has_majority = len(reports) + 1 >= own.majority
     # A follower never gives up a guarded copy, so a leader that differs only in its copies can overwrite no data.
     differs_only_in_copies = own.wrong == own.other_copies
     if has_majority or differs_only_in_copies:
-        return Keep(overrules=True, outvote=outvote)
-    return Wait(outvote=outvote)
+        return Keep(overrules=True, evidence=evidence)
+    return Wait(evidence=evidence)
 
 
 def has_heard_enough(own: OwnState, reports: Reports, pending: int) -> bool:
@@ -187,16 +187,16 @@ def may_succeed(own: OwnState, report: Report) -> bool:
     return _compare_copies(own, report) in (Relation.POORER, Relation.CONFLICT)
 
 
-def _find_outvote(own: OwnState, reports: Reports) -> Outvote | None:
-    """Returns how the voters outvote a leader that knows of no difference; None if they do not.
+def _find_minority_evidence(own: OwnState, reports: Reports) -> MinorityEvidence | None:
+    """Returns the evidence that puts a leader in the minority, or None. The leader itself knows of no difference.
 
     Normally that takes a majority of voters that agree with each other. But the previous leader is often down, so that
     in a cluster of three, one node stands against one. The digests that the previous leader has logged then break the
     tie: a voter that still matches them wins against a leader with which no voter agrees. That does not hold if this
     node has served clients since those digests, because its state is then the one that clients know.
 
-    Voters with this node's release cannot outvote the state that the previous release has just transferred, unless it
-    lacks a served copy. They may all have computed new results without noticing (G16).
+    Voters with this node's release do not count against the state that the previous release has just transferred,
+    unless it lacks a served copy. They may all have computed new results without noticing (G16).
     """
     votes = _find_votes(own, reports)
     opponents = _find_opponents(own, votes)
@@ -209,7 +209,7 @@ def _find_outvote(own: OwnState, reports: Reports) -> Outvote | None:
         agreeing = [server for server, each in opponents.items() if not _find_different(own, report.slice, each.slice)]
         if len(agreeing) >= own.majority or (log_breaks_tie and _matches_log(own, report, fields)):
             is_rollout = any(reports[server].release != own.release for server in agreeing)
-            return Outvote(fields, agreeing, is_rollout)
+            return MinorityEvidence(fields, agreeing, is_rollout)
     return None
 
 
