@@ -21,7 +21,7 @@ def leader_with_reports(monkeypatch, voters, entries):
         state=State.LEADER, internal=SimpleNamespace(managed=object()), applied_index=9, configuration=configuration
     )
     schedule = Schedule(raft, 60)
-    schedule.note_marker(5)
+    schedule.note_round_entry(5)
     return raft, schedule
 
 

@@ -141,8 +141,8 @@ async def test_commands_wait_for_a_comparison_of_the_live_state(tmp_path, wrap):
     fsm = Live()
     async with single_node(tmp_path, wrap(fsm)) as raft:
         digester = Digester(raft.internal.runner, lambda view: view.read() or ())
-        raft.internal.runner.on_marker = lambda marker: digester.start(Digest(marker))
-        await asyncio.gather(raft.internal.append_marker(), apply_while_read(raft, fsm))
+        raft.internal.runner.on_round_entry = lambda entry: digester.start(Digest(entry))
+        await asyncio.gather(raft.internal.append_round_entry(), apply_while_read(raft, fsm))
         await digester.close()
     assert (fsm.seen, fsm.commands) == ([], [b"later"])
 

@@ -29,7 +29,7 @@ def a_round_digests_a_later_state(patch):
         return index, (await runner.freeze())[1]
 
     def start(digester, digest):
-        frozen = asyncio.ensure_future(freeze_later(digester._runner, digest.marker.index))
+        frozen = asyncio.ensure_future(freeze_later(digester._runner, digest.round_entry.index))
         return asyncio.create_task(digester._run(digest, frozen))
 
     patch.setattr(guard.Digester, "start", start)

@@ -2,8 +2,8 @@
 
 A round has four steps:
 
-1. The leader appends a marker (``schedule.py``).
-2. Each node takes a view of its state when it has applied the marker, and digests it (``digest.py``).
+1. The leader appends a round entry (``schedule.py``).
+2. Each node takes a view of its state when it has applied that entry, and digests it (``digest.py``).
 3. Each node asks the others for their digests of that entry (``exchange.py``), and judges itself (``tally.py``).
 4. A node that differs stores the difference until a round finds it equal (``record.py``).
 

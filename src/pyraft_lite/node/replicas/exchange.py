@@ -35,10 +35,10 @@ class Exchange:
         seconds: The longest time that one of the answers took to compute.
     """
 
-    def __init__(self, raft: Raft, channel: Callable[[str], Channel], marker: Entry) -> None:
+    def __init__(self, raft: Raft, channel: Callable[[str], Channel], round_entry: Entry) -> None:
         self._me = raft.me
         self._channel = channel
-        self._marker = marker
+        self._round_entry = round_entry
         self._waiting = [server for server in raft.configuration if server.id != raft.id]
         now = system.monotonic()
         self._heard = {server.id: now for server in self._waiting}
@@ -58,7 +58,7 @@ class Exchange:
 
     async def _ask(self, server: Server) -> bool:
         """Returns whether to ask this member again."""
-        request = Findings.DigestsRequest(index=self._marker.index)
+        request = Findings.DigestsRequest(index=self._round_entry.index)
         try:
             response = await RaftStatusStub(self._channel(server.address)).Digests(request, timeout=CALL_TIMEOUT)
         except (CallError, TransportError) as error:
@@ -70,7 +70,7 @@ class Exchange:
             return False  # A different node has the member's address (R21).
         if response.state == Findings.Digests.PENDING:
             return self._is_progressing(server.id, response.progress)
-        if response.state == Findings.Digests.FINISHED and response.term == self._marker.term:
+        if response.state == Findings.Digests.FINISHED and response.term == self._round_entry.term:
             # For some tables, a node of 0.22 adds an empty part and a suffix. Neither describes its data.
             parts = {name: digest for name, digest in response.parts.items() if not name.startswith("\0revised ")}
             version = response.version.removesuffix(" (revised digests)")

@@ -36,7 +36,7 @@ class Schedule:
         self._since = system.monotonic()
         self._digest_time = 0.0
 
-    def note_marker(self, index: int) -> None:
+    def note_round_entry(self, index: int) -> None:
         self._index = index
         self._since = system.monotonic()
 
