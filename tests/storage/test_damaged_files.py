@@ -14,7 +14,7 @@ from pyraft_lite.core.effects import StoreWrite
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.core.messages import SnapshotMeta
 from pyraft_lite.storage import FileSnapshotStore, JournaledStore, set_aside
-from pyraft_lite.storage.damaged_files import KEPT
+from pyraft_lite.storage.damaged_files import MAX_DAMAGED_DIRECTORIES
 from tests.storage.store_model import commands
 from tests.storage.test_files import crashes
 from tests.support.platforms import needs_linux
@@ -147,7 +147,7 @@ assert content(node) == (3, 0)
 
 
 def test_a_disk_that_fails_again_and_again_does_not_fill_up(tmp_path: Path) -> None:
-    for _ in range(KEPT):
+    for _ in range(MAX_DAMAGED_DIRECTORIES):
         JournaledStore(tmp_path, "a").close()
         set_aside(tmp_path)
     JournaledStore(tmp_path, "a").close()

@@ -121,7 +121,7 @@ def test_all_bytes_are_synced_before_the_snapshot_gets_its_name(
 
 
 def test_a_large_snapshot_is_made_durable_piece_by_piece(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(snapshots, "_SYNC_BYTES", 100_000)
+    monkeypatch.setattr(snapshots, "_BYTES_PER_SYNC", 100_000)
     synced: list[int] = []
     fsync = os.fsync
 
@@ -143,7 +143,7 @@ def test_a_large_snapshot_is_made_durable_piece_by_piece(tmp_path: Path, monkeyp
 def test_a_piece_that_can_not_be_made_durable_fails_the_snapshot(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(snapshots, "_SYNC_BYTES", 100_000)
+    monkeypatch.setattr(snapshots, "_BYTES_PER_SYNC", 100_000)
     sink = begin(FileSnapshotStore(tmp_path))
     monkeypatch.setattr(os, "fsync", broken)
     with pytest.raises(StorageError, match=f"cannot write snapshot {tmp_path}/snapshots/1-1-[0-9]+: Input/output"):
