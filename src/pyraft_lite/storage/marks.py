@@ -1,6 +1,10 @@
-"""The mark of a ``DiskFSM``: ``<disk id>:<index>:<term>`` of the last entry in its database.
+"""The mark of a ``DiskFSM``: ``<disk id>:<index>:<term>`` of the last entry that its database includes.
 
-Applications store marks, so every later release must read this format.
+A ``DiskFSM`` stores the mark atomically with its data, so a restarted node can continue after that entry instead of
+restoring a snapshot. With the disk id and the term, the node can detect a database that belongs to a different log.
+
+The mark is an opaque string to applications, which keep it in their own databases. The library cannot migrate it
+there, so every later release must read this format.
 """
 
 import re
@@ -8,7 +12,7 @@ import re
 from pyraft_lite.core.entry import Position
 
 DISK_FSM = "disk-fsm"
-"""The directory of the database, in the node's directory."""
+"""The name of the directory for a ``DiskFSM``'s database, inside the node's directory."""
 
 _MARK = re.compile(r"([0-9a-f]+):([0-9]+):([0-9]+)")
 

@@ -1,9 +1,13 @@
-"""The bytes of log entries in the database and the journal. All numbers are big-endian.
+"""Encodes log entries as records, which the database and the journal share. All numbers are big-endian.
 
     crc32 of the index and the rest u32 | term u64 | type u8 | seconds i64 | nanoseconds u32 |
     size of the extensions u32 | extensions | data
 
-Seconds and nanoseconds are separate because Go's zero time, in nanoseconds, does not fit 64 bits.
+LMDB has no checksums, so each record carries its own, at the cost of a CRC-32 for every read and write. The index is
+the record's key, and is not repeated in the record. The checksum covers it, so an intact record that turns up under the
+wrong index counts as corrupt.
+
+Seconds and nanoseconds are separate because Go's zero time, in nanoseconds, does not fit in 64 bits.
 """
 
 import struct
@@ -17,7 +21,7 @@ _HEAD = struct.Struct(">QBqII")
 
 
 def seal(key: bytes, value: bytes) -> bytes:
-    """Returns ``value`` after the checksum of key and value, so that no record passes for another."""
+    """Prefixes ``value`` with a checksum of the key and the value, so that it is valid only under that key."""
     return crc32(value, crc32(key)).to_bytes(CHECKSUM_BYTES, "big") + value
 
 
@@ -33,7 +37,7 @@ def encode_entry(entry: Entry) -> bytes:
     return crc32(value, crc32(entry.index.to_bytes(8, "big"))).to_bytes(CHECKSUM_BYTES, "big") + value
 
 
-@lru_cache(16)  # The entries of a batch share their head.
+@lru_cache(16)  # The entries of a batch usually have the same header, so it is packed only once.
 def _encode_head(term: int, type: EntryType, appended_at: int, extensions_size: int) -> bytes:
     return _HEAD.pack(term, type, *divmod(appended_at, NANOSECONDS), extensions_size)
 
@@ -42,7 +46,7 @@ def decode_entry(index: int, record: bytes | memoryview) -> Entry:
     """Returns the entry that was written at ``index``.
 
     Raises:
-        ValueError: the record is damaged, or has a type this program does not know.
+        ValueError: the record is corrupt, or has a type this program does not know.
     """
     value = memoryview(record)[CHECKSUM_BYTES:]
     if stored_checksum(record) != crc32(value, crc32(encode_index(index))):
