@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from tests.test_layout import ROOT, imported_names
+from tests.tooling.test_layout import ROOT, imported_names
 
 
 @pytest.mark.parametrize("file", ["raft_example.py", "application.py", "start.py"])

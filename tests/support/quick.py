@@ -16,7 +16,7 @@ PATHS = (
     "tests/grpc_lite/http2",
     "tests/objects/codec",
     "tests/objects/machine/test_machine.py",
-    "tests/test_layout.py",
+    "tests/tooling/test_layout.py",
     "tests/transport",
 )
 """The default selection. Together, these tests must take less than a minute on two cores."""

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from tests.support.selection import SLOW_LIST, find_slow, read_slow
 
-ROOT = Path(__file__).parents[1]
+ROOT = Path(__file__).parents[2]
 
 TESTS = """
 import time, pytest

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[1]
+ROOT = Path(__file__).parents[2]
 
 EXCEPTIONS = {
     # Some mutants are exposed by a story, so they import tests and cannot be in tests/support.

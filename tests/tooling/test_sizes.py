@@ -40,7 +40,7 @@ def test_a_request_for_more_time_never_shortens_the_timeout(tmp_path, thorough, 
     (tmp_path / "conftest.py").write_text(CONFTEST)
     (tmp_path / "test_marked.py").write_text(TESTS)
     (tmp_path / "test_unmarked.py").write_text("def test_unmarked(): pass")
-    environment = {"PATH": os.environ["PATH"], "PYTHONPATH": str(Path(__file__).parents[1]), "THOROUGH": thorough}
+    environment = {"PATH": os.environ["PATH"], "PYTHONPATH": str(Path(__file__).parents[2]), "THOROUGH": thorough}
     command = [sys.executable, "-m", "pytest", "-s", "--disable-plugin-autoload", "-p", "pytest_timeout"]
     output = subprocess.check_output(command, cwd=tmp_path, env=environment, text=True)
     assert [int(limit) for limit in re.findall(r"limit=(\d+)", output)] == expected

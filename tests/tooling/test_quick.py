@@ -6,7 +6,7 @@ from pathlib import Path
 
 from tests.support.quick import PATHS
 
-ROOT = Path(__file__).parents[1]
+ROOT = Path(__file__).parents[2]
 
 TESTS = """
 import asyncio, multiprocessing, os, subprocess, sys
