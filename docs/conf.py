@@ -23,6 +23,7 @@ include_patterns = [
     "docs/*.md",
     "docs/*/*.md",
     "bench/results/reference/README.md",
+    "examples/lmdb_locks/README.md",
     "examples/memory_bank/README.md",
     "examples/sqlite_outbox/README.md",
 ]
