@@ -110,6 +110,7 @@ class SlowCalls:
             asyncio.get_running_loop().call_later(0.1, self._log_batch, fields, system.monotonic())
 
     def _log_batch(self, fields: dict[str, float], applied_at: float) -> None:
+        # A "slow transaction" line since then has already explained this batch, and names the function too.
         if self._slow_transaction_at < applied_at:
             self._culprits.write_slowest("slow batch of the state machine", "", fields["seconds"], lambda: fields)
 
