@@ -10,7 +10,7 @@ from pyraft_lite.core.configuration import Configuration, Server
 from pyraft_lite.core.effects import Join, Level, LogMessage, RestoreBackup, State, Stopped
 from pyraft_lite.core.errors import ShutdownError
 from pyraft_lite.core.events import MISSING, BackupRestored, Form, JoinEnded, StagedBackup, Stop
-from pyraft_lite.core.formation import QUIET
+from pyraft_lite.core.formation import QUIET_ELECTION_TIMEOUTS
 from pyraft_lite.core.messages import (
     AppendEntriesRequest,
     IntroduceRequest,
@@ -31,7 +31,7 @@ def test_a_node_begins_a_cluster_alone_only_after_it_could_be_called_for_a_while
     node.step(ALONE)
     while node.core.own_membership.formation is not None and node.core.log.last_index == 0:
         node.tick_at_deadline()
-    assert node.now == pytest.approx(200 + QUIET, abs=0.3)
+    assert node.now == pytest.approx(200 + QUIET_ELECTION_TIMEOUTS, abs=0.3)
 
 
 @pytest.mark.parametrize(
@@ -68,11 +68,11 @@ def test_no_cluster_begins_with_a_node_at_another_address_than_the_listed_one() 
         for send, _ in node.sent(IntroduceRequest):
             address = send.to.address
             sender = Peer(address, addresses[address], disk_id=address)
-            node.answer(send, IntroduceResponse(sender, nodes, quiet_for=QUIET))
+            node.answer(send, IntroduceResponse(sender, nodes, quiet_for=QUIET_ELECTION_TIMEOUTS))
 
     node = Node(term=0)
     node.step(Form(nodes, may_begin=True))
-    node.tick(after=QUIET)
+    node.tick(after=QUIET_ELECTION_TIMEOUTS)
     finish_round(node)
     assert node.core.own_membership.formation is not None
     assert "c:1 was started with the address localhost:1" in node.core.own_membership.formation.state
@@ -103,7 +103,9 @@ CLUSTER = Configuration(tuple(Server(name, f"{name.lower()}:1", disk_id=f"disk {
 
 def introduction(name: str, **more: Any) -> IntroduceResponse:
     """The answer of an empty node with the list NODES."""
-    return IntroduceResponse(Peer(name, f"{name.lower()}:1", disk_id=f"disk {name}"), NODES, quiet_for=QUIET, **more)
+    return IntroduceResponse(
+        Peer(name, f"{name.lower()}:1", disk_id=f"disk {name}"), NODES, quiet_for=QUIET_ELECTION_TIMEOUTS, **more
+    )
 
 
 def member(name: str, configuration: Configuration = CLUSTER, leader: str = "d:1") -> IntroduceResponse:
@@ -124,7 +126,7 @@ def start(
     node = Node(term=0)
     node.core.me = node.core.me._replace(disk_id="disk A")
     node.step(Form(nodes, may_begin, StagedBackup("saved", backup) if backup else None))
-    node.tick(after=QUIET)
+    node.tick(after=QUIET_ELECTION_TIMEOUTS)
     for _ in range(3):
         finish_round(node, *answers)
         if node.of(Join) or node.of(RestoreBackup) or node.core.log.last_index or node.stopped:
@@ -238,7 +240,7 @@ def test_only_the_first_node_begins_a_cluster_of_all() -> None:
     nodes = ("a:1", "x:1")
     first = structs.replace(introduction("A"), nodes=nodes)
     later.step(Form(nodes, may_begin=True))
-    later.tick(after=QUIET)
+    later.tick(after=QUIET_ELECTION_TIMEOUTS)
     finish_round(later, first)
     assert later.core.own_membership.formation is not None
     assert later.core.own_membership.formation.state == "waiting until a:1 bootstraps the cluster"

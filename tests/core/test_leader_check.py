@@ -6,7 +6,7 @@ import pytest
 
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.core.events import Form
-from pyraft_lite.core.leader_check import STALE_LIST
+from pyraft_lite.core.leader_check import GRACE_PERIOD_SECONDS
 from pyraft_lite.core.messages import AppendEntriesRequest, IntroduceRequest, IntroduceResponse
 from tests.core.driver import Node, members, peer, with_disk, with_disks
 
@@ -62,7 +62,7 @@ CASES = {
 def test_the_listed_node_decides(answers, at_once, later):
     node = empty_node("b:1")
     assert follows(node, answers) == at_once
-    assert follows(node, answers, after=STALE_LIST) == later
+    assert follows(node, answers, after=GRACE_PERIOD_SECONDS) == later
 
 
 @pytest.mark.parametrize(
@@ -87,7 +87,7 @@ def test_a_node_without_a_list_or_with_the_leader_in_it_follows_at_once(listed):
 def test_a_refusal_outlasts_the_listed_node_and_says_why():
     node = empty_node("b:1")
     assert not follows(node, {"b:1": EMPTY, "l:1": leading("AL")})
-    assert not follows(node, {"l:1": leading("AL")}, after=STALE_LIST)
+    assert not follows(node, {"l:1": leading("AL")}, after=GRACE_PERIOD_SECONDS)
     assert "not in the cluster of l:1, such as b:1" in node.refusal(AppendEntriesRequest(5, LEADER))
     assert not node.core.term
 
@@ -95,10 +95,10 @@ def test_a_refusal_outlasts_the_listed_node_and_says_why():
 def test_a_refusal_holds_for_the_next_leader_of_that_cluster():
     node = empty_node("b:1")
     assert not follows(node, {"b:1": EMPTY, "l:1": leading("ALM")})
-    node.tick(STALE_LIST)
+    node.tick(GRACE_PERIOD_SECONDS)
     assert "not in the cluster of m:1" in node.refusal(AppendEntriesRequest(6, LEADER._replace(id="M", address="m:1")))
 
 
 def test_a_stale_list_does_not_delay_a_later_leader():
     node = empty_node("b:1")
-    assert follows(node, {"l:1": leading("L")}, after=STALE_LIST)
+    assert follows(node, {"l:1": leading("L")}, after=GRACE_PERIOD_SECONDS)

@@ -62,7 +62,8 @@ async def guarded_nodes(directory, size=3, **flags):
     addresses = [f"127.0.0.1:{port}" for port in free_ports(2 * size)]
     peers, guards, elected = addresses[:size], [], asyncio.Event()
     async with AsyncExitStack() as stack:
-        stack.enter_context(patch.object(formation, "QUIET", 0))  # No other cluster can call these nodes.
+        # No other cluster can call these nodes.
+        stack.enter_context(patch.object(formation, "QUIET_ELECTION_TIMEOUTS", 0))
         for name, address, http in zip("abc", peers, addresses[size:], strict=False):
             start = {"id": f"node-{name}", "data": directory / name, "http_address": http}
             options = read_arguments(Counter, address, peers=() if guards else [address], **start, **flags)

@@ -17,7 +17,7 @@ from tests.support.timing import WAIT_TIMEOUT, until
 
 @pytest.fixture(autouse=True)
 def no_wait_before_bootstrap(monkeypatch):
-    monkeypatch.setattr(formation, "QUIET", 0)
+    monkeypatch.setattr(formation, "QUIET_ELECTION_TIMEOUTS", 0)
 
 
 @asynccontextmanager

@@ -6,7 +6,7 @@ from itertools import combinations
 from typing import NamedTuple
 
 from pyraft_lite.core.advice import CHECK_STALLS
-from pyraft_lite.core.reachability import ROUNDS
+from pyraft_lite.core.reachability import UNREACHABLE_AFTER_ROUNDS
 from pyraft_lite.pb.private.raft_status_pb2 import Member, NodeResponse
 
 MARGIN = 2.0
@@ -37,18 +37,18 @@ class Cut(NamedTuple):
 def find_cuts(members: Sequence[Member]) -> list[Cut]:
     """Returns the cut links between the followers among ``members``.
 
-    A link is unknown until both ends have probed it for ROUNDS rounds. Otherwise, the probes that failed while a member
-    was down would count against the link after its restart.
+    A link is unknown until both ends have probed it for UNREACHABLE_AFTER_ROUNDS rounds. Otherwise, the probes that
+    failed while a member was down would count against the link after its restart.
     """
     cuts = []
     for one, other in combinations(members, 2):
         forward, backward = _probes(one, other), _probes(other, one)
-        if min(forward.rounds, backward.rounds) < ROUNDS:
+        if min(forward.rounds, backward.rounds) < UNREACHABLE_AFTER_ROUNDS:
             continue
         links = (one.id, other.id, forward, backward), (other.id, one.id, backward, forward)
         # A member that stalls also fails its own probes, so its peer's are the better evidence.
         for source, target, probes, reverse in sorted(links, key=lambda link: not link[2].is_stalled):
-            if probes.failures >= ROUNDS:
+            if probes.failures >= UNREACHABLE_AFTER_ROUNDS:
                 cuts.append(Cut(source, target, probes.error, reverse.failures > 0, probes.is_stalled))
                 break
     return cuts

@@ -15,5 +15,5 @@ def site(cluster, monkeypatch):
     monkeypatch.setattr("pyraft_lite.sqlite.machine.recording.trial.FULL_BATCH_SECONDS", WAIT_TIMEOUT)
     monkeypatch.setattr(sys, "path", [*sys.path])  # A replay changes this and the logger.
     monkeypatch.setattr(logging.getLogger("node"), "disabled", False)
-    monkeypatch.setattr(formation, "QUIET", 0)  # No other cluster can call this node.
+    monkeypatch.setattr(formation, "QUIET_ELECTION_TIMEOUTS", 0)  # No other cluster can call this node.
     return Site(cluster)
