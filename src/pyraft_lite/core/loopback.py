@@ -1,4 +1,9 @@
-"""Recognizes addresses that lead each machine to itself, and says how to correct one (R21)."""
+"""Recognizes loopback addresses, and tells an operator how to correct one (R21).
+
+A first node often starts at ``localhost``. When a node on a second machine joins, that recorded address leads the new
+node to itself. A loopback address is not wrong as such, since the nodes may share a machine or forward ports. So the
+leader rejects a change only after it has tested the links (``runtime/effects/loopback.py``).
+"""
 
 import shlex
 from ipaddress import ip_address
@@ -7,9 +12,10 @@ from pyraft_lite.core.configuration import Server
 
 
 def is_loopback(address: str) -> bool:
-    """Returns whether an address is loopback on every machine.
+    """Returns whether an address is a loopback address on every machine.
 
-    Names are not resolved: many systems map their own host name to 127.0.1.1, although other machines can use it.
+    Names are not resolved. Many systems map their own host name to 127.0.1.1, although other machines can reach them by
+    that name.
     """
     host = address.rpartition(":")[0].strip("[]").lower()
     try:
