@@ -1,4 +1,8 @@
-"""The entries of the log."""
+"""The entries of the log, and the limits on their size.
+
+The fields and types are those of hashicorp/raft, so that both implementations can share a log. Sizes are upper bounds
+rather than exact, so that the core can fill a message without encoding it.
+"""
 
 from collections.abc import Sequence
 from enum import IntEnum
@@ -8,15 +12,17 @@ from pyraft_lite.core.errors import CommandTooLargeError
 from pyraft_lite.core.settings import MAX_MESSAGE_BYTES
 
 NANOSECONDS = 1_000_000_000
+"""Nanoseconds per second."""
 
 CLOCK_TOLERANCE_SECONDS = 3.0
-"""Seconds by which two clocks, or a clock and the log's time, may differ before that is reported."""
+"""Two clocks, or a clock and the log's time, count as disagreeing if they differ by more than this (R32). Synchronized
+clocks stay far below it."""
 
 ZERO_TIME = -62_135_596_800 * NANOSECONDS
 """Go's zero ``time.Time`` (year 1) in nanoseconds since the Unix epoch. Bootstrap entries have this time."""
 
 ENTRY_OVERHEAD_BYTES = 64
-"""An upper limit of the encoded size of an entry without data and extensions, in bytes."""
+"""An upper bound on the encoded size of an entry without its data and extensions."""
 
 
 class EntryType(IntEnum):

@@ -1,7 +1,8 @@
-"""The log: a durable store, with the recent entries in memory.
+"""The core's view of the log: a durable store, with the recent entries in memory.
 
-The store lags behind, since writes take time. So :class:`RaftLog` keeps the first and last index itself, and holds
-every entry in memory that is not durable yet.
+The core only reads the store. Its changes reach the store later, through StoreWrite effects, so the store lags behind.
+:class:`RaftLog` therefore tracks the first and last index itself, and holds every entry in memory that is not durable
+yet. It also keeps recent durable entries, spending a few MiB so that replication rarely has to read the disk.
 """
 
 from bisect import bisect_right
@@ -15,7 +16,8 @@ from pyraft_lite.core.errors import StorageError
 from pyraft_lite.core.settings import TRAILING_LOGS
 
 MAX_RECENT_BYTES = 8 * 1024 * 1024
-"""The most bytes of entries in memory; above it, the older half is removed. So replication rarely reads the disk."""
+"""When the entries in memory exceed this size, the older half is evicted, as far as it is durable. The limit is about
+two full messages (R17). Evicting half at a time avoids shifting the list on every write."""
 
 
 class LogReader(Protocol):
@@ -52,6 +54,13 @@ class LogReader(Protocol):
 class RaftLog:
     """All entries after the snapshot, and some that the snapshot includes.
 
+    Invariants:
+
+    * ``first_index - 1 <= snapshot_index <= last_index``: the snapshot and the log leave no gap. ``RawNode`` restores
+      this at startup, if a crash has interrupted the installation of a snapshot.
+    * ``durable_index <= last_index``, and each entry of the log after ``durable_index`` is in memory.
+    * An entry that is in memory is never read from the store, which may still hold a truncated entry at that index.
+
     Attributes:
         first_index: The first entry, or ``last_index + 1`` if the log is empty.
         last_index: The last entry, durable or not. If the log is empty, the last entry in the snapshot.
@@ -63,7 +72,8 @@ class RaftLog:
         self._store = store
         self._recent: list[Entry] = []  # all entries from _recent_from to last_index
         self._recent_bytes = 0
-        self._sizes: deque[int] = deque(maxlen=TRAILING_LOGS)  # of the newest entries, up to last_index
+        # The sizes of the newest entries, up to last_index, so that count_trailing need not read them again.
+        self._sizes: deque[int] = deque(maxlen=TRAILING_LOGS)
         self._writing: deque[list[int]] = deque()  # [seq, last index it makes durable] of each write in progress
         self.snapshot_index = snapshot_index
         self.snapshot_term = snapshot_term
@@ -122,7 +132,8 @@ class RaftLog:
         """
         sizes, length = self._sizes, self.last_index + 1 - self.first_index
         total = sum(sizes)
-        while len(sizes) < min(length, TRAILING_LOGS) and total <= max_bytes:  # After a restart or a truncation.
+        # Sizes are missing after a restart or a truncation, so read as many as the result depends on.
+        while len(sizes) < min(length, TRAILING_LOGS) and total <= max_bytes:
             index = self.last_index - len(sizes)
             sizes.appendleft(self.entries(index, index, 0)[0].size)
             total += sizes[0]
@@ -138,7 +149,7 @@ class RaftLog:
         self._writing.append([seq, self.last_index])
 
     def truncate(self, from_index: int) -> None:
-        """Removes the entries from ``from_index`` on. Earlier writes no longer make them durable."""
+        """Removes the entries from ``from_index`` on."""
         keep = max(from_index - self._recent_from, 0)
         self._recent_bytes -= _size(self._recent[keep:])
         del self._recent[keep:]
@@ -147,6 +158,8 @@ class RaftLog:
         self._recent_from = min(self._recent_from, from_index)
         self.last_index = from_index - 1
         self.durable_index = min(self.durable_index, self.last_index)
+        # A write in progress may hold entries that were just removed. Suppose that it holds 5 to 9, and we replace them
+        # from 7 on. When it finishes, the new entries 7 to 9 are not durable yet, so it may only count up to 6.
         for write in self._writing:
             write[1] = min(write[1], self.last_index)
 

@@ -1,7 +1,11 @@
-"""When a leader's heartbeats may be repeated while its event loop stalls (R31).
+"""Decides when a different thread may resend a leader's heartbeats while its event loop is blocked (R31).
 
-A repeat is a duplicate, which the network could have made too. So it needs no step of the core, and a different thread
-may send it. Its answer only tells the leader that the follower is alive.
+If the application blocks the event loop for a few seconds, the core is not stepped and sends no heartbeats, so the
+followers would elect a new leader. To prevent that, the core publishes one heartbeat per follower, which a thread sends
+again. Such a *repeat* is safe without a step of the core, because it is a duplicate that the network could have made
+too. Its response only tells the leader that the follower is alive.
+
+The price is a slower failover from a leader whose event loop hangs for good, so repeats stop after a few seconds.
 """
 
 from typing import NamedTuple
@@ -11,26 +15,37 @@ from pyraft_lite.core.messages import AppendEntriesRequest, AppendEntriesRespons
 from pyraft_lite.core.settings import Settings
 
 START_AFTER_INTERVALS = 3
-"""Intervals after a follower's last handled response from which repeats are due. Regular heartbeats take up to two."""
+"""Repeats start this many intervals (see :func:`interval`) after the core last handled a response of the follower.
+
+By default, regular heartbeats are up to two intervals apart, so 3 keeps a healthy leader from sending repeats.
+"""
 
 STOP_AFTER_HEARTBEAT_TIMEOUTS = 3
-"""Heartbeat timeouts after that response at which they end."""
+"""Repeats stop this many heartbeat timeouts after that response, so that a leader that hangs is replaced. With the
+default timeout of one second, 3 is the most that ``MAX_STALL_SECONDS`` allows."""
 
 MAX_STALL_SECONDS = 4.0
-"""Seconds that all of our clients wait for a silent leader. If it stayed for longer, it would commit each attempt that
-they abandon."""
+"""The longest stall for which repeats may keep a leader in office. All of our clients wait this long for a silent
+leader.
+
+After that, a client may abandon its call and retry. A leader that outlasted the client would then commit both attempts.
+"""
 
 
 def interval(settings: Settings) -> float:
-    """Returns the seconds between two repeats. The leader, too, must hear of one within its own timeout (R13)."""
+    """Returns the time between two repeats, in seconds.
+
+    It must suit two timeouts: the follower's, and the one after which a leader without responses steps down (R13).
+    """
     return min(settings.heartbeat_timeout / 10, settings.quorum_timeout / 5)
 
 
 class Repeat(NamedTuple):
-    """A heartbeat that may be sent again.
+    """A heartbeat that may be sent again. It is immutable, so a different thread can read it without a lock.
 
     Attributes:
-        handled_at: When the leader last handled a response of this follower, other than the answer to a repeat.
+        handled_at: When the core last handled a response of this follower. Responses to repeats do not count, or
+            repeats could prolong themselves.
     """
 
     to: Server
@@ -39,9 +54,13 @@ class Repeat(NamedTuple):
     settings: Settings
 
     def is_due(self, now: float, accepted_at: float) -> bool:
-        """Returns whether to send it, if the follower last accepted a repeat at that time.
+        """Returns whether to send the heartbeat now.
 
-        A follower that does not answer gets none: this leader may be cut off, and would only delay the election.
+        A follower that has not answered for a heartbeat timeout gets no repeats. This leader may be cut off from the
+        responses, and its heartbeats would then only delay the election of a successor.
+
+        Args:
+            accepted_at: When the follower last accepted a repeat.
         """
         timeout = self.settings.heartbeat_timeout
         # After the last repeat, the follower waits for one more timeout before it starts an election.
