@@ -1,4 +1,9 @@
-"""Finds the error that decides a call's status."""
+"""Finds the error that decides the status of a failed call.
+
+A method that uses ``asyncio.TaskGroup`` raises an exception group. Reporting every group as UNKNOWN would keep its call
+from being forwarded or retried, so a group of known errors is reduced to one of them. A group with an unexpected
+exception is left alone, since reducing it would hide a bug.
+"""
 
 import logging
 from collections.abc import Iterator
@@ -16,6 +21,10 @@ class PreconditionError(Exception):
     """Gives the client FAILED_PRECONDITION, in place of an exception that the application has not caught."""
 
     def stand_in_for(self, error: BaseException) -> None:
+        """Makes this error decide the status if ``error`` escapes from the method.
+
+        The application still gets the original exception, such as SQLite's for a violated constraint, and can catch it.
+        """
         vars(error)["_pyraft_stand_in"] = self
 
 
@@ -28,10 +37,11 @@ def deciding_error(raised: Exception, kinds: ErrorKinds) -> Exception:
 
 
 def unwrap_group(raised: Exception, kinds: ErrorKinds) -> Exception:
-    """Returns the error that stands for an exception group, or ``raised`` itself if it is not a group.
+    """Returns the error that stands for an exception group, or for a single exception.
 
     A group of errors of these kinds counts as its first error, as under ``asyncio.gather``. An error that had no effect
-    decides only if all others had none. A group with any other exception stays a group, so that the server logs it.
+    decides only if all others had none, since it would otherwise hide a write that may take effect. A group with any
+    other exception stays a group, so that the server logs it.
     """
     if not isinstance(raised, ExceptionGroup):
         return _replace(raised, kinds)
@@ -45,7 +55,7 @@ def unwrap_group(raised: Exception, kinds: ErrorKinds) -> Exception:
 
 
 def log_refusal(log: NodeLog, service: str, limit: CallLimit) -> None:
-    """Names the setting that has rejected a call."""
+    """Logs that a call was rejected at a limit, and names the keyword of ``add_service`` that sets the limit."""
     text = f"rejected a call at the limit {limit.kind}={limit.most} of add_service"
     log.write(logging.WARNING, text, service=service)
 

@@ -1,4 +1,9 @@
-"""Checks the arguments of ``Node.add_service`` against the methods that generated code has registered."""
+"""Checks the arguments of ``Node.add_service`` against the methods that generated code has registered.
+
+Those arguments name services and methods in strings, and a typo would silently disable a protection such as
+``unrepeatable``. A mistake of that kind raises an error. A mistake with which the service still works, or which may be
+deliberate, only logs a warning.
+"""
 
 import inspect
 import logging
@@ -60,6 +65,7 @@ class Registration:
 
     def check_methods(self, keyword: str, methods: Iterable[str], *, is_fatal: bool) -> None:
         """Reports the names in an argument that are not methods, with a ValueError or a warning."""
+        # A custom generic handler does not tell its service, so a name that is not found may still be valid.
         if not all(isinstance(each, grpc.ServiceRpcHandler) for each in self.handlers):
             return
         for method in methods:
@@ -75,7 +81,11 @@ class Registration:
 
 
 def as_names(names: Collection[str] | None) -> Collection[str]:
-    """Returns a collection of names. A string, as in ``("Put")`` without its comma, does not mean its letters."""
+    """Returns an argument as a collection of names.
+
+    A string is split at commas and spaces. It is usually ``("Put")`` without the tuple's comma, and iterating over it
+    would give its letters.
+    """
     if isinstance(names, str):
         return re.findall(r"[^\s,]+", names)
     if isinstance(names, Collection):

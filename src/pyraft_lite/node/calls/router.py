@@ -1,4 +1,9 @@
-"""Forwards an administrator's calls to the member that their metadata names."""
+"""Forwards an administrator's calls to the member that their metadata names.
+
+When ``raftadmin`` cannot reach a member, it calls a different node and names that member, which need not be the leader.
+These calls use the ``Relay`` of an application's calls, but not their routing: they are never held, and never follow a
+change of leader.
+"""
 
 from collections.abc import Callable
 from typing import Any
@@ -29,7 +34,9 @@ class Router(Interceptor):
 class _MemberForwarder(Forwarder):
     def __init__(self, raft: Raft, security: Security, stub: Callable[[Any], Any]) -> None:
         super().__init__(raft, security, stub)
-        self._addresses: dict[str, str] = {}  # Keeps former members: a removed leader has the outcome of its removal.
+        # The addresses by member id. Former members stay, because a leader that has removed itself still has the
+        # outcome of that operation, which the administrator asks for next.
+        self._addresses: dict[str, str] = {}
 
     async def serve(
         self, name: str, path: str, handler: MethodHandler, answer: Answer, request: Any, context: CallContext
@@ -48,7 +55,8 @@ class _MemberForwarder(Forwarder):
 
     def _requested_address(self, name: str, context: CallContext) -> str | None:
         origin, admins = origin_of(context), self._security.callers("RaftAdmin")
-        # The server has already authorized the sender, so a forged origin can only lose rights.
+        # The server has authorized the sender. If that is a forwarding node, the original caller must be an
+        # administrator too. A sender that forges the origin gains nothing, since this check only rejects.
         if origin is not None and self._security.is_required and admins and admins.isdisjoint(origin.split(",")):
             raise CallError(grpc.StatusCode.PERMISSION_DENIED, f"{origin[:100]!r} is not in --tls_admin_names")
         wanted = dict(context.invocation_metadata() or ()).get(FORWARD_TO)

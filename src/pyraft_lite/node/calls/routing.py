@@ -1,9 +1,11 @@
-"""Decides where a call of a service that forwards goes next. It does no I/O.
+"""Decides where a call of a service that forwards goes next.
 
-Two rules keep a write from being doubled, and a call from waiting for itself:
+The decision is a pure function, so ``tests/node/calls/test_routing.py`` can show it as a table. It keeps two rules, and
+lets a call fail rather than break one:
 
-* A call that has run on a node while that node led is never forwarded or repeated.
-* A node never forwards a forwarded call, and never calls itself. The first visit might hold a lock in an interceptor.
+* A call that has run on a node while that node led is never forwarded or started again, since it may have written.
+* A node never forwards a forwarded call, and never calls itself. Otherwise, a call could come back to a node on which
+  its first visit still holds a lock in an interceptor, and wait for itself.
 """
 
 from enum import Enum, auto
@@ -43,7 +45,13 @@ class Route(Enum):
 
 
 class CallFacts(NamedTuple):
-    """Only unary methods that the stub has are holdable. ``may_have_led`` covers the run that has failed."""
+    """The facts about a call that decide its route.
+
+    Attributes:
+        is_holdable: The call may wait for a change of leader. That applies only to unary methods that the stub has.
+        was_forwarded: The call has come from a different node.
+        may_have_led: This node may have been the leader during the run that has failed.
+    """
 
     stage: Stage
     is_holdable: bool
@@ -52,7 +60,7 @@ class CallFacts(NamedTuple):
 
 
 class NodeFacts(NamedTuple):
-    """For the last three, see :class:`~pyraft_lite.runtime.calls.drain.Drain`."""
+    """The state of this node. :class:`~pyraft_lite.runtime.calls.drain.Drain` explains the last three fields."""
 
     leads: bool = False
     knows_leader: bool = False
@@ -64,11 +72,14 @@ class NodeFacts(NamedTuple):
 def route(call: CallFacts, node: NodeFacts) -> Route:
     """Returns the next step of a call."""
     if call.stage is Stage.ARRIVED:
+        # The sender still takes this node for the leader. The call cannot be forwarded a second time, so the sender
+        # gets it back unstarted, and tries the successor.
         if call.is_holdable and call.was_forwarded and node.has_just_led:
             return Route.RETURN
         return Route.WAIT if call.is_holdable and node.is_holding else Route.HERE
     if call.may_have_led or call.was_forwarded:
         return Route.HERE
+    # If the call has failed, this node was elected afterwards. It cannot forward to itself, so the call starts again.
     if node.leads:
         return Route.REENTER if call.is_holdable and call.stage is Stage.FAILED else Route.HERE
     if node.knows_leader:

@@ -1,4 +1,9 @@
-"""The special methods of a proxy. Python looks them up in the class, so ``__getattribute__`` cannot pass them on."""
+"""Builds the special methods of the proxies in ``call_scope.py``.
+
+An interceptor may replace the context with an object that supports ``with``, ``[]`` or other operators. Python looks
+those methods up in the class, so the proxy's ``__getattribute__`` cannot pass them on. Each class of contexts gets a
+proxy class with only the methods that it has: with all of them, every proxy would look callable and iterable.
+"""
 
 from collections.abc import Callable
 from typing import Any
@@ -16,7 +21,11 @@ _NAMES = frozenset(
     [f"__{form}{name}__" for name in _OPERATORS.split() for form in ("", "r", "i")]
     + [f"__{name}__" for name in _OTHERS.split()]
 )
-"""Lacks those for attributes and an object's lifetime, and ``__eq__`` and ``__repr__``, which every proxy has."""
+"""The special methods to pass on.
+
+Those for attribute access and for an object's lifetime are omitted, as are ``__eq__`` and ``__repr__``, which every
+proxy has.
+"""
 
 
 def special_methods(kind: type, unwrap: Unwrap) -> dict[str, Any]:
@@ -37,7 +46,11 @@ def special_methods(kind: type, unwrap: Unwrap) -> dict[str, Any]:
 
 
 def _forwarder(name: str, unwrap: Unwrap) -> Callable[..., Any]:
-    """Returns a method for the proxy. ``with … as`` binds the proxy where it would bind the object."""
+    """Returns a method for the proxy that calls the original's method of that name.
+
+    If ``__enter__`` returns the original, the method returns the proxy. Otherwise, ``with context as c`` would give the
+    application an unguarded context.
+    """
 
     def forward(proxy: object, /, *arguments: Any, **keywords: Any) -> Any:
         return getattr(unwrap(proxy), name)(*arguments, **keywords)

@@ -1,4 +1,8 @@
-"""Ends the response streams of a removed node, whose state no leader updates."""
+"""Cancels the response streams of a node that has been removed from the cluster.
+
+No leader updates such a node. A stream that watches its state would stay open but silent, and the client would miss
+every change. So after a grace period, the stream fails with NotLeaderError, and the client can reopen it elsewhere.
+"""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -9,7 +13,11 @@ from pyraft_lite.runtime import Raft
 
 
 class StaleStreams:
-    """The open response streams of one service. After a removal, they have ``grace`` seconds to finish."""
+    """The open response streams of one service. After a removal, they have ``grace`` seconds to finish.
+
+    Invariant: each open stream has a timeout in ``_open``. A removal gives them all a deadline, which is cleared if the
+    node becomes a member again in time.
+    """
 
     def __init__(self, raft: Raft, grace: float) -> None:
         self._raft = raft
@@ -30,7 +38,9 @@ class StaleStreams:
                 raise
         finally:
             del self._open[timeout]
-        if timeout.expired():  # Even if the method has caught its cancellation: OK would mean that it was complete.
+        # This applies even if the method has caught its cancellation and returned, since OK would tell the client that
+        # the stream was complete.
+        if timeout.expired():
             raise NotLeaderError
 
     def _reschedule(self) -> None:
