@@ -17,7 +17,7 @@ def a_replacement_campaigns_on_an_old_configuration(patch):
 
 @mutant("R22", budget=0)
 def a_restart_ends_the_catching_up(patch):
-    """The mark is not stored."""
+    """The catch-up flag is not stored."""
     patch.setattr(RawNode, "set_catching_up", lambda node, value: setattr(node, "is_catching_up", value))
 
 
@@ -34,8 +34,8 @@ def the_term_alone_ends_the_catching_up(patch):
 
 
 @mutant("R22", budget=0)
-def a_snapshot_is_stored_before_the_mark(patch):
-    """A crash can leave an old configuration without the mark."""
+def a_snapshot_is_stored_before_the_flag(patch):
+    """A crash can leave an old configuration without the flag."""
     edit(patch, RawNode, "receive_snapshot", "self.is_catching_up", "False")
 
 
