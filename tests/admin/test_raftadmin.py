@@ -97,8 +97,7 @@ async def test_an_answer_looks_as_the_originals(name):
 def test_a_usage_error_reads_as_the_originals(name):
     recorded = RECORDED[name]
     code, output, errors = run_here("raftadmin", *recorded.arguments)
-    for own in ("backup", "call", "check", "dump", "log", "methods", "replay", "secret", "sql", "status", "verify"):
-        errors = errors.replace(f" {own},", "")
+    errors = re.sub(" (backup|call|check|dump|extract|log|methods|replay|secret|sql|status|verify),", "", errors)
     assert (code, output, normal(errors)) == (recorded.code, "", recorded.stderr)
 
 

@@ -111,6 +111,20 @@ Raft.barrier = barrier
 """
 
 
+def test_an_extracted_state_forms_a_new_cluster(tmp_path):
+    backup, state = str(tmp_path / "backup"), str(tmp_path / "state")
+    with Cluster(tmp_path / "old", ["a"], ALONE) as cluster:
+        cluster.form()
+        add_word(cluster, "a", "saved")
+        assert "run: raftadmin NODES backup FILE" in cluster.raftadmin(cluster.target, "extract", state).stderr
+        cluster.check_raftadmin(cluster.target, "backup", backup)
+        cluster.check_raftadmin(backup, "extract", state)
+    with Cluster(tmp_path / "new", ["a"], ALONE) as cluster:
+        cluster.start("a", "--restore", state, "--restore_format", "state")
+        cluster.leader()
+        assert "saved" in cluster.words("a")
+
+
 def test_a_longer_timeout_gets_the_backup_of_a_slow_leader(tmp_path):
     with Altered(tmp_path, ["a"], ALONE) as cluster:
         cluster.statement = SLOW_BARRIER

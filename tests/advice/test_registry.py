@@ -20,6 +20,7 @@ TESTS = {
     ("advice.py", "FILE check"): test_interrupted_replay.test_a_later_base_avoids_the_call,
     ("backup.py", "<host:port> snapshot"): test_commands.test_a_snapshot_replaces_the_backup_that_a_node_cannot_send,
     ("check.py", "is in use"): test_backup.test_check_says_what_there_is_and_changes_nothing,
+    ("extract.py", "NODES backup"): test_commands.test_an_extracted_state_forms_a_new_cluster,
     ("follower.py", "add_voter {shlex"): test_commands.test_the_log_adds_an_empty_node,
     ("formation.py", "raftadmin --leader"): test_moves.test_a_node_that_moved_without_its_disk_prints_the_command,
     ("hints.py", "get_configuration"): test_first_run.test_a_change_with_a_wrong_index_succeeds_with_the_latest,

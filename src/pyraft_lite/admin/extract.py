@@ -19,11 +19,11 @@ from pyraft_lite.storage.backups import open_backup
 from pyraft_lite.storage.files import CHUNK_BYTES, rename, sync_file, trying_to
 
 
-@click.command("raftadmin BACKUP extract")
+@click.command("raftadmin TARGET extract")
 @click.argument("file", type=UserPath())
 @click.pass_obj
 def extract(target: Target, file: Path) -> None:
-    """Verifies BACKUP, and writes its state to the new FILE, or to the standard output if FILE is "-".
+    """Verifies the backup at TARGET, and writes its state to the new FILE, or to the standard output if FILE is "-".
 
     The file has exactly the bytes that your state machine's persist has written, without request ids. For a SqliteFSM,
     it is an SQLite database. To import such a file, start a new cluster with --restore FILE --restore_format state.
