@@ -197,8 +197,8 @@ async def test_a_deploy_takes_a_snapshot_only_where_it_has_not_split_the_replica
         "degraded, tolerates 1 failure: c has diverged: the part 'parent' differs from a and b"
     )
     await wait_for_version_file(cluster, "b", "2")
-    assert good.latest_snapshot
-    assert bad.latest_snapshot is cluster.nodes["a"].raft.internal.latest_snapshot is None
+    assert good.internal.latest_snapshot
+    assert bad.internal.latest_snapshot is cluster.nodes["a"].raft.internal.latest_snapshot is None
     assert not bad.guard.is_in_minority
 
 

@@ -323,14 +323,14 @@ async def test_a_minority_replica_keeps_its_good_snapshot(cluster):
     with closing(sqlite3.connect(cluster.directory / "c/disk-fsm/state.db", timeout=WAIT_TIMEOUT)) as db, db:
         db.execute("INSERT INTO parent VALUES (1, 'by hand')")
     assert (await run("raftadmin", cluster.addresses["a"], "verify"))[0] == 3
-    kept = bad.latest_snapshot.index
+    kept = bad.internal.latest_snapshot.index
     for _ in range(3):
         await store.submit(script("SELECT 1", f"SELECT '{'x' * 100_000}'"))
         await until(
-            lambda: good.latest_snapshot and good.latest_snapshot.index >= cluster.nodes["a"].raft.last_index - 1
+            lambda: (last := good.internal.latest_snapshot) and last.index >= cluster.nodes["a"].raft.last_index - 1
         )
         await asyncio.sleep(0.2)
-    assert bad.latest_snapshot.index == kept
+    assert bad.internal.latest_snapshot.index == kept
     assert await bad.snapshot()
 
 
