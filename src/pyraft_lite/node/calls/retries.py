@@ -4,8 +4,10 @@ Clients retry UNAVAILABLE, RESOURCE_EXHAUSTED and CANCELLED, unless the trailer 
 leader or a shutdown gives UNAVAILABLE if a retry is safe, and otherwise UNKNOWN. The rule is the same for methods,
 streams and interceptors, and ``tests/node/calls/retries.txt`` has each case.
 
-The application's own aborts, and the statuses that a follower relays, keep their codes. Other exceptions become
-UNKNOWN. ``served_call.py`` adds the trailers that tell the client about the call's writes.
+The application's own aborts, and the statuses that a follower relays, keep their codes. A ValueError or a DecodeError
+becomes INVALID_ARGUMENT, and a PreconditionError becomes FAILED_PRECONDITION. The server reports any exception that
+:func:`verdict_for` does not cover as UNKNOWN. ``served_call.py`` adds the trailers that tell the client about the
+call's writes.
 
 The rule prefers an error to a duplicate: after a write without a request id that may take effect, the client gets
 UNKNOWN even if the write was in fact lost.
