@@ -1,7 +1,7 @@
 """How a state machine of this library changes what the runtime does.
 
-The runtime never asks which kind of application it runs. A state machine with special needs, such as that of a
-``SqliteFSM`` or of a replicated class, inherits from :class:`Hooks`. Any other one gets these defaults.
+The runtime consults these hooks instead of testing for a kind of application. A state machine with special needs, such
+as that of a ``SqliteFSM`` or of a replicated class, inherits from :class:`Hooks`. Any other one gets the defaults.
 """
 
 from collections.abc import Callable
