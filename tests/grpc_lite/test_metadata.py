@@ -78,7 +78,8 @@ def test_relayed_metadata_is_unchanged_and_each_value_is_found(metadata):
     request = received(encode_metadata(metadata))
     relayed = EncodedMetadata(request.encoded_metadata())
     assert encode_metadata(relayed) == encode_metadata(metadata)
-    assert (list(relayed), () + relayed, relayed + ()) == (metadata, tuple(metadata), tuple(metadata))  # noqa: RUF005
+    as_bytes = tuple((name, value.encode() if isinstance(value, str) else value) for name, value in metadata)
+    assert tuple(relayed) == () + relayed == relayed + () == as_bytes  # noqa: RUF005
     assert {name: request.metadata_value(name.encode()) for name, _ in metadata} == dict(metadata)
 
 
