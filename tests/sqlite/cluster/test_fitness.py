@@ -122,9 +122,9 @@ async def test_without_execute_a_leader_in_the_minority_gives_way_even_to_a_rest
     assert await run_round(cluster) == {"a": "equal", "b": "different", "c": "equal"}
     await cluster.stop("c")
     stopped = cluster.nodes["a"].raft
-    terms_led = stopped.drain.terms_led
+    terms_led = stopped.internal.drain.terms_led
     await cluster.restart("a")  # Transfers the leadership to b.
-    assert stopped.drain.terms_led == terms_led
+    assert stopped.internal.drain.terms_led == terms_led
     await until(lambda: cluster.nodes["a"].raft.state is State.LEADER)
     assert await cluster.stores[await cluster.leader()].transaction(run, "SELECT * FROM parent") == []
 
