@@ -41,7 +41,12 @@ for number in 1 2 3 4; do
 done
 mount --bind etc /etc
 mount --bind lib /var/lib
-mount --bind opt /opt
+for each in /opt/*/; do # The interpreter may be there.
+    if [ -d "$each" ] && [ "$each" != /opt/pyraft-lite/ ]; then
+        mkdir ".$each" && mount --rbind "$each" ".$each"
+    fi
+done
+mount --rbind opt /opt
 mount --bind mnt /mnt
 echo ready
 sleep {LIFETIME} &
