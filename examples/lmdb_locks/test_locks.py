@@ -88,7 +88,9 @@ def test_a_lock_outlasts_a_lost_quorum_but_not_its_holder(tmp_path):
         assert stub.GetLock(pb.KeyRequest(key="printer"), timeout=60) == lock
         with pytest.raises(grpc.RpcError, match="INVALID_ARGUMENT"):
             stub.GetLock(pb.KeyRequest(key="k" * 600), timeout=60)
+        deadline = time.monotonic() + 60
         while stub.GetLock(pb.KeyRequest(key="printer"), timeout=60).lease:
+            assert time.monotonic() < deadline, "the lease has not expired"
             time.sleep(0.1)
 
 

@@ -77,6 +77,16 @@ async def test_a_restart_keeps_all_ids_and_the_results_in_the_snapshot(options):
     assert await play(options, Deduplicated(LmdbFSM()), "abc") == ([1, lost, 3], b"abc")
 
 
+async def test_a_snapshot_that_the_database_already_holds_keeps_the_newer_ids(options):  # noqa: F811
+    async with running(options, Deduplicated(fsm := LmdbFSM())) as raft:
+        await raft.apply(b"k=a", b"a")
+        await raft.snapshot()
+        await raft.apply(b"k=b", b"b")
+        raft.internal.runner.restore(raft.internal.latest_snapshot)
+        await raft.internal.runner.wait_restored()
+        assert ((await raft.apply(b"k=b", b"b")).response, fsm.get()) == (2, b"ab")
+
+
 async def test_a_service_moves_to_disk_and_back_with_its_ids(options):  # noqa: F811
     await play(options, Deduplicated(InMemory()), "a|b")
     assert await play(options, Deduplicated(LmdbFSM()), "abc|d") == ([1, 2, 3, 4], b"abcd")
