@@ -34,9 +34,7 @@ def everywhere(request, tmp_path):
 
         def add(node):
             servicers.append(kind(node.raft))
-            node.add_service(
-                NAME, servicers[-1], register, forward=forward, unrepeatable=KINDS.keys(), interceptors=interceptors
-            )
+            node.add_service(NAME, servicers[-1], register, forward=forward, interceptors=interceptors)
 
         async with AsyncExitStack() as stack:
             oracle = await stack.enter_async_context(plain_server(servicers[0], interceptors))

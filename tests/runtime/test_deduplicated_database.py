@@ -104,11 +104,12 @@ async def test_a_state_machine_without_the_wrapper_is_told_so(options, kind):  #
 
 
 @pytest.mark.parametrize("length", [0, 5, len(MAGIC) - 1, len(MAGIC), 1000])
-async def test_a_client_cannot_imitate_the_ids_in_a_snapshot(options, length):  # noqa: F811
+@pytest.mark.parametrize("new_fsm", [Raw, lambda: Deduplicated(Raw())], ids=["plain", "wrapped"])
+async def test_a_client_cannot_imitate_the_ids_in_a_snapshot(options, length, new_fsm):  # noqa: F811
     wrapped = Deduplicated(InMemory())
     wrapped.apply(Entry(1, 1, EntryType.COMMAND, b"k=a", b"id"))
     imitation = stored(wrapped.snapshot())[:length]
-    async with running(options, Raw()) as raft:
+    async with running(options, new_fsm()) as raft:
         await raft.apply(b"k=" + imitation)
         await raft.snapshot()
     assert await play(options, Raw(), "") == ([], imitation)

@@ -133,7 +133,8 @@ def test_each_id_is_applied_once_and_keeps_its_result(seed):
         assert {word.decode(): {position} for position, word in enumerate(journal.commands, 1)} == story.positions
 
 
-def test_without_the_wrapper_the_same_story_applies_ids_again():
+def test_without_the_wrapper_the_same_story_applies_ids_again(monkeypatch):
+    monkeypatch.setattr(Journal, "deduplicates", True, raising=False)  # Otherwise, the node rejects the ids.
     story = Story(lambda journal: journal, seed=0)
     for journal in story.journals.values():
         assert min(Counter(journal.commands).values()) > 1

@@ -9,12 +9,13 @@ from grpc import StatusCode
 from grpc_interceptor import AsyncServerInterceptor
 
 from grpc_lite.client.channel import Channel
-from pyraft_lite import CallError
+from pyraft_lite import CallError, State
 from pyraft_lite.clients.retries import judge
 from pyraft_lite.core.errors import DiskFullError, LeadershipLostError, NotLeaderError, OverloadedError
 from pyraft_lite.node.calls.failures import unwrap_group
 from raftexample.application import encode_word
 from tests.parity.servers import NAME, Stub, call, new_node, register, start, two_nodes
+from tests.support.timing import until
 
 WORD = encode_word("word")
 
@@ -170,7 +171,7 @@ async def test_an_unrepeatable_call_that_a_stop_interrupts_is_not_retried(tmp_pa
     async with new_node(tmp_path / "a", bootstrap=True, stop_grace=0) as node:
         node.add_service(NAME, Stopping(), register, unrepeatable=unrepeatable, interceptors=interceptors)
         running = asyncio.create_task(node.run())
-        await node.is_serving.wait()
+        await until(lambda: node.is_serving.is_set() and node.raft.state is State.LEADER)
         async with Channel(node.raft.me.address) as channel:
             with pytest.raises(CallError, match="the server is stopping") as failed:
                 await start(channel, "Call", "")

@@ -12,10 +12,10 @@ from grpc import StatusCode
 from grpc_lite.client.channel import Channel
 from grpc_lite.server.handlers import behaviour_of, handler_like
 from grpc_lite.status import NO_RETRY, NOTHING_WRITTEN
-from pyraft_lite import CallError
+from pyraft_lite import CallError, Deduplicated
 from pyraft_lite.core import errors
 from pyraft_lite.node.calls.failures import PreconditionError
-from raftexample.application import encode_word
+from raftexample.application import WordTracker, encode_word
 from tests.parity.servers import NAME, Stub, register, start, two_nodes
 
 TABLE = Path(__file__).with_name("retries.txt")
@@ -126,12 +126,17 @@ async def test_each_failure_has_its_recorded_outcome_wherever_it_happens(tmp_pat
     header, *rows = (line.split() for line in TABLE.read_text().splitlines() if line and not line.startswith("#"))
     assert header[2:] == list(ERRORS)
     table = {(situation, listing): cells for situation, listing, *cells in rows}
-    async with two_nodes(tmp_path, add_services) as cluster:
+    async with two_nodes(tmp_path, add_services, new_fsm=lambda: Deduplicated(WordTracker())) as cluster:
         for case in product(METHODS, PLACES, SITUATIONS, LISTINGS):
             _, place, situation, listing = case
             if place == "before" and listing.startswith("says"):  # The function needs the method's request.
                 listing = "listed"
-            async with Channel(cluster.follower if situation == "follower" else cluster.leader) as channel:
+            address = cluster.follower if situation == "follower" else cluster.leader
+            if place != "before" and listing in ("listed", "says-yes"):
+                if situation == "follower":  # It does not start the method, as test_unrepeatable.py shows.
+                    continue
+                situation = "written"
+            async with Channel(address) as channel:
                 cells = [await outcome(channel, *case, error) for error in ERRORS]
             assert cells == table[situation, listing], case
 

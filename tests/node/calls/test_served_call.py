@@ -376,10 +376,44 @@ async def test_a_short_id_that_occurs_in_a_key_of_the_program_is_ignored(tmp_pat
         assert (await call(cluster.leader, metadata=[(ID[0], "17")]))["raised"] is None
 
 
-async def test_a_plain_state_machine_may_get_the_id_of_a_call_twice(tmp_path):
+# -- a state machine without the wrapper -----------------------------------------------------------------------------
+
+
+class OwnIds(Journal):
+    deduplicates = True
+
+    def __init__(self):
+        super().__init__()
+        self.results = {}
+
+    def apply(self, entry):
+        if entry.extensions not in self.results:
+            self.results[entry.extensions] = super().apply(entry)
+        return self.results[entry.extensions]
+
+
+@pytest.mark.parametrize("prefix", [b"", b"tenant/"])
+async def test_a_state_machine_that_ignores_ids_cannot_be_given_one(tmp_path, prefix):
     async def act(node, context):
-        for command in (b"debit", b"credit"):
-            await node.raft.apply(command, request_id(context))
+        await node.raft.apply(b"pay", request_id(context, prefix=prefix))
 
     async with serving(tmp_path, act, Journal) as cluster:
+        code, details = (await call(cluster.leader, metadata=[ID]))["status"]
+        await cluster.nodes[0].raft.barrier()
+    assert (code, cluster.store.commands) == (StatusCode.UNKNOWN, [])
+    assert "Deduplicated(fsm)" in details
+    assert "deduplicates = True" in details
+
+
+async def test_other_extensions_do_not_let_a_doubtful_retry_write(tmp_path):
+    async with serving(tmp_path, lambda node, _: node.raft.apply(b"pay", b"trace"), Journal) as cluster:
         assert (await call(cluster.leader, metadata=[ID]))["raised"] is None
+        assert (await call(cluster.leader, metadata=[ID, RETRY_HEADER]))["raised"] is StatusCode.UNKNOWN
+    assert cluster.store.commands == [b"pay"]
+
+
+async def test_a_state_machine_can_declare_that_it_deduplicates(tmp_path):
+    async with serving(tmp_path, lambda node, context: node.raft.apply(b"pay", request_id(context)), OwnIds) as cluster:
+        for metadata in [ID], [ID, RETRY_HEADER]:
+            assert (await call(cluster.follower, metadata=metadata))["raised"] is None
+    assert cluster.store.commands == [b"pay"]
