@@ -183,6 +183,20 @@ async def test_the_trailers_describe_this_call_even_if_the_method_copies_others(
             assert sorted(caught.value.trailing_metadata()) == sorted([("own", "1"), *added])
 
 
+@pytest.mark.parametrize(
+    ("keywords", "lines"), [({}, 1), ({"repeatable": ["Call"]}, 0), ({"unrepeatable": ["Call"]}, 0)]
+)
+async def test_the_log_names_the_remedy_for_a_call_that_cannot_be_retried(tmp_path, caplog, keywords, lines):
+    async def act(node, context):
+        await WRITES["transaction"](node)
+        await abort(context, ())
+
+    async with serving(tmp_path, act, **keywords) as cluster:
+        for _ in range(2):
+            await call(cluster.follower)
+    assert caplog.text.count("Call has failed after a write without a request id") == lines
+
+
 async def test_a_command_from_the_callback_of_a_proposal_counts_for_its_call(tmp_path):
     async def act(node, context):
         done = asyncio.get_running_loop().create_future()
