@@ -6,8 +6,9 @@ import grpc
 import pytest
 from google.protobuf.wrappers_pb2 import StringValue
 
-from pyraft_lite import LeaderChannel, grpcio_channel, request_id
+from pyraft_lite import Deduplicated, LeaderChannel, grpcio_channel, request_id
 from tests.parity.servers import Stub, call, register, two_nodes
+from tests.runtime.raft_cluster import Journal
 
 OWN_ID = "order-0123456789"
 
@@ -34,7 +35,7 @@ async def cluster(tmp_path):
     def add(node):
         node.add_service("parity.v1.Service", FailsOnce(node.raft, seen), register, forward=Stub)
 
-    async with two_nodes(tmp_path, add) as nodes:
+    async with two_nodes(tmp_path, add, new_fsm=lambda: Deduplicated(Journal())) as nodes:
         nodes.seen = seen
         yield nodes
 

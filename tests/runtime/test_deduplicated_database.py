@@ -116,22 +116,6 @@ async def test_a_client_cannot_imitate_the_ids_in_a_snapshot(options, length, ne
     assert await play(options, Deduplicated(Raw()), "") == ([], imitation)
 
 
-async def test_a_class_around_the_wrapper_shares_its_snapshots(options):  # noqa: F811
-    class Around:
-        deduplicates = True
-
-        def __init__(self):
-            wrapped = Deduplicated(InMemory())
-            self.apply, self.snapshot, self.restore = wrapped.apply, wrapped.snapshot, wrapped.restore
-
-    results = []
-    for fsm in Deduplicated(InMemory()), Around(), Deduplicated(InMemory()):
-        async with running(options, fsm) as raft:
-            results.append((await raft.apply(b"k=a", b"id")).response)
-            await raft.snapshot()
-    assert (results, fsm.fsm.value) == ([results[0]] * 3, b"a")
-
-
 async def test_an_error_names_the_wrapped_class(options):  # noqa: F811
     class Forgetful(LmdbFSM):
         def open(self, directory):

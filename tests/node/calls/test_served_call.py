@@ -419,6 +419,15 @@ async def test_a_state_machine_that_ignores_ids_cannot_be_given_one(tmp_path, pr
     assert "deduplicates = True" in details
 
 
+async def test_a_repeatable_method_may_pass_its_id_to_any_state_machine(tmp_path):
+    async def act(node, context):
+        await node.raft.apply(b"put", request_id(context))
+
+    async with serving(tmp_path, act, Journal, repeatable=["Call"]) as cluster:
+        assert (await call(cluster.leader, metadata=[ID]))["raised"] is None
+    assert cluster.store.commands == [b"put"]
+
+
 async def test_other_extensions_do_not_let_a_doubtful_retry_write(tmp_path):
     async with serving(tmp_path, lambda node, _: node.raft.apply(b"pay", b"trace"), Journal) as cluster:
         assert (await call(cluster.leader, metadata=[ID]))["raised"] is None

@@ -5,6 +5,7 @@ from contextlib import asynccontextmanager
 import pytest
 from google.protobuf.wrappers_pb2 import StringValue
 from grpc import StatusCode
+from grpc_interceptor import AsyncServerInterceptor
 
 from grpc_lite.server.engines import ENGINES
 from grpc_lite.status import NOTHING_WRITTEN
@@ -20,7 +21,7 @@ async def read(raft, context):
 
 
 @asynccontextmanager
-async def charging(tmp_path, then=read, *, unrepeatable=METHODS, forward=Stub, engine=ENGINES[0]):
+async def charging(tmp_path, then=read, *, unrepeatable=METHODS, forward=Stub, engine=ENGINES[0], interceptors=()):
     """Yields two nodes whose methods add their node's id to ``charges``, and then call ``then(raft, context)``."""
     charges = []
 
@@ -40,7 +41,9 @@ async def charging(tmp_path, then=read, *, unrepeatable=METHODS, forward=Stub, e
             yield await self.Call(await anext(requests), context)
 
     def add(node):
-        node.add_service(NAME, Service(node.raft), register, forward=forward, unrepeatable=unrepeatable)
+        node.add_service(
+            NAME, Service(node.raft), register, forward=forward, unrepeatable=unrepeatable, interceptors=interceptors
+        )
 
     async with two_nodes(tmp_path, add, grpc_engine=engine) as cluster:
         cluster.charges = charges
@@ -92,6 +95,22 @@ async def test_a_follower_that_does_not_forward_lets_the_client_try_the_leader(t
     async with charging(tmp_path, forward=None) as cluster:
         outcome = await call(cluster.follower, method)
     assert (cluster.charges, outcome["raised"], outcome["trailers"]) == ([], StatusCode.UNAVAILABLE, [NOTHING_WRITTEN])
+
+
+async def test_an_interceptor_that_retries_does_not_start_the_method_again(tmp_path):
+    class Retrying(AsyncServerInterceptor):
+        async def intercept(self, method, request, context, method_name):
+            try:
+                return await method(request, context)
+            except ConnectionError:
+                return await method(request, context)
+
+    async def fail(raft, context):
+        raise ConnectionError
+
+    async with charging(tmp_path, fail, interceptors=[Retrying()]) as cluster:
+        code, details = (await call(cluster.leader))["status"]
+    assert (cluster.charges, code, "unrepeatable" in details) == (["a"], StatusCode.UNKNOWN, True)
 
 
 async def test_a_call_that_the_function_allows_to_repeat_starts_anywhere(tmp_path):

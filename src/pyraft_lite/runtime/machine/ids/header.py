@@ -58,8 +58,7 @@ def without_ids(source: BinaryIO, name: str) -> BinaryIO:
     if any(read_records(source)):
         raise IncompatibleError(
             f"{name} has the request ids of Deduplicated, but this program's state machine is not wrapped in it, and "
-            "would apply retries again: pass Deduplicated(fsm) to Node; or, if the state machine contains that "
-            "wrapper, add 'deduplicates = True' to its class"
+            "would apply retries again: pass Deduplicated(fsm) to Node, as the outermost wrapper"
         )
     return rest_of(source)
 
