@@ -42,6 +42,7 @@ The modules
 ``repair``      fetches the leader's state, unless that would erase data
 ``rewrites``    asks the operator to accept a winning state that may lack acknowledged results
 ``code_record`` remembers across a crash which code has run the commands
+``imports``     digests the files that the application imports, for that record
 ``peers``       the requests between the nodes
 ``release``     identifies the application's source code, to tell a rollout from a bug
 ``guard``       assembles these parts, and answers the node and its peers

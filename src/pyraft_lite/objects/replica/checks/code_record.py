@@ -12,6 +12,7 @@ from pathlib import Path
 
 from pyraft_lite.node.node import Node
 from pyraft_lite.objects.replica.checks.comparison import Comparison
+from pyraft_lite.objects.replica.checks.imports import digest_of_imports
 from pyraft_lite.program.own_threads import in_own_thread
 from pyraft_lite.storage.files import rename, write_file
 
@@ -24,7 +25,8 @@ class CodeRecord:
     def __init__(self, directory: Path, comparison: Comparison) -> None:
         self._file = directory.absolute() / "code"
         self._comparison = comparison
-        self._content = f"{comparison.release:016x} {comparison.version}\n".encode()
+        imports = digest_of_imports(type(comparison.machine.state))
+        self._content = f"{comparison.release:016x} {imports:016x} {comparison.version}\n".encode()
         self._storing = asyncio.Lock()
         self._is_stored = False
         with suppress(OSError):  # If the directory is unusable, the node's start says why.
