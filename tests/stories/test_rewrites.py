@@ -6,6 +6,7 @@ from unittest.mock import patch
 import pytest
 
 from pyraft_lite import CommandError, call_timeout
+from pyraft_lite.objects.replica.checks.code_record import CodeRecord
 from pyraft_lite.objects.replica.checks.rewrites import Rewrites
 from tests.support.sim.depot import Corrected, Depot, Extended
 from tests.support.sim.depot_harness import elect, program, snapshot_error, states, status, stop, story
@@ -113,6 +114,22 @@ def test_commands_after_the_last_digests_need_confirmation_under_changed_code(si
         await converge(world)
 
     tell()
+
+
+def test_a_failed_write_of_the_code_file_is_retried_and_logged_once(caplog):
+    @story(1)
+    async def tell(world, depot):
+        with patch.object(CodeRecord, "_write", side_effect=OSError("disk full")):
+            await stop(world, world.leader)
+            await crash_into(world, Depot)
+            await depot.order(1)
+        await asyncio.sleep(2)
+        await depot.charge()
+        await crash_into(world, Corrected.Depot)
+        await check_refusal(world, depot, "no peer or digest confirms")
+
+    tell()
+    assert caplog.text.count("disk full") == 1
 
 
 @story()

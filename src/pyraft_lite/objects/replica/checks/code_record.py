@@ -29,20 +29,27 @@ class CodeRecord:
         self._content = f"{comparison.release:016x} {imports:016x} {comparison.version}\n".encode()
         self._storing = asyncio.Lock()
         self._is_stored = False
+        self._has_warned = False
         with suppress(OSError):  # If the directory is unusable, the node's start says why.
             self._is_stored = self._file.read_bytes() == self._content
             comparison.has_new_code = not self._is_stored and comparison.mode == "repair"
 
     async def store(self) -> None:
-        """Records the current code, unless its state awaits confirmation. A leader calls it before any command."""
+        """Records the current code, unless its state awaits confirmation. A leader calls it before any command.
+
+        The loop of the state checks calls it too, and so retries a failed write in the background.
+        """
         async with self._storing:
             if self._is_stored or self._comparison.has_new_code:
                 return
             try:
                 await in_own_thread(self._write)
             except OSError as error:  # A node with a full disk must still answer queries.
-                logger.warning("could not write %s: %s", self._file, error)
-            self._is_stored = True
+                if not self._has_warned:
+                    logger.warning("could not write %s, retrying: %s", self._file, error)
+                self._has_warned = True
+            else:
+                self._is_stored = True
 
     def _write(self) -> None:
         unfinished = self._file.with_suffix(".tmp")
