@@ -89,7 +89,28 @@ Cats, Dogs = counter("Cats", "cat"), counter("Dogs", "dog")
 # -- defining the class ------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("members", [{}, {"expire": Leases.expire}, {"expire": Locks.expire}])
+def test_a_hidden_timed_command_is_rejected():
+    with pytest.raises(TypeError, match=r"Leases\.expire hides Locks\.expire.*write expire = Leases\.expire"):
+        combine(Leases, Locks)
+
+
+def test_a_hidden_command_or_query_is_rejected_until_the_class_chooses():
+    with pytest.raises(TypeError, match=r"Cats\.add hides Dogs\.add.*write add = Cats\.add"):
+        combine(Cats, Dogs, count=Cats.count)
+    with pytest.raises(TypeError, match=r"Cats\.count hides Dogs\.count"):
+        combine(Cats, Dogs, add=Cats.add)
+
+
+def test_the_advice_keeps_a_class_method():
+    class Network:
+        @command
+        def node(self) -> None: ...
+
+    with pytest.raises(TypeError, match=re.escape("write node = vars(Replicated)['node']")):
+        combine(Replicated, Network)
+
+
+@pytest.mark.parametrize("members", [{"expire": Leases.expire}, {"expire": Locks.expire}])
 @pytest.mark.parametrize("bases", [(Leases, Locks), (Locks, Leases)])
 def test_a_hidden_timed_command_is_reported(bases, members):
     with pytest.warns(RuntimeWarning) as caught:
@@ -144,8 +165,19 @@ def with_member(name):
 
 
 @pytest.mark.parametrize("slots", [False, True])
-@pytest.mark.parametrize("name", ["items", "limit", "_check", "__post_init__"])
-def test_a_hidden_name_warns_once_unless_the_class_defines_it(name, slots):
+@pytest.mark.parametrize("name", ["items", "limit"])
+def test_a_hidden_field_is_rejected_unless_the_class_declares_it_again(name, slots):
+    bases = with_member(name), with_member(name)
+    with pytest.raises(TypeError, match=f"in Both, Base.{name} hides Base.{name}.*declare the field {name} as in Base"):
+        combine(*bases, slots=slots)
+    default = field(default_factory=list) if name == "items" else 1
+    both = combine(*bases, slots=slots, __annotations__={name: object}, **{name: default})
+    assert getattr(combine(both, Flags)(), name) == getattr(bases[0](), name)
+
+
+@pytest.mark.parametrize("slots", [False, True])
+@pytest.mark.parametrize("name", ["_check", "__post_init__"])
+def test_a_hidden_helper_warns_once_unless_the_class_defines_it(name, slots):
     bases = with_member(name), with_member(name)
     with pytest.warns(RuntimeWarning, match=f"in Both, Base.{name} hides Base.{name}: rename") as caught:
         both = combine(*bases, slots=slots)
@@ -212,8 +244,7 @@ def test_a_hold_never_calls_the_command_of_another_base():
         def release(self, name: str, number: int) -> bool:
             return True
 
-    with pytest.warns(RuntimeWarning):
-        kind = combine(Releases, Locks)
+    kind = combine(Releases, Locks, release=Releases.release)
     with kind.in_memory() as both, pytest.raises(TypeError, match=r"hides Locks\.release"), both.hold("stock"):
         pass
 
@@ -267,10 +298,8 @@ def test_all_names_share_the_limit_of_watches(monkeypatch):
     run(story, App, size=1)
 
 
-@pytest.mark.parametrize("members", [{}, {"count": Cats.count}])
-def test_no_client_reaches_the_method_that_hides_its_own(members):
-    with pytest.warns(RuntimeWarning):
-        kind = combine(Cats, Dogs, Flags, **members)
+def test_no_client_reaches_the_method_that_hides_its_own():
+    kind = combine(Cats, Dogs, Flags, add=Cats.add, count=Cats.count)
 
     async def story(world):
         await world.form()
@@ -288,8 +317,7 @@ def test_no_client_reaches_the_method_that_hides_its_own(members):
 
 
 def test_a_combined_client_avoids_the_nodes_of_a_base_that_it_hides():
-    with pytest.warns(RuntimeWarning):
-        kind = combine(Cats, Dogs)
+    kind = combine(Cats, Dogs, add=Cats.add, count=Cats.count)
 
     async def story(world):
         await world.form()
@@ -443,8 +471,11 @@ def test_a_difference_is_found_if_only_one_node_runs_the_module_as_main(monkeypa
 
 def test_a_field_with_a_factory_hides_no_timed_command():
     cache = make_dataclass("Cache", [("expire", dict, field(default_factory=dict))], bases=(Replicated,))
-    with pytest.warns(RuntimeWarning, match="Cache.expire hides Leases.expire"):
-        assert methods_of(combine(cache, Leases))["expire"].every == 60
+    with pytest.raises(TypeError, match=r"Cache\.expire hides Leases\.expire"):
+        combine(cache, Leases)
+    with warnings.catch_warnings(action="ignore"):
+        both = combine(cache, Leases, __annotations__={"expire": dict}, expire=field(default_factory=dict))
+    assert methods_of(both)["expire"].every == 60
 
 
 def test_wait_must_not_hide_the_command_of_a_mixin():
@@ -453,8 +484,10 @@ def test_wait_must_not_hide_the_command_of_a_mixin():
         def wait(self, name: str) -> str:
             return name
 
-    with pytest.raises(TypeError, match=r"Replicated\.wait hides Waiting\.wait: write wait = Waiting\.wait"):
+    with pytest.raises(TypeError, match=r"Replicated\.wait hides Waiting\.wait.*write wait = Waiting\.wait"):
         combine(Replicated, Waiting)
+    with pytest.raises(TypeError, match=r"write wait = Helper\.wait"):
+        combine(Replicated, type("Helper", (), {"wait": lambda _: None}))
 
     class Line(Replicated, Waiting):
         wait = Waiting.wait
