@@ -143,6 +143,29 @@ def test_a_random_or_clock_default_is_never_ignored(factory):
         start(OLD, save(start(with_extra(made_by(factory)))))
 
 
+@pytest.mark.parametrize("head", HEADS)
+def test_a_new_field_whose_default_differs_each_time_is_rejected(head, caplog):
+    old = start(with_jobs(head, "name: int"))
+    run("state.kept = [Job(name=1)]", old)
+    snapshot = save(old)
+    new = start(with_jobs(head, "name: int", f"extra: Any = {HEADS[head][1].format('uuid.uuid4')}"))
+    for _ in range(2):
+        with pytest.raises(StorageError, match=r"Job\.extra is new, and its default differs each time: give it a"):
+            new.restore(io.BytesIO(snapshot))
+    assert "differs each time" not in caplog.text
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    ["object", "lambda: float('nan')", "Limits", "uuid.uuid4, compare=False"],
+)
+def test_a_new_default_that_is_merely_unequal_or_not_compared_is_accepted(arguments):
+    old = start(with_jobs("dataclass", "name: int"))
+    run("state.kept = Job(name=1)", old)
+    new = NEW_CLASSES + with_jobs("dataclass", "name: int", f"extra: Any = field(default_factory={arguments})")
+    assert start(new, save(old)).state.kept.extra is not None
+
+
 def test_a_default_that_a_command_has_changed_is_not_ignored():
     new = start(with_jobs("attrs", "extra: list = []"))
     run("state.kept = Job(); state.kept.extra.append(1)", new)

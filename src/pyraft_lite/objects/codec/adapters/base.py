@@ -78,7 +78,7 @@ class ClassInfo:
 
     def __init__(self, kind: type) -> None:
         self._kind = ref(kind)  # The cache must not keep a stand-in alive: see ``Names.check_lost``.
-        self._checked_defaults: set[str] = set()
+        self._varying_defaults: dict[str, bool] = {}
 
     @staticmethod
     def accepts(kind: type) -> bool:
@@ -244,6 +244,13 @@ class ClassInfo:
         """Returns an instance with these attributes, without validation. See ``fill``."""
         kind: Any = self._kind()
         self.fill(new := kind.__new__(kind), attributes, unset)
+        # A call has no step at which to refuse: its entry may already be committed.
+        for name, field in self.fields.items():
+            if name in attributes or name in unset or field.default is None or name in self._varying_defaults:
+                continue
+            if self.has_varying_default(new, name):
+                text = "%s.%s is new, and its default differs each time, so nodes diverge"
+                logger.error(text + ": give it a constant default", kind.__qualname__, name)
         return new
 
     def construct(self, values: Mapping[str, Any]) -> Any:
@@ -294,23 +301,28 @@ class ClassInfo:
             if name in attributes:
                 assign(target, name, attributes[name])
             elif field.default is not None and name not in unset:
-                assign(target, name, self.default_for(target, name))
+                assign(target, name, field.default(target))
         for name, value in attributes.items():
             if name not in fields and name not in self.internals:
                 assign(target, name, value)
 
     def default_for(self, target: Any, name: str) -> Any:
-        """Returns the default of a field that a stored record lacks. Warns once if it is not the same each time."""
+        """Returns the default of a field that a stored record lacks."""
         make: Any = self.fields[name].default
-        value = make(target)
-        if name not in self._checked_defaults:
-            self._checked_defaults.add(name)
-            again = make(target)
-            with suppress(Exception):  # The user's ``__eq__`` must not fail a restore.
-                if again != value and " at 0x" not in repr(value):
-                    text = "%s.%s is new, and its default differs each time, so nodes diverge"
-                    logger.error(text + ": give it a constant default", self.kind.__qualname__, name)
-        return value
+        return make(target)
+
+    def has_varying_default(self, target: Any, name: str) -> bool:
+        """Returns whether two defaults of a compared field differ in their contents, as those of ``uuid4`` do."""
+        if name not in self._varying_defaults:
+            varies = False
+            first = self.default_for(target, name)
+            with suppress(Exception):  # The user's ``__eq__`` or ``__repr__`` must not fail a restore.
+                text = repr(first)
+                second = self.default_for(target, name)
+                # Objects without ``__eq__`` are always unequal, and their text may differ only in an address.
+                varies = bool(first != second) and text != repr(second) and " at 0x" not in text
+            self._varying_defaults[name] = varies and name not in self.uncompared
+        return self._varying_defaults[name]
 
     def take_outdated(self, target: Any, state: dict[str, Any]) -> tuple[dict[str, Any], dict[str, Any]] | None:
         """Prepares an instance for ``fill`` if the library's ``__setstate__`` gave it a different version's state.

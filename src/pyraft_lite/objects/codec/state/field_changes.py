@@ -83,6 +83,14 @@ def match_fields(writer: Writer, kind: type, known: Sequence[str], names: Sequen
     return StoredFields(kind, today, defaults, is_simple, object.__setattr__)
 
 
+def check_defaults(record: Any, names: Sequence[str]) -> None:
+    """Raises StorageError if the default of a new field would differ on each node, and after each crash."""
+    for name in names:
+        if info_of(type(record)).has_varying_default(record, name):
+            text = f"the field {type(record).__qualname__}.{name} is new, and its default differs each time"
+            raise StorageError(f"{text}: give it a constant default, and set its values in a command")
+
+
 def update_fields(writer: Writer, target: Any, state: dict[str, Any]) -> Sequence[str]:
     """Updates a record that its library has restored from ``state``. Returns the fields that got their defaults."""
     kind = type(target)
@@ -105,6 +113,7 @@ def _refill(
     stored = match_fields(writer, info.kind, known, [*attributes])
     kept = {name: each for name, each in zip(stored.names, attributes.values(), strict=True) if name is not None}
     info.fill(target, kept | internals, unset=info.fields.keys() - {*stored.defaults})
+    check_defaults(target, stored.defaults)
     return stored.defaults
 
 
