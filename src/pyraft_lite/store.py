@@ -5,8 +5,11 @@ Run a node with ``python -m pyraft_lite.store ADDRESS --data DIR --peers HOST:PO
 
 import math
 from bisect import bisect_left, bisect_right, insort
+from collections import deque
+from collections.abc import Set
 from dataclasses import dataclass, field
-from datetime import datetime, timedelta
+from datetime import date, datetime, time, timedelta
+from enum import Enum
 from itertools import chain
 from numbers import Number
 from typing import Any
@@ -19,6 +22,16 @@ _EVICTIONS_PER_RUN = 1000
 _EVICTIONS_PER_WRITE = 2
 
 _SCALARS = str, bytes, bytearray, int, float, type(None)
+
+_CONVERSIONS: dict[type, str] = {
+    Enum: ".value",
+    date: ".isoformat()",
+    time: ".isoformat()",
+    timedelta: "msgspec.to_builtins()",
+    deque: "list()",
+    Set: "sorted()",
+}
+"""Each conversion gives the form in which 0.22.0 has stored the class, so that converted values match stored ones."""
 
 
 @dataclass
@@ -237,10 +250,12 @@ def _require_value(name: str, value: object) -> None:
         for each in chain.from_iterable(value.items()) if isinstance(value, dict) else value:
             _require_value(name, each)
     elif not (isinstance(value, _SCALARS) or (isinstance(value, datetime) and value.utcoffset() is not None)):
+        conversions = (advice for kind, advice in _CONVERSIONS.items() if isinstance(value, kind))
+        conversion = next(conversions, "str(), or to a dict if it is a record")
         raise TypeError(
             f"{name}: the store cannot keep an object of the class {type(value).__name__}: want a bool, an int, a "
-            "float, a str, bytes or a datetime with a time zone, or a list or dict of these; convert it, for example "
-            "with str() or sorted()"
+            "float, a str, bytes or a datetime with a time zone, or a list or dict of these; "
+            f"convert it with {conversion}"
         )
 
 

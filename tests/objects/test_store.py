@@ -1,9 +1,13 @@
 """The key-value store, compared with a naive model."""
 
 import math
+import re
+from collections import deque
 from dataclasses import asdict, dataclass
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
+from enum import Enum
+from pathlib import Path
 from random import Random
 from uuid import UUID
 
@@ -186,7 +190,7 @@ class Branches(Replicated):
 
 
 def test_get_local_must_not_hide_the_command_of_a_different_base():
-    with pytest.raises(TypeError, match=r"write get_local = Branches\.get_local in Shop"):
+    with pytest.raises(TypeError, match=r"in Shop.*write get_local = Branches\.get_local"):
         type("Shop", (Store, Branches), {})
 
     @dataclass
@@ -219,6 +223,22 @@ def test_a_value_that_would_change_is_rejected_before_the_write(value):
             store.compare_and_set("key", value, 1)
         assert store.get("key", value) == value
         assert store.page().items == {}
+
+
+@pytest.mark.parametrize(
+    ("value", "advice"),
+    [
+        (datetime.min, ".isoformat()"),
+        (timedelta(1), "msgspec.to_builtins()"),
+        (Enum("Colour", "RED").RED, ".value"),
+        (deque([1]), "list()"),
+        ({1}, "sorted()"),
+        (Path("/a"), "str()"),
+    ],
+)
+def test_the_error_names_the_conversion_for_the_class(value, advice):
+    with Store.in_memory() as store, pytest.raises(TypeError, match=re.escape(f"convert it with {advice}")):
+        store.set("key", value)
 
 
 def test_a_tuple_becomes_a_list_and_an_aware_time_stays_equal():
