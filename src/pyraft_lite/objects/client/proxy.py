@@ -2,7 +2,6 @@
 
 import inspect
 import re
-import warnings
 from dataclasses import MISSING
 from types import FunctionType, MemberDescriptorType
 from typing import Any
@@ -109,10 +108,8 @@ class _RemoteField:
 
     def __get__(self, instance: object, owner: type) -> Any:
         default = getattr(self._kind, self._name, MISSING)
-        if default is MISSING or isinstance(default, MemberDescriptorType):
+        if instance is not None or default is MISSING or isinstance(default, MemberDescriptorType):
             raise AttributeError(f"{self._place}: read it in a @query")
-        if instance is not None:
-            warnings.warn(f"{self._place}, and a client sees only its default: read it in a @query", RuntimeWarning, 2)
         return default
 
     def __set__(self, instance: object, value: object) -> None:
