@@ -484,7 +484,7 @@ def test_wait_must_not_hide_the_command_of_a_mixin():
         def wait(self, name: str) -> str:
             return name
 
-    with pytest.raises(TypeError, match=r"Replicated\.wait hides Waiting\.wait.*write wait = Waiting\.wait"):
+    with pytest.raises(TypeError, match=r"Replicated\.wait hides Waiting\.wait: write wait = Waiting\.wait"):
         combine(Replicated, Waiting)
     with pytest.raises(TypeError, match=r"write wait = Helper\.wait"):
         combine(Replicated, type("Helper", (), {"wait": lambda _: None}))

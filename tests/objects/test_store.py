@@ -190,7 +190,7 @@ class Branches(Replicated):
 
 
 def test_get_local_must_not_hide_the_command_of_a_different_base():
-    with pytest.raises(TypeError, match=r"in Shop.*write get_local = Branches\.get_local"):
+    with pytest.raises(TypeError, match=r"get_local: write get_local = Branches\.get_local in Shop"):
         type("Shop", (Store, Branches), {})
 
     @dataclass

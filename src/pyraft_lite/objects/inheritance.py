@@ -15,12 +15,17 @@ from pyraft_lite.objects.methods import METHOD, Method, methods_of
 _IGNORED = {"renamed_fields", "removed_fields", "harmless_calls", "_abc_impl", "_is_protocol"}
 """The first three are merged from all bases. Python adds the others."""
 
+_NEVER_HIDING = {("pyraft_lite.objects.replicated", "wait"), ("pyraft_lite.store", "get_local")}
+"""The library's methods, by module, that must not hide a base's member. A log may have commands that ran that member
+instead, and a replay would run the wrong code."""
+
 
 def check_bases(kind: type) -> None:
     """Reports each name that one base of a new class hides from an unrelated one, unless the class defines it.
 
     Raises:
-        TypeError: The class is a model or a Struct, or the name is that of a command, query or field.
+        TypeError: The class is a model or a Struct, or the name is that of a command, query or field, or is in
+            ``_NEVER_HIDING``.
     """
     info_of(kind).check_as_base()
     if len(kind.__bases__) < 2 or "__dataclass_fields__" in vars(kind):  # slots=True creates a class a second time.
@@ -29,12 +34,11 @@ def check_bases(kind: type) -> None:
     for base in kind.__bases__:
         for name, (winner, loser) in _hidden(kind, base).items():
             first, second = f"{winner.__name__}.{name}", f"{loser.__name__}.{name}"
+            if (winner.__module__, name) in _NEVER_HIDING and name in vars(loser) and name not in vars(kind):
+                raise TypeError(f"in {app}, {first} hides {second}: {_how_to_choose(loser, name)} in {app}")
             if name not in vars(kind) and (_affects_data(winner, name) or _affects_data(loser, name)):
-                raise TypeError(
-                    f"in {app}, {first} hides {second}: rename one of them, or choose in {app} the one that its stored "
-                    f"data has used: {_how_to_choose(winner, name)}, or {_how_to_choose(loser, name)} if {first} "
-                    "is newer than the data"
-                )
+                advice = f"rename one of them; or, to keep using {first}, {_how_to_choose(winner, name)} in {app}"
+                raise TypeError(f"in {app}, {first} hides {second}: {advice}")
             if _is_timed(vars(loser).get(name)) and getattr(kind, name) is not vars(loser)[name]:
                 advice = f"rename one of them, or define a timed command {name} in {app} that calls {second}.on(self)"
                 advice += f" and {first}.on(self)" if _is_timed(vars(winner).get(name)) else ""
@@ -46,11 +50,10 @@ def check_bases(kind: type) -> None:
 
 
 def _affects_data(owner: type, name: str) -> bool:
-    """Returns whether a member is a command, query or field, or would break the logged commands that call its name."""
+    """Returns whether a member is a command, query or field."""
     member = vars(owner).get(name)
     function = member.fget if isinstance(member, property) else member
-    # Commands that 0.22.0 has logged may call a mixin's helper ``wait``.
-    return hasattr(function, METHOD) or name in fields_of(owner) or (_is_library(owner) and name == "wait")
+    return hasattr(function, METHOD) or name in fields_of(owner)
 
 
 def _how_to_choose(owner: type, name: str) -> str:

@@ -7,6 +7,7 @@ it, because it may cover settings that differ between machines.
 
 import ast
 import sys
+import warnings
 from collections.abc import Iterator
 from functools import lru_cache
 from pathlib import Path
@@ -64,7 +65,8 @@ def _sources_of(kind: type) -> Iterator[bytes]:
 def _imports_in(source: bytes) -> list[tuple[int, list[str]]]:
     """Returns the number of leading dots, and the parts of the name, of everything that a file may import."""
     try:
-        nodes = ast.walk(ast.parse(source))
+        with warnings.catch_warnings(action="ignore"):  # A filter could turn a SyntaxWarning into an error.
+            nodes = ast.walk(ast.parse(source))
     except (SyntaxError, ValueError):  # Python cannot run this file, so it imports nothing.
         return []
     imports = []
