@@ -52,6 +52,12 @@ def write_gzip(sink):
         text.write(DATA.decode())
 
 
+def keep_closed_gzip(sink):
+    with gzip.open(sink, "wb") as file:
+        file.write(DATA)
+    keep_closed_gzip.kept = file, sink
+
+
 def write_tar(sink):
     member = tarfile.TarInfo("state")
     member.size = len(DATA)
@@ -76,6 +82,7 @@ def write_zip(sink):
         (write_and_close, read_plain),
         (close_under_wrapper, read_plain),
         (write_gzip, lambda source: gzip.GzipFile(fileobj=source).read()),
+        (keep_closed_gzip, lambda source: gzip.GzipFile(fileobj=source).read()),
         (write_tar, read_tar),
         (write_zip, lambda source: zipfile.ZipFile(source).read("state")),
         (lambda sink: pickle.dump(pickle.PickleBuffer(DATA), sink, 5), pickle.load),
@@ -116,6 +123,11 @@ def keep_wrapper(sink):
     keep_wrapper.text.write("buffered")
 
 
+def keep_gzip(sink):
+    keep_gzip.file = gzip.GzipFile(fileobj=sink, mode="wb")
+    keep_gzip.file.write(DATA)
+
+
 @pytest.mark.parametrize(
     ("persist", "message"),
     [
@@ -131,6 +143,7 @@ def keep_wrapper(sink):
         (lambda sink: sink.fileno(), "fileno"),
         (close_and_fail, "too late"),
         (keep_wrapper, "left a wrapper"),
+        (keep_gzip, "left a wrapper"),
     ],
 )
 async def test_incomplete_snapshot_is_not_published(tmp_path, persist, message):
