@@ -16,6 +16,8 @@ REQUEST_ID_TTL = 3600 * SECOND
 
 
 class Store(Database):
+    deduplicates = True  # The upgrade step of 0.23.0. The recorded program lacked this line.
+
     schema = """
         CREATE TABLE IF NOT EXISTS items (key TEXT PRIMARY KEY, expires_at INTEGER, value BLOB);
         CREATE INDEX IF NOT EXISTS items_by_expiry ON items (expires_at, key) WHERE expires_at IS NOT NULL;
