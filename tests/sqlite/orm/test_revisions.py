@@ -2,7 +2,7 @@
 
 import asyncio
 import sqlite3
-from contextlib import closing
+from contextlib import closing, suppress
 from textwrap import dedent, indent
 
 import pytest
@@ -261,7 +261,8 @@ async def test_a_diverged_voter_does_not_ask_to_run_its_revision(cluster, decisi
 
 
 async def test_a_cluster_is_unavailable_if_the_revision_has_failed_on_every_voter(cluster):
-    await cluster.form("ab", "1 / 0")
+    with suppress(LeadershipLostError):  # The leader may yield to the new voter before it has applied that change.
+        await cluster.form("ab", "1 / 0")
     await until(lambda: all(node.raft.internal.managed.revisions.error for node in cluster.nodes.values()))
     status = await cluster.wait_for_verdict("revision r1")
     assert status.verdict.startswith("unavailable")
