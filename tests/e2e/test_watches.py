@@ -17,7 +17,6 @@ from tests.support.sizes import size
 from tests.support.timing import until
 
 WATCHES, KEYS = size(100, 1000), 10
-FIRST_BACKOFF, LONGEST_BACKOFF = 0.5, 8
 
 
 def term(cluster, name):
@@ -30,16 +29,12 @@ async def test_watches_see_their_last_values_after_a_transfer_and_a_crash(tmp_pa
 
     async def watch(number):
         request = pb.GetRequest(key=str(number % KEYS)).SerializeToString()
-        backoff = FIRST_BACKOFF
         while True:
             method = channels[followers[number % len(followers)]].unary_stream("/kv.v1.KeyValue/Watch")
             with suppress(CallError):
                 async for item in method(request, metadata={"authorization": "Bearer secret"}):
                     seen[number] = pb.Item.FromString(item).value
-                    backoff = FIRST_BACKOFF
-            await asyncio.sleep(backoff)
-            # On a busy machine, retries at a fixed rate can overload grpcio, which then drops the votes too.
-            backoff = min(2 * backoff, LONGEST_BACKOFF)
+            await asyncio.sleep(0.5)
 
     async def write_and_see(value):
         leader = await asyncio.to_thread(cluster.leader)

@@ -17,7 +17,6 @@ from pathlib import Path
 import grpc
 import pytest
 
-from pyraft_lite import State
 from pyraft_lite.pb import raft_admin_pb2, raft_admin_pb2_grpc
 from tests.interop.mixed_cluster import OPERATION_TIMEOUT, PATIENT, MixedCluster, is_go
 from tests.support.sizes import size
@@ -160,12 +159,7 @@ class Run:
             calls = [apply.future(raft_admin_pb2.ApplyLogRequest(data=word), OPERATION_TIMEOUT) for word in words]
             for call in calls:
                 call.result()
-
-        def has_tail() -> bool:
-            # On a busy machine, a Python leader may step down first, which only shortens the tail.
-            return min(map(cluster.last_index, plan.minority)) >= end or cluster.state(leader) is not State.LEADER
-
-        cluster.wait_for(has_tail, f"{plan.minority} have the tail")
+        cluster.wait_for(lambda: min(map(cluster.last_index, plan.minority)) >= end, f"{plan.minority} have the tail")
         return max(map(cluster.last_index, plan.minority))
 
     def _wait_for_catch_up(self, names: Sequence[str]) -> list[str]:
