@@ -13,7 +13,7 @@ import pytest
 from pyraft_lite.core.effects import StoreWrite
 from pyraft_lite.core.entry import Position
 from pyraft_lite.core.errors import StorageError
-from pyraft_lite.storage import JournaledStore, journaled_store
+from pyraft_lite.storage import JournaledStore, database_file
 from tests.storage.store_model import commands
 from tests.support.platforms import needs_linux
 
@@ -53,7 +53,7 @@ def test_a_process_with_a_limit_passes_without_warnings(case, tmp_path):
 
 
 def test_a_half_full_map_has_no_room_until_the_log_is_compacted(tmp_path, monkeypatch, caplog):
-    monkeypatch.setattr(journaled_store, "MAX_MAP_BYTES", 80 * MIB)
+    monkeypatch.setattr(database_file, "MAX_MAP_BYTES", 80 * MIB)
     with closing(JournaledStore(tmp_path, "a")) as store:
         while store.has_room():
             append_mebibytes(store, 5)

@@ -18,14 +18,14 @@ from pyraft_lite.core import HardState
 from pyraft_lite.core.effects import StoreWrite
 from pyraft_lite.core.entry import ENTRY_OVERHEAD_BYTES, ZERO_TIME, Entry, EntryType, Position
 from pyraft_lite.core.errors import StorageError
-from pyraft_lite.storage import JournaledStore, journaled_store
+from pyraft_lite.storage import JournaledStore, database_file
 from tests.storage.store_model import Model, commands, state, writes
 
 
 @pytest.fixture(scope="module", autouse=True)
 def check_databases_here() -> Iterator[None]:
     """Saves a process for each start."""
-    with patch.object(journaled_store, "_rewrite_in_child", return_value=None):
+    with patch.object(database_file, "_rewrite_in_child", return_value=None):
         yield
 
 
