@@ -13,10 +13,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 import grpc
 import pytest
 
+from pyraft_lite import State
 from pyraft_lite.pb import raft_admin_pb2, raft_admin_pb2_grpc
 from tests.interop.mixed_cluster import OPERATION_TIMEOUT, PATIENT, MixedCluster, is_go
 from tests.support.sizes import size
@@ -24,6 +26,7 @@ from tests.support.sizes import size
 NAMES = ("py1", "py2", "py3", "go1", "go2")
 ROUNDS = size(3, 10)
 SEEDS = range(size(1, 6))
+ATTEMPTS_PER_ROUND = 5
 
 ENTRIES_PER_MESSAGE = 4
 SHORT_MESSAGES = (*PATIENT, "--max_append_entries", str(ENTRIES_PER_MESSAGE))
@@ -80,6 +83,13 @@ class Round:
         return [name for name in NAMES if name not in self.minority]
 
 
+class Tail(NamedTuple):
+    """The last index of a tail, and whether the whole minority has got all of its planned entries."""
+
+    end: int
+    is_whole: bool
+
+
 class Run:
     """Plays rounds on a cluster, and records the acknowledged writes."""
 
@@ -88,10 +98,16 @@ class Run:
         self._acknowledged: list[str] = []
 
     def play(self, plan: Round) -> None:
-        self.finish(plan, self.return_with_tail(plan))
+        """Plays and checks a round. Repeats it if a Python leader has stepped down before the tail was whole."""
+        for _ in range(ATTEMPTS_PER_ROUND):
+            tail = self.return_with_tail(plan)
+            self.finish(plan, tail.end)
+            if tail.is_whole:
+                return
+        pytest.fail(f"{plan.minority} did not get the whole tail in {ATTEMPTS_PER_ROUND} attempts")
 
-    def return_with_tail(self, plan: Round) -> int:
-        """Plays a round until the minority is back. Returns the last index of its tail."""
+    def return_with_tail(self, plan: Round) -> Tail:
+        """Plays a round until the minority is back."""
         cluster = self._cluster
         cluster.transfer(plan.minority[0])
         self._write(plan.shared)
@@ -100,7 +116,7 @@ class Run:
         # Go nodes crash first. If one of them had the longest log of the majority, no Python node could be elected.
         for name in sorted(plan.majority, key=is_go, reverse=True):
             cluster.kill(name)
-        tail_end = self._append_tail(plan)
+        tail = self._append_tail(plan)
         for name in plan.minority_snapshots:
             cluster.operate(name, "Snapshot")
         for name in plan.minority:
@@ -116,7 +132,7 @@ class Run:
                 cluster.operate(name, "Snapshot")
 
         self._start(plan.minority)
-        return tail_end
+        return tail
 
     def finish(self, plan: Round, tail_end: int) -> None:
         """Checks that all nodes reach the same state."""
@@ -148,8 +164,8 @@ class Run:
             return False
         return True
 
-    def _append_tail(self, plan: Round) -> int:
-        """Appends the tail to the logs of the minority, and returns its last index."""
+    def _append_tail(self, plan: Round) -> Tail:
+        """Appends the tail to the logs of the minority, for as long as its leader leads."""
         cluster, leader = self._cluster, plan.minority[0]
         end = cluster.last_index(leader) + plan.tail
         # The calls are concurrent, since a Python leader without a quorum soon steps down.
@@ -159,8 +175,14 @@ class Run:
             calls = [apply.future(raft_admin_pb2.ApplyLogRequest(data=word), OPERATION_TIMEOUT) for word in words]
             for call in calls:
                 call.result()
-        cluster.wait_for(lambda: min(map(cluster.last_index, plan.minority)) >= end, f"{plan.minority} have the tail")
-        return max(map(cluster.last_index, plan.minority))
+
+        def is_whole() -> bool:
+            return min(map(cluster.last_index, plan.minority)) >= end
+
+        cluster.wait_for(
+            lambda: is_whole() or cluster.state(leader) is not State.LEADER, f"{plan.minority} have the tail"
+        )
+        return Tail(max(map(cluster.last_index, plan.minority)), is_whole())
 
     def _wait_for_catch_up(self, names: Sequence[str]) -> list[str]:
         """Waits until these nodes have the leader's state, and returns that state."""
@@ -204,7 +226,7 @@ def test_the_status_names_a_go_node_until_a_snapshot_beyond_its_tail_is_possible
     with MixedCluster(tmp_path, NAMES, COMPACTION, of=dict.fromkeys(filter(is_go, NAMES), NEVER_STANDS)) as cluster:
         cluster.form()
         run = Run(cluster)
-        tail_end = run.return_with_tail(plan)
+        tail_end = run.return_with_tail(plan).end
 
         def verdict() -> str:
             return cluster.raftadmin(cluster.nodes["py1"].address, "status").stdout.splitlines()[0]
