@@ -75,6 +75,15 @@ async def test_lazy_imports_and_unused_files_are_not_new_code(start):
     assert not after.has_new_code
 
 
+@pytest.mark.filterwarnings("error")
+async def test_a_file_with_a_syntax_warning_still_leads_to_its_imports(start):
+    app = "def later():\n    import gym_rules\nclass Gym: ..."
+    rules = "from gym_prices import PRICE\nDIGIT = '\\d'"
+    record, _ = start({"gym/app.py": app, "gym_rules.py": rules, "gym_prices.py": "PRICE = 100"})
+    await record.store()
+    assert start({"gym_prices.py": "PRICE = 130"})[1].has_new_code
+
+
 @pytest.mark.parametrize(("file", "is_new"), [("gym/rules.py", True), ("gym_library.py", False)])
 async def test_the_dependencies_of_an_installed_application_are_not_its_code(start, file, is_new):
     app = "from gym.rules import PRICE\nfrom gym_library import PRICE\nclass Gym: ..."
