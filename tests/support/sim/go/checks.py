@@ -6,9 +6,10 @@ The new ones do not derive from ``Invariant``, because every simulation would th
 from collections import Counter
 
 from pyraft_lite.core import State
-from pyraft_lite.core.effects import Send, SendSnapshot, TakeSnapshot
+from pyraft_lite.core.effects import Respond, Send, SendSnapshot, TakeSnapshot
 from pyraft_lite.core.events import Receive, RpcResponse
 from pyraft_lite.core.messages import (
+    AppendEntriesResponse,
     InstallSnapshotResponse,
     RequestPreVoteRequest,
     RequestPreVoteResponse,
@@ -81,17 +82,32 @@ class NeedlessSnapshot:
     """Our leader resorts to a snapshot only if its Go follower accepts no position of its log (R8).
 
     Otherwise the follower may wait for a later snapshot, which the cluster cannot commit without it.
+
+    The leader knows only the log that the follower had at its last rejection. A delayed append may have changed it.
     """
 
+    def __init__(self):
+        self._rejected_at = {}  # By Go node: the end of its log at its last rejection.
+
     def on_step(self, step):
+        if not step.node.is_go:
+            self._check_leader(step)
+            return
+        for effect in step.effects_of(Respond):
+            if isinstance(effect.response, AppendEntriesResponse) and not effect.response.success:
+                self._rejected_at[step.node] = step.node.core.log.end
+
+    def _check_leader(self, step):
         leader = step.node
-        if leader.is_go or step.after.state is not State.LEADER or not step.effects_of(SendSnapshot | TakeSnapshot):
+        if step.after.state is not State.LEADER or not step.effects_of(SendSnapshot | TakeSnapshot):
             return
         for peer in leader.core.role.replication.peers.values():
             follower, search, log = leader.simulation.node_of(peer.server), peer.go_search, leader.core.log
             if not (follower.is_go and follower.is_running and search) or search.has_met_gap:
                 continue
-            is_current = follower.core.term == leader.core.term and follower.core.log.last_index == search.end
+            end = follower.core.log.end
+            is_unchanged = end.index == search.end and end == self._rejected_at.get(follower)
+            is_current = is_unchanged and follower.core.term == leader.core.term
             if not is_current or log.term(peer.next - 1) is not None:
                 continue
             for index in range(peer.next, min(search.end, log.last_index) + 1):
