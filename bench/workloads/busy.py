@@ -41,6 +41,8 @@ def compute(seconds: float) -> None:
 
 @dataclass
 class Shop(Replicated):
+    harmless_calls = ("time.monotonic in compute",)
+
     done: list[int] = field(default_factory=list)
 
     @command

@@ -12,6 +12,7 @@ from bench.systems.base import on_sources
 from bench.systems.clusters import BenchCluster, EchoServer, FollowerCluster, GoCluster, TlsCluster
 from bench.systems.processes import tree_cpu_seconds
 from bench.workloads import sqlite_size
+from bench.workloads.busy import EmbeddedCluster, ServedCluster, Shop
 from bench.workloads.calls import engines, unary
 from bench.workloads.classes import CounterCluster, SyncObjCluster, classes
 from bench.workloads.metadata import CASES as METADATA_CASES
@@ -64,6 +65,13 @@ def test_every_case_of_a_class_is_measured(system, tmp_path):
     assert ("node inside, 1 task, local query" in measured) == (system is CounterCluster)
     for case, metrics in measured.items():
         assert all(value > 0 for value in metrics.values()), case
+
+
+@pytest.mark.parametrize("system", [ServedCluster, EmbeddedCluster])
+def test_the_class_with_slow_methods_takes_calls(system, tmp_path):
+    with system(tmp_path) as cluster, Shop.connect(cluster.addresses) as shop:
+        shop.finish(7)
+        assert shop.is_done(7)
 
 
 @pytest.mark.parametrize(("system", "cases"), [(ValueCluster, 6), (PICKLE, 2), (MSGSPEC, 2)])
