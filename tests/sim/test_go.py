@@ -22,10 +22,6 @@ def test_a_seed_determines_its_run():
     assert GoCluster(0).run() == GoCluster(0).run()
 
 
-def test_a_rejection_that_a_delayed_append_outdates_may_cause_a_snapshot():
-    assert GoCluster(1733876763).run().acknowledged
-
-
 @pytest.mark.parametrize("name", size(QUICK, ALL))
 def test_a_known_bug_is_found(name):
     mutant = MUTANTS[name]

@@ -1,0 +1,12 @@
+"""Seeds that reach rare cases. They need runs of the full length, so ``short_runs`` must not apply here."""
+
+from tests.support.sim.go.cluster import GoCluster
+from tests.support.sim.replicas import run_replicas
+
+
+def test_replicas_that_split_evenly_may_wait_for_an_operator():
+    assert run_replicas(4194143356).counts["withheld snapshot"]
+
+
+def test_a_rejection_that_a_delayed_append_outdates_may_cause_a_snapshot():
+    assert GoCluster(1733876763).run().acknowledged
