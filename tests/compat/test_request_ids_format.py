@@ -1,9 +1,13 @@
 """Snapshots of ``Deduplicated`` state machines have these bytes. Never change or remove a case."""
 
+from io import BytesIO
+from types import SimpleNamespace
+
 import pytest
 from google.protobuf.duration_pb2 import Duration
 
 from pyraft_lite import ResultNotStoredError
+from pyraft_lite.runtime.machine.ids.header import persist_without_ids, without_ids
 from tests.runtime.test_deduplicated import apply, restored, stored
 
 FORMAT_1 = b"".join(
@@ -45,3 +49,12 @@ def test_format_1_restores_the_age_of_an_id(minutes, result):
 def test_format_1_is_written_as_it_was_read():
     """In a rolling upgrade, the previous release restores the snapshots of this one."""
     assert stored(restored(FORMAT_1).snapshot()) == FORMAT_1
+
+
+def test_an_empty_header_precedes_a_snapshot_that_imitates_one():
+    imitation = b"\x00pyraft-lite request ids\x00x"
+    escaped = b"\x00pyraft-lite request ids\x00\x01" + bytes(24) + imitation
+    file = BytesIO()
+    persist_without_ids(SimpleNamespace(persist=lambda sink: sink.write(imitation)), file.write)
+    assert file.getvalue() == escaped
+    assert without_ids(BytesIO(escaped), "the snapshot").read() == imitation

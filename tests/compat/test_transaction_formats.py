@@ -17,6 +17,7 @@ import pytest
 from google.protobuf.duration_pb2 import Duration
 
 from pyraft_lite import Entry, EntryType, NotLeaderError
+from pyraft_lite.runtime.machine import results
 from pyraft_lite.sqlite.machine import migrations
 from pyraft_lite.sqlite.machine.recording.entry import Batch
 from pyraft_lite.sqlite.machine.recording.trial import Call
@@ -86,8 +87,8 @@ def tag_and_return(result):
     return function
 
 
-def calls_with_ids(results):
-    return [Call(tag_and_return(each), b"%d" % number, False) for number, each in enumerate(results)]
+def calls_with_ids(values):
+    return [Call(tag_and_return(each), b"%d" % number, False) for number, each in enumerate(values)]
 
 
 def try_calls(machine, calls):
@@ -158,6 +159,13 @@ def test_the_same_functions_give_the_recorded_bytes(tmp_path, recorded):
     assert migrations.Migration(migrations.FENCE, "", 0, 0).encode() == FENCE
     with opened(Scripts(SCHEMA), tmp_path) as machine:
         assert write_entries(machine) == recorded["entries"]
+
+
+def test_the_zone_and_the_fold_of_a_time_follow_its_text():
+    value = time(2, 30, tzinfo=ZoneInfo("Europe/Paris"), fold=1)
+    data = b"\xc7\x18\x05" + b"\xa802:30:00" + b"\x92\xacEurope/Paris\x01"
+    assert results.pack(value) == data
+    assert repr(results.unpack(data)) == repr(value)
 
 
 def record():
