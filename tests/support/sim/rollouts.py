@@ -286,6 +286,7 @@ class Rollout:
         self._times: dict[Fact, float] = {}
         self._has_raised_limit = False
         self._is_refusal_due = False
+        self._refusal_end = 0.0
 
     def play(self, seed: int) -> Record:
         with no_traceback():
@@ -377,8 +378,8 @@ class Rollout:
         facts = await self._shop.sell(next(self._keys))
         record.acknowledged.update(facts)
         self._times |= dict.fromkeys(facts, self._world.loop.now)
-        if not self._is_refusal_due:
-            record.pause = max(record.pause, self._world.loop.now - began)
+        if not self._is_refusal_due:  # A client's backoff may outlast a refusal, which happens in both modes.
+            record.pause = max(record.pause, self._world.loop.now - max(began, self._refusal_end))
 
     def _note_crash(self) -> None:
         self._record.unchecked |= self._recent_facts()
@@ -552,7 +553,7 @@ class Rollout:
             await self._restart_all()
         await self._sell()
         await asyncio.sleep(1)
-        self._is_refusal_due = False
+        self._is_refusal_due, self._refusal_end = False, world.loop.now
         self._note_exposed()
 
     def _note_exposed(self) -> None:
