@@ -21,11 +21,11 @@ def is_healthy(cluster):
 
 def test_the_declaration_permits_a_rolling_upgrade_and_its_rollback(cluster):
     expected = []
-    for program, flags in ((OWN, ["--mixed"]), (cluster.kind, [])):
+    for program in (OWN, cluster.kind):
         cluster.kind = program
         for name in cluster.nodes:
             cluster.stop(name)
-            cluster.start(name, *flags)
+            cluster.start(name, "--mixed")
             cluster.wait_for(lambda: is_healthy(cluster), "the cluster is healthy")
             expected.append(str(len(expected)))
             write(cluster, expected[-1])

@@ -27,6 +27,7 @@ RECORDED_RELEASES = (
     Release("0.21.0", "df5ad7c"),
     Release("0.22.0", "1401228"),
     Release("0.23.0", "ceec9d7"),
+    Release("0.24.0", "e499538"),
 )
 
 PREVIOUS_RELEASE = RECORDED_RELEASES[-1]
