@@ -201,9 +201,10 @@ def test_only_a_call_with_a_key_may_be_retried_if_its_outcome_is_unknown(cluster
         assert next(watch).outcome.result == '"nobody"'
 
 
-def test_without_a_quorum_call_prints_its_key_and_local_queries_work(cluster):
+def add_without_a_quorum(cluster):
+    """Returns the result of a call to a leader whose followers are paused. Checks its answers once it steps down."""
     leader, others = cluster.leader(), followers(cluster)
-    address, before = cluster.nodes[leader].address, int(admin(cluster.addresses, "call", "total").stdout)
+    address = cluster.nodes[leader].address
     for name in others:
         cluster.pause(name)
     try:
@@ -216,6 +217,15 @@ def test_without_a_quorum_call_prints_its_key_and_local_queries_work(cluster):
     finally:
         for name in others:
             cluster.resume(name)
+    return unknown
+
+
+def test_without_a_quorum_call_prints_its_key_and_local_queries_work(cluster):
+    before = int(admin(cluster.addresses, "call", "total").stdout)
+    for _ in range(5):  # On a busy machine, the leader may step down before the call arrives, which then does not run.
+        if (unknown := add_without_a_quorum(cluster)).exit_code != 1:
+            break
+        assert int(admin("--timeout=30", cluster.addresses, "call", "total").stdout) == before
     assert (unknown.stdout, unknown.exit_code) == ("", 4)
     advice = unknown.stderr.split()[-2:]
     for _ in range(2):
