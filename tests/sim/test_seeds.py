@@ -1,5 +1,7 @@
 """Seeds that reach rare cases. They need unchanged runs, so no fixture such as ``short_runs`` may apply here."""
 
+import pytest
+
 from tests.support.sim.go.cluster import GoCluster
 from tests.support.sim.replicas import run_replicas
 
@@ -10,3 +12,10 @@ def test_replicas_that_split_evenly_may_wait_for_an_operator():
 
 def test_a_rejection_that_a_delayed_append_outdates_may_cause_a_snapshot():
     assert GoCluster(1733876763).run().acknowledged
+
+
+@pytest.mark.parametrize("seed", [461591944, 461595601])
+def test_a_go_node_that_joins_other_go_nodes_gets_the_whole_log(seed):
+    cluster = GoCluster(seed)
+    assert cluster.run().acknowledged
+    assert all(1 in node.disk.stored for node in cluster.nodes if node.is_go and node.disk.stored)

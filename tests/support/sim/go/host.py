@@ -68,8 +68,14 @@ class MixedHost(Host):
         self.machine = GoMachine(simulation.clock, lambda entry: simulation.on_apply(self, entry))
 
     def take_snapshot(self):
-        """A Go node takes no snapshot until it has applied the configuration that counts as committed."""
-        if not (self.is_go and self.is_running and self.core.configurations.committed_index > self.machine.applied):
+        if not self.is_running:
+            return
+        if self.is_go:
+            # A Go node takes no snapshot until it has applied the configuration that counts as committed.
+            if self.core.configurations.committed_index <= self.machine.applied:
+                super().take_snapshot()
+        elif self.simulation.scenario.compacts:
+            # Once our leader has a snapshot, it sends that to an empty node, whose log then lacks the earlier entries.
             super().take_snapshot()
 
     def step(self, event):
