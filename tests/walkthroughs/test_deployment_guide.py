@@ -8,6 +8,7 @@ import subprocess
 import sys
 import tempfile
 import zipfile
+from importlib import metadata
 from pathlib import Path
 
 import pytest
@@ -98,6 +99,21 @@ def old_host(tmp_path: Path) -> Host:
     host.preinstall(OLDER)
     (host.site / "dependency.py").touch()
     return host
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.skipif(not shutil.which("unzip"), reason="needs unzip")
+def test_the_files_can_be_prepared_again_for_an_upgrade(tmp_path: Path):
+    (block,) = printed(GUIDE, r"^(mkdir -p ~/shop.+\n.+\n.+)\n```")
+    version = metadata.version("pyraft-lite")
+    pip = f'pip() {{ (HOME={Path.home()}; {sys.executable} -m pip "$@"); }}'  # pip keeps the user's settings.
+    script = [pip, f"HOME={tmp_path} VERSION={version}", block.replace("REPOSITORY_URL", ROOT.as_uri())]
+    (tmp_path / "my-service").mkdir()
+    for code in ("first", "second"):
+        (tmp_path / "my-service/app.py").write_text(code)
+        run(script, tmp_path, timeout=250)
+        assert (tmp_path / "shop/my-service/app.py").read_text() == code
+        assert (tmp_path / "shop/install.sh").read_text() == (ROOT / "deploy/install.sh").read_text()
 
 
 def test_the_runbook_upgrades_reinstalls_and_rolls_back_among_several_wheels(host: Host):
