@@ -2,6 +2,7 @@
 
 import pytest
 
+from pyraft_lite.core.effects import SendSnapshot
 from tests.support.sim.go.cluster import GoCluster
 from tests.support.sim.replicas import run_replicas
 
@@ -15,7 +16,8 @@ def test_a_rejection_that_a_delayed_append_outdates_may_cause_a_snapshot():
 
 
 @pytest.mark.parametrize("seed", [461591944, 461595601])
-def test_a_go_node_that_joins_other_go_nodes_gets_the_whole_log(seed):
-    cluster = GoCluster(seed)
-    assert cluster.run().acknowledged
-    assert all(1 in node.disk.stored for node in cluster.nodes if node.is_go and node.disk.stored)
+def test_a_go_node_that_joins_other_go_nodes_gets_no_snapshot(seed):
+    snapshots = []
+    cluster = GoCluster(seed, observer=lambda step: snapshots.extend(step.effects_of(SendSnapshot)))
+    assert cluster.run().faults["replacement by Go"]
+    assert not snapshots

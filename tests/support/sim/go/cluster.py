@@ -5,7 +5,7 @@ violation is ours. They also avoid the limits of mixed clusters. ``raft.py`` has
 
 - A Go leader sends uncommitted entries from below its snapshot (rule 20). They are compacted when that node is elected.
 - A Go leader sends a Go follower the same snapshot forever, or lets it commit a conflicting tail after a gap (rules 2,
-  3, 5 and 19). In clusters with several Go nodes, no node compacts its log, and ours take no snapshots.
+  3, 5 and 19). In clusters with several Go nodes, every log stays whole: no node compacts it or receives a snapshot.
 - A late or duplicate snapshot rolls back the state of a Go node (rule 8). A snapshot arrives only once, and only while
   its call is open.
 - An empty Go node breaks the promises of the member that it replaces. The replacement waits until all other nodes have
@@ -131,6 +131,11 @@ class GoCluster(Simulation):
     @property
     def has_room_for_go(self):
         return sum(node.is_go for node in self.nodes) < (1 if self.scenario.compacts else self.profile.voters - 1)
+
+    @property
+    def may_have_empty_node(self):
+        """Whether a node is empty, or an empty Go node may still replace one."""
+        return self.has_room_for_go or not all(node.disk.last_index() for node in self.nodes)
 
     @property
     def leader(self):

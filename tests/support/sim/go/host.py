@@ -74,8 +74,8 @@ class MixedHost(Host):
             # A Go node takes no snapshot until it has applied the configuration that counts as committed.
             if self.core.configurations.committed_index <= self.machine.applied:
                 super().take_snapshot()
-        elif self.simulation.scenario.compacts:
-            # Once our leader has a snapshot, it sends that to an empty node, whose log then lacks the earlier entries.
+        elif self.simulation.scenario.compacts or not self.simulation.may_have_empty_node:
+            # Our leader sends an empty node its snapshot even if it has the whole log, which acts like a compaction.
             super().take_snapshot()
 
     def step(self, event):
