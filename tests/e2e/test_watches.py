@@ -10,6 +10,7 @@ from grpc_lite.client.channel import Channel
 from grpc_lite.server.engines import ENGINES
 from pyraft_lite import CallError, LeaderChannel
 from pyraft_lite.pb.private.raft_admin_pb2 import StatsRequest, StatsResponse
+from pyraft_lite.sqlite.cluster import deploy_snapshot
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import WAIT_TIMEOUT
 from tests.e2e.sqlite_kv import FLAGS, SERVER, call
@@ -51,6 +52,8 @@ async def test_watches_see_their_last_values_after_a_transfer_and_a_crash(tmp_pa
         cluster = stack.enter_context(LocalCluster(SERVER, tmp_path, flags=flags))
         channels = {name: await stack.enter_async_context(Channel(x.address)) for name, x in cluster.nodes.items()}
         writer = await stack.enter_async_context(LeaderChannel(cluster.addresses))
+        # The leader may transfer leadership for its first snapshot, which must not count as an election.
+        await until(lambda: all(any((tmp_path / name).rglob(deploy_snapshot.FILE_NAME)) for name in cluster.nodes))
         followers = sorted(cluster.nodes.keys() - {cluster.leader()})
         for number in range(WATCHES):
             stack.callback(asyncio.create_task(watch(number)).cancel)
