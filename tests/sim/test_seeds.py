@@ -15,7 +15,8 @@ def test_a_rejection_that_a_delayed_append_outdates_may_cause_a_snapshot():
     assert GoCluster(1733876763).run().acknowledged
 
 
-@pytest.mark.parametrize("seed", [461591944, 461595601])
+# Seed 81 needs both halves of may_have_empty_node.
+@pytest.mark.parametrize("seed", [81, 461591944, 461595601])
 def test_a_go_node_that_joins_other_go_nodes_gets_no_snapshot(seed):
     snapshots = []
     cluster = GoCluster(seed, observer=lambda step: snapshots.extend(step.effects_of(SendSnapshot)))
