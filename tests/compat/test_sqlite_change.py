@@ -1,4 +1,4 @@
-"""Both remedies take a cluster of the previous release to a SQLite that computes differently."""
+"""Both remedies take a cluster of the previous release to a different SQLite."""
 
 import pytest
 
