@@ -17,10 +17,13 @@ class Application:
     Attributes:
         takes_commands: Whether the program has code that runs on every node.
         schema_part: A part that all versions of the program compare, if they encode equal data equally.
+        pause_reason: Why the node applies no entries, as a phrase that ends with "the leader"; otherwise "".
+        leader_error: Why it cannot ask the leader to end that pause, once that has lasted; otherwise "".
     """
 
     takes_commands = True
     schema_part: str | None = None
+    pause_reason = leader_error = ""
 
     def add_to_status(self, status: NodeResponse) -> None:
         """Sets the fields that describe the application, such as its version."""
