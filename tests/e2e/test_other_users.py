@@ -166,14 +166,67 @@ def test_a_leader_sends_nothing_to_a_different_user_at_a_members_port(tmp_path):
         assert cluster.applied_index("nodeC") == 0
 
 
-def test_a_node_that_cannot_tell_users_apart_warns_and_serves(tmp_path):
-    class WithoutNetlink(ExampleCluster):
-        def command(self, node):
-            *_, module = program("raft_example")
-            start = f"import runpy, socket; socket.AF_NETLINK = 255; runpy.run_module({module!r}, run_name='__main__')"
-            return [sys.executable, "-c", start, *super().command(node)[len(program("raft_example")) :]]
+def without_netlink(error):
+    """Returns the start of a script in which opening a netlink socket fails with this error."""
+    return f"""
+import errno, runpy, socket, sys
 
-    with WithoutNetlink(tmp_path, ["nodeA"]) as cluster:
+def deny(event, arguments):
+    if event == "socket.__new__" and arguments[1] == socket.AF_NETLINK:
+        raise OSError(errno.{error}, "{error}")
+
+sys.addaudithook(deny)
+"""
+
+
+def sandboxed(name, error):
+    return [
+        sys.executable,
+        "-c",
+        f"{without_netlink(error)}runpy.run_module({program(name)[-1]!r}, run_name='__main__')",
+    ]
+
+
+class Sandboxed(ExampleCluster):
+    error = "EAFNOSUPPORT"
+
+    def command(self, node):
+        return [*sandboxed("raft_example", self.error), *super().command(node)[len(program("raft_example")) :]]
+
+
+def test_a_node_whose_kernel_cannot_tell_users_apart_warns_and_serves(tmp_path):
+    with Sandboxed(tmp_path, ["nodeA"]) as cluster:
+        cluster.error = "EPROTONOSUPPORT"  # As in gVisor.
         cluster.form()
         assert run_as(STRANGER, *program("raftadmin"), "--leader", cluster.target, "barrier").returncode == 0
         assert cluster.nodes["nodeA"].log.read_text().count("cannot tell this machine's users apart") == 1
+
+
+@pytest.mark.essential
+@pytest.mark.parametrize("error", ["EAFNOSUPPORT", "EPERM", "EACCES"])
+def test_a_node_that_is_denied_netlink_exits_with_its_remedies(tmp_path, error):
+    with Sandboxed(tmp_path, ["nodeA"]) as cluster:
+        cluster.error, node = error, cluster.nodes["nodeA"]
+        cluster.launch("nodeA", "--raft_bootstrap")
+        assert node.process.wait(WAIT_TIMEOUT) == 1
+    [line] = node.log.read_text().splitlines()
+    for part in (error, "AF_NETLINK", "RAFT_TLS_SECRET_FILE", "--tls_mode=off"):
+        assert part in line
+    assert [*tmp_path.iterdir()] == [node.log]
+
+
+def test_an_embedded_node_that_is_denied_netlink_creates_no_directory(tmp_path):
+    start = f"from examples.classes.counter import Counter; Counter.node('localhost:1', data='{tmp_path}/a').open()"
+    errors = run_as(0, sys.executable, "-c", without_netlink("EPERM") + start).stderr
+    assert re.search(r'ListenError: .* denies this process netlink .* set tls_mode="off"', errors)
+    assert [*tmp_path.iterdir()] == []
+
+
+@pytest.mark.parametrize("remedy", ["secret", "plaintext"])
+def test_with_either_remedy_neither_nodes_nor_clients_need_netlink(tmp_path, monkeypatch, remedy):
+    if remedy == "secret":
+        write_secret(tmp_path / "secret")
+        monkeypatch.setenv("RAFT_TLS_SECRET_FILE", str(tmp_path / "secret"))
+    with Sandboxed(tmp_path, ["nodeA"], ["--tls_mode=off"] * (remedy == "plaintext")) as cluster:
+        cluster.form()
+        assert run_as(0, *sandboxed("raftadmin", "EPERM"), "--leader", cluster.target, "barrier").returncode == 0
