@@ -1,10 +1,12 @@
 """Without TLS, a node serves only its own user and root, and sends its data only to their nodes."""
 
 import re
+import socket
 import subprocess
 import sys
 
 import pytest
+from h2.connection import H2Connection
 
 from examples.classes.counter import Counter
 from grpc_lite import local_users
@@ -18,6 +20,15 @@ from tests.support.example_cluster import ExampleCluster, program
 from tests.support.programs import run_program
 
 OWNER, STRANGER = 4241, 4242
+
+GET_WORDS = [
+    (":method", "POST"),
+    (":scheme", "http"),
+    (":authority", "localhost"),
+    (":path", "/Example/GetWords"),
+    ("content-type", "application/grpc"),
+    ("te", "trailers"),
+]
 
 CLIENTS = """
 import asyncio, sys, grpc
@@ -91,6 +102,28 @@ def test_the_clients_of_a_different_user_fail_at_once(tmp_path, engine):
         assert run_as(OWNER, *program("raftadmin"), "--leader", cluster.target, "barrier").returncode == 0
         add_word(cluster, "nodeA", "root")
         assert [each for each in get_words(cluster, "nodeA").best_words if each] == ["root"]
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+def test_a_client_that_disconnects_before_its_calls_start_leaves_no_trace(tmp_path, engine):
+    with ExampleCluster(tmp_path, ["nodeA"], [f"--grpc_engine={engine}"]) as cluster:
+        cluster.form()
+        host, port = cluster.nodes["nodeA"].address.split(":")
+        for number in range(100):
+            client = H2Connection()
+            client.initiate_connection()
+            for stream in range(1, 40, 2):
+                client.send_headers(stream, GET_WORDS)
+                client.send_data(stream, bytes(5), end_stream=True)
+            with socket.create_connection((host, int(port))) as connection:
+                if number % 2:
+                    connection.sendall(client.data_to_send(24 + 9 + 6 * len(client.local_settings)))
+                    connection.recv(1000)
+                connection.sendall(client.data_to_send())
+            get_words(cluster, "nodeA")
+        log = cluster.nodes["nodeA"].log.read_text()
+    assert "different user" not in log
+    assert "Traceback" not in log
 
 
 def test_the_commands_of_a_different_user_fail_at_once(tmp_path):

@@ -1,10 +1,13 @@
 """The kernel names the user at the other end of a connection."""
 
+import logging
 import socket
+import struct
 
 import pytest
 
 from grpc_lite import local_users
+from grpc_lite.logs import LimitedLog
 
 pytestmark = pytest.mark.skipif(bool(local_users.find_obstacle()), reason=local_users.find_obstacle())
 
@@ -51,3 +54,36 @@ def test_a_closed_socket_is_not_trusted():
 def test_a_listener_is_not_taken_for_a_client():
     with listen("127.0.0.1") as listener:
         assert not local_users.is_trusted_client(listener.getsockname(), ("127.0.0.1", 1))
+
+
+def count_refusals(client, server):
+    local_users.log_refusal(log := LimitedLog(logging.getLogger(__name__)), "/Shop/Add", client, server)
+    return log.count
+
+
+@pytest.mark.parametrize("end", ["close", "reset", "close with unsent data"])
+def test_a_client_that_has_disconnected_is_not_logged_as_a_different_user(end):
+    with listen("127.0.0.1") as listener:
+        with socket.create_connection(listener.getsockname()) as client:
+            accepted, _ = listener.accept()
+            ends = client.getsockname(), listener.getsockname()
+            assert count_refusals(*ends) == 1
+            if end == "reset":
+                client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            elif end == "close with unsent data":
+                client.send(bytes(64 << 20), socket.MSG_DONTWAIT)
+        with accepted:
+            assert count_refusals(*ends) == 0
+
+
+def test_a_client_behind_nat_is_logged_while_it_is_connected(monkeypatch):
+    with listen("127.0.0.1") as listener, socket.create_connection(listener.getsockname()) as client:
+        accepted, _ = listener.accept()
+        ends, find = (client.getsockname(), listener.getsockname()), local_users._find_socket
+        monkeypatch.setattr(
+            local_users, "_find_socket", lambda *pair, **kind: None if pair == ends else find(*pair, **kind)
+        )
+        with accepted:
+            assert count_refusals(*ends) == 1
+            client.close()
+            assert (accepted.recv(1), count_refusals(*ends)) == (b"", 0)
