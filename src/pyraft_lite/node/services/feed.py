@@ -1,6 +1,6 @@
 """Serves an ordered table of events to any number of consumers, on any node.
 
-A consumer that is behind reads page after page, together with any others at its cursor. Once it has caught up, it waits
+A consumer that is new or behind reads page after page, together with any others at its cursor. Once it has caught up, it waits
 in a :class:`SharedReader` whose keys are cursors, and whose values are the events that follow them. Every page starts
 with the cursor's own event, so the read that returns the next events also proves that none before them was deleted.
 """
@@ -66,7 +66,7 @@ class Feed[C: Cursor, E]:
             raise TypeError(f"read is {read!r:.80}: pass an async function that returns the page at a cursor")
         self._raft = raft
         self._read = read
-        self._backlog_reads: dict[C, asyncio.Task[tuple[tuple[C, E], ...]]] = {}
+        self._running_reads: dict[C, asyncio.Task[tuple[tuple[C, E], ...]]] = {}
         self._log = LimitedLog(logging.getLogger("node"))
         self._reader = SharedReader(raft, self._read_pages, lambda page, _: page == (), lambda _: PAUSE_FACTOR)
 
@@ -75,7 +75,8 @@ class Feed[C: Cursor, E]:
 
         Raises:
             CallError: OUT_OF_RANGE, if the cursor's event was deleted, was lost in a restore, or has never existed.
-            NotLeaderError: This node knows no leader, or is a follower that does not have the cursor's event yet.
+            NotLeaderError: This node knows no leader, or is a follower that lacks the cursor's event. The message then
+                names the leader, which alone can tell whether that event is late or lost.
             RuntimeError: ``read`` has returned an invalid page.
             TypeError: The cursor is not hashable.
         """
@@ -83,7 +84,7 @@ class Feed[C: Cursor, E]:
             hash(cursor)
         except TypeError:
             raise TypeError(f"the cursor is a {type(cursor).__name__}: want a number, bytes, or a tuple") from None
-        page = await self._read_own_page(cursor)
+        page = await self._read_page(cursor)
         while True:
             for cursor, event in page:  # noqa: B007  # The next read starts at the last cursor.
                 yield event
@@ -91,32 +92,41 @@ class Feed[C: Cursor, E]:
 
     async def _next_page(self, cursor: C, *, is_behind: bool) -> tuple[tuple[C, E], ...]:
         if is_behind:
-            return await self._read_backlog(cursor)
+            return await self._read_page(cursor)
         page, _ = await self._reader.next_value(cursor, (), None)
-        return await self._read_own_page(cursor) if page is None else page
+        return await self._read_page(cursor) if page is None else page
 
-    async def _read_backlog(self, cursor: C) -> tuple[tuple[C, E], ...]:
-        """Shares a read in progress, since a burst of events puts all consumers behind at the same cursor."""
-        if (reading := self._backlog_reads.get(cursor)) is None:
-            reading = self._backlog_reads[cursor] = asyncio.create_task(self._read_own_page(cursor))
+    async def _read_page(self, cursor: C) -> tuple[tuple[C, E], ...]:
+        if not (rows := await self._share_rows(cursor)):
+            try:
+                await self._raft.read_index()  # Only the leader can tell a lost event from a late one.
+            except NotLeaderError:
+                raise self._refer_to_leader(f"lacks the event with the cursor {cursor!r:.100}") from None
+            # The first of these reads may have started before the event was applied, but the second cannot have.
+            rows = await self._share_rows(cursor) or await self._share_rows(cursor)
+        if not rows or rows[0][0] != cursor:
+            problem = f"the feed has no event with the cursor {cursor!r:.100}, which may have been pruned, or lost"
+            raise CallError(grpc.StatusCode.OUT_OF_RANGE, f"{problem}: reload the state, and follow from its cursor")
+        return rows[1:]
+
+    async def _share_rows(self, cursor: C) -> tuple[tuple[C, E], ...]:
+        """Shares a read in progress, since a burst of events or a failover brings all consumers to the same cursor."""
+        if (reading := self._running_reads.get(cursor)) is None:
+            with as_shared_read():
+                reading = self._running_reads[cursor] = asyncio.create_task(self._read_rows(cursor))
             reading.add_done_callback(partial(self._forget_read, cursor))
         await asyncio.wait([reading])  # Unlike a plain await, it leaves the read running if this consumer is cancelled.
         return reading.result()
 
     def _forget_read(self, cursor: C, reading: asyncio.Task[Any]) -> None:
-        del self._backlog_reads[cursor]
+        del self._running_reads[cursor]
         if not reading.cancelled():
             reading.exception()  # The consumers raise it, unless they have all left.
 
-    async def _read_own_page(self, cursor: C) -> tuple[tuple[C, E], ...]:
-        with as_shared_read():
-            if not (rows := await self._read_rows(cursor)):
-                await self._raft.read_index()  # Only the leader can tell a lost event from a late one.
-                rows = await self._read_rows(cursor)
-        if not rows or rows[0][0] != cursor:
-            problem = f"the feed has no event with the cursor {cursor!r:.100}, which may have been pruned, or lost"
-            raise CallError(grpc.StatusCode.OUT_OF_RANGE, f"{problem}: reload the state, and follow from its cursor")
-        return rows[1:]
+    def _refer_to_leader(self, problem: str) -> NotLeaderError:
+        leader = self._raft.leader
+        place = f", {leader.id} at {leader.address}" if leader.address else ""
+        return NotLeaderError(f"{NotLeaderError.message}, and {problem}: follow from there on the leader{place}")
 
     async def _read_pages(self, cursors: list[C]) -> dict[C, tuple[tuple[C, E], ...]]:
         """Omits a cursor whose event is missing. Close cursors get parts of one page, and are equal afterwards."""
@@ -141,7 +151,7 @@ class Feed[C: Cursor, E]:
                 raise
             # A follower that is catching up may lack the table. If the error is a bug, the leader reports it.
             self._log.write(f"the read of a feed has failed on a follower: {error!r:.300}")
-            raise NotLeaderError from error
+            raise self._refer_to_leader(f"cannot read the cursor {cursor!r:.100}") from error
         try:
             page = tuple((each, event) for each, event in rows)
             disorder = next(((x, y) for (x, _), (y, _) in pairwise(page) if not x < y), None)
