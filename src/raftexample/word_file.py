@@ -1,7 +1,7 @@
 """Checks a file of words before a new node imports it.
 
-``WordTracker.restore`` takes the first three lines as they are, like the original. It can neither sort nor reject a
-longer list: Go writes one whenever a word contains a newline, and all replicas must read such a snapshot alike.
+``WordTracker.restore`` takes the first three lines as they are, like the original. It can neither repair nor reject a
+list: Go's words may contain any bytes, even newlines, and all replicas must read such a snapshot alike.
 """
 
 import os
@@ -14,9 +14,16 @@ import click
 from pyraft_lite import NodeOptions
 from raftexample.application import rank
 
+_STRAY_CHARACTERS = {
+    "\ufffd": "it is not valid UTF-8, or has a replacement character (U+FFFD)",
+    "\0": "it is UTF-16, or has a NUL character",
+    "\ufeff": "it has a byte order mark (BOM)",
+    "\r": "it has a carriage return (CR), as in Windows line ends",
+}
+
 
 def check_import(options: NodeOptions) -> None:
-    """Raises click.ClickException if importing the file of ``--restore`` would not keep its longest words."""
+    """Raises click.ClickException if importing the file of ``--restore`` would lose or change a word."""
     path = options.restore
     if path is None or options.restore_format != "state" or not os.path.isfile(path):
         return
@@ -24,10 +31,14 @@ def check_import(options: NodeOptions) -> None:
         return  # A node with data imports nothing.
     with suppress(OSError), path.open("rb") as file:  # The node reports a file that it cannot read.
         words = [line.removesuffix(b"\n").decode(errors="replace") for line in islice(file, 3)]
-        is_state = words == sorted(words, key=rank) and all(line == b"\n" for line in file)
-        if not is_state and not tarfile.is_tarfile(path):  # The node has better advice for a backup.
+        if stray := [cause for character, cause in _STRAY_CHARACTERS.items() if character in "".join(words)]:
+            problem = f"{', and '.join(stray)}: want UTF-8 without a BOM, and with LF line ends"
+        elif words != sorted(words, key=rank) or any(line != b"\n" for line in file):
+            problem = "want at most three words, one per line, the longest first, and equally long ones in byte order"
+        else:
+            return
+        if not tarfile.is_tarfile(path):  # The node has better advice for a backup.
             raise click.ClickException(
-                f"cannot import {path}: want at most three words, one per line, the longest first, and equally long "
-                "ones in byte order; to load any other list, start without --restore, and call AddWord for each word; "
-                "to rejoin a cluster, omit --restore and --restore_format"
+                f"cannot import {path}: {problem}; to load any other list, start without --restore, and call AddWord "
+                "for each word; to rejoin a cluster, omit --restore and --restore_format"
             )
