@@ -4,6 +4,7 @@ import asyncio
 import inspect
 import logging
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from datetime import timedelta
 from math import inf
 
@@ -28,7 +29,10 @@ logger = logging.getLogger("node")
 
 
 class LeaderJob:
-    """See :meth:`Node.add_leader_job`. One task runs the passes of each term, and starts after the previous one."""
+    """See :meth:`Node.add_leader_job`. One task starts the passes of each term, after the previous term's has finished.
+
+    Each pass has a task of its own, so the job's code can neither swallow nor imitate the cancellation of that loop.
+    """
 
     def __init__(
         self, raft: Raft, name: str, work: Callable[[], Awaitable[object]], interval: float | timedelta | None
@@ -63,10 +67,8 @@ class LeaderJob:
             await self._wait_for_end_of(0)
             passes = self._raft.supervise(self._name, self._run_passes(term := self._term))
             await self._wait_for_end_of(term)
-            while passes.cancel():
-                finished, _ = await asyncio.wait([passes], timeout=GRACE_PERIOD)
-                if not finished:
-                    logger.error("%s is still running after its term: it must not suppress CancelledError", self._name)
+            passes.cancel()
+            await asyncio.wait([passes])
             self._failures.clear(self._name)
 
     async def _wait_for_end_of(self, term: int) -> None:
@@ -75,32 +77,56 @@ class LeaderJob:
             await self._role_changed.wait()
 
     async def _run_passes(self, term: int) -> None:
-        backoff, task = Backoff(FIRST_BACKOFF, LONGEST_BACKOFF), asyncio.current_task()
-        assert task is not None
-
-        def is_over() -> bool:  # The job may have swallowed its cancellation.
-            return bool(task.cancelling()) or self._term != term
-
-        while not is_over():
+        backoff = Backoff(FIRST_BACKOFF, LONGEST_BACKOFF)
+        while self._term == term:
             try:
                 await self._raft.read_index()  # The state then has all acknowledged writes.
             except RaftError:  # The node is overloaded, or about to step down.
                 await asyncio.sleep(FIRST_BACKOFF)
                 continue
             began = system.monotonic()
+            finished = await self._run_pass()
+            if self._term != term:
+                return
             try:
-                has_more = await self._work() is True
-            except (Exception, asyncio.CancelledError) as error:  # It may await a future that was cancelled.
-                if is_over():
-                    return
+                has_more = finished.result() is True
+            except (Exception, asyncio.CancelledError) as error:  # It may cancel itself, or await a cancelled future.
                 self._note_failure(error, system.monotonic() - began)
                 await asyncio.sleep(backoff.after())
                 continue
             self._failures.clear(self._name)
             backoff.reset()
-            if is_over() or (self._interval is None and not has_more):
+            if self._interval is None and not has_more:
                 return
             await asyncio.sleep(0 if has_more else self._interval or 0)
+
+    async def _run_pass(self) -> asyncio.Task[object]:
+        """Returns the finished task of a pass. If it is cancelled, it first cancels the pass, and waits for it."""
+
+        async def work() -> object:
+            return await self._work()
+
+        running = asyncio.create_task(work(), name=self._name)
+        running.add_done_callback(lambda task: task.cancelled() or task.exception())  # It is moot after the term.
+        try:
+            await asyncio.wait([running])
+        except asyncio.CancelledError:
+            self._keep_cancelling(running)
+            while not running.done():
+                with suppress(asyncio.CancelledError):  # A stop may follow a step-down.
+                    await asyncio.wait([running])
+            raise
+        return running
+
+    def _keep_cancelling(self, running: asyncio.Task[object]) -> None:
+        if running.cancel():
+            running.get_loop().call_later(GRACE_PERIOD, self._cancel_again, running)
+
+    def _cancel_again(self, running: asyncio.Task[object]) -> None:
+        if not running.done():
+            text = "%s is still running after its term: it must finish within %g s of a CancelledError"
+            logger.error(text, self._name, GRACE_PERIOD)
+            self._keep_cancelling(running)
 
     def _note_failure(self, error: BaseException, seconds: float) -> None:
         self._failures.add(self._name, type(error).__name__, seconds + RECOVERY_TIME)
