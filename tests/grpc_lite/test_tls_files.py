@@ -6,6 +6,8 @@ from itertools import permutations
 
 import grpc
 import pytest
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.serialization import pkcs12
 
 from grpc_lite.server.server import AsyncioServer
 from grpc_lite.tls import Tls
@@ -30,6 +32,7 @@ FORMS = {
     "subject": lambda text: f"subject=O = BACK-END, CN = ACME-ENDPOINT-CA\n{text}".encode(),
     "Latin-1": lambda text: f"Bag Attributes\n    friendlyName: Büro\n{text}".encode("latin-1"),
     "Shift JIS": lambda text: f"表示名\n{text}".encode("shift-jis"),
+    "the first bytes of DER": lambda text: f"10の0も\n{text}".encode("shift-jis") + "もも舰舰".encode("utf-16-be"),
     "UTF-16 without a mark": lambda text: text.encode("utf-16-le"),
     "UTF-32": lambda text: text.encode("utf-32"),
     "UTF-16 comment": lambda text: "# Zürich\r\n".encode("utf-16") + text.encode(),
@@ -42,7 +45,22 @@ FORMS = {
     "parameters": lambda text: (PARAMETERS + text).encode(),
 }
 
+
+def to_der(secret, label="CERTIFICATE"):
+    return base64.b64decode(secret.split(f"{label}-----")[1].partition("-----")[0])
+
+
+def to_pkcs12(secret):
+    key = serialization.load_pem_private_key(secret.encode(), None)
+    return pkcs12.serialize_key_and_certificates(b"", key, None, None, serialization.BestAvailableEncryption(b"1234"))
+
+
 LOSSES = {
+    "DER last": (lambda old, new: old.encode() + to_der(new), "PEM rather than DER"),
+    "DER first": (lambda old, new: to_der(new) + old.encode(), "PEM rather than DER"),
+    "DER through PowerShell": (lambda old, new: (old + to_der(new).decode("latin-1")).encode("utf-16"), "than DER"),
+    "key in DER": (lambda old, new: old.encode() + to_der(new, "PRIVATE KEY"), "PEM rather than DER"),
+    "PKCS #12": (lambda old, new: old.encode() + to_pkcs12(new), "PKCS #12"),
     "Latin-1 in a block": (lambda old, new: f"{old}{new[:80]}ü{new[80:]}".encode("latin-1"), "corrupt"),
     "hole": (lambda old, new: (old + new[:80] + "\0" * 64 + new[144:]).encode(), "corrupt"),
     "no first line": (lambda old, new: (old + new.partition("\n")[2]).encode(), "truncated"),
