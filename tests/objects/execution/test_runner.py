@@ -2,7 +2,6 @@
 
 import ctypes
 import logging
-import sys
 import threading
 import time
 from contextlib import suppress
@@ -170,7 +169,7 @@ def test_an_interruption_never_lands_outside_its_call(monkeypatch):
             time.sleep(0)
         return ctypes.c_ulong(thread)
 
-    monkeypatch.setitem(sys.modules, "ctypes", SimpleNamespace(**vars(ctypes) | {"c_ulong": delayed}))
+    monkeypatch.setattr(watchdog, "ctypes", SimpleNamespace(**vars(ctypes) | {"c_ulong": delayed}))
 
     def interrupt():
         while not stop.is_set():

@@ -1,8 +1,9 @@
 """Serves an ordered table of events to any number of consumers, on any node.
 
-A consumer that is new or behind reads page after page, together with any others at its cursor. Once it has caught up, it waits
-in a :class:`SharedReader` whose keys are cursors, and whose values are the events that follow them. Every page starts
-with the cursor's own event, so the read that returns the next events also proves that none before them was deleted.
+A consumer that is new or behind reads page after page, together with any others at its cursor. Once it has caught up,
+it waits in a :class:`SharedReader` whose keys are cursors, and whose values are the events that follow them. Every page
+starts with the cursor's own event, so the read that returns the next events also proves that none before them was
+deleted.
 """
 
 import asyncio

@@ -5,18 +5,21 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from importlib.util import find_spec
 from typing import Any
-lazy import ctypes  # Python can be built without it.
 
 from grpc_lite import system
 from pyraft_lite.program.portable import thread_cpu_time
 from pyraft_lite.runtime.slowness.frames import traceback_of
 
+try:
+    import ctypes  # Not lazily: an interruption may fall into a moment without a free file descriptor.
+except ImportError:  # Python can be built without it, or lack its libffi.
+    _CAN_INTERRUPT = False
+else:
+    _CAN_INTERRUPT = True
+
 SLOW_CALL = 1.0
 """Seconds after which a call is logged with its stack."""
-
-_CAN_INTERRUPT = find_spec("_ctypes") is not None
 
 logger = logging.getLogger("node")
 
