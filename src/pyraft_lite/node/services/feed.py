@@ -9,7 +9,8 @@ deleted.
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Sequence
-from functools import partial
+from contextvars import copy_context
+from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any, Protocol
 
@@ -37,8 +38,14 @@ class Cursor(Hashable, Protocol):
     def __lt__(self, other: Any, /) -> bool: ...
 
 
+@dataclass
+class _RunningRead[Page]:
+    task: asyncio.Task[Page]
+    consumers: int = 0
+
+
 class Feed[C: Cursor, E]:
-    """Gives each consumer every event after its cursor, in order. Consumers that are up to date share one read.
+    """Gives each consumer every event after its cursor, in order. Consumers at the same cursor share one read.
 
     A slow consumer holds one page, and catches up from the table. Create the feed when the node starts, and use it on
     the node's event loop. See ``docs/services/recipes.md#a-feed``.
@@ -56,7 +63,8 @@ class Feed[C: Cursor, E]:
         read: An ``async`` function that takes a cursor, and returns a page of ``(cursor, event)`` pairs in ascending
             order, such as 100. The page starts with the given cursor's own event, or with the next one if that is
             missing, and has at least one more if any follow. The function should read this node's state, as with
-            ``local=True``. Consumers share the events, so nothing may mutate them.
+            ``local=True``. Consumers share the events, so nothing may mutate them, and the function does not see the
+            context variables of any consumer.
 
     Raises:
         TypeError: ``read`` is not a function.
@@ -67,7 +75,9 @@ class Feed[C: Cursor, E]:
             raise TypeError(f"read is {read!r:.80}: pass an async function that returns the page at a cursor")
         self._raft = raft
         self._read = read
-        self._running_reads: dict[C, asyncio.Task[tuple[tuple[C, E], ...]]] = {}
+        self._running_reads: dict[C, _RunningRead[tuple[tuple[C, E], ...]]] = {}
+        with as_shared_read():
+            self._context = copy_context()
         self._log = LimitedLog(logging.getLogger("node"))
         self._reader = SharedReader(raft, self._read_pages, lambda page, _: page == (), lambda _: PAUSE_FACTOR)
 
@@ -112,22 +122,24 @@ class Feed[C: Cursor, E]:
 
     async def _share_rows(self, cursor: C) -> tuple[tuple[C, E], ...]:
         """Shares a read in progress, since a burst of events or a failover brings all consumers to the same cursor."""
-        if (reading := self._running_reads.get(cursor)) is None:
-            with as_shared_read():
-                reading = self._running_reads[cursor] = asyncio.create_task(self._read_rows(cursor))
-            reading.add_done_callback(partial(self._forget_read, cursor))
-        await asyncio.wait([reading])  # Unlike a plain await, it leaves the read running if this consumer is cancelled.
-        return reading.result()
-
-    def _forget_read(self, cursor: C, reading: asyncio.Task[Any]) -> None:
-        del self._running_reads[cursor]
-        if not reading.cancelled():
-            reading.exception()  # The consumers raise it, unless they have all left.
+        if (read := self._running_reads.get(cursor)) is None or read.task.done():
+            task = asyncio.create_task(self._read_rows(cursor), context=self._context.copy())
+            read = self._running_reads[cursor] = _RunningRead(task)
+        read.consumers += 1
+        try:
+            await asyncio.wait([read.task])  # Unlike a plain await, it does not pass a cancellation on to the read.
+            return read.task.result()
+        finally:
+            read.consumers -= 1
+            if not read.consumers:
+                read.task.cancel()
+                if self._running_reads.get(cursor) is read:
+                    del self._running_reads[cursor]
 
     def _refer_to_leader(self, problem: str) -> NotLeaderError:
         leader = self._raft.leader
         place = f", {leader.id} at {leader.address}" if leader.address else ""
-        return NotLeaderError(f"{NotLeaderError.message}, and {problem}: follow from there on the leader{place}")
+        return NotLeaderError(f"{NotLeaderError.message}, and {problem}: follow that cursor on the leader{place}")
 
     async def _read_pages(self, cursors: list[C]) -> dict[C, tuple[tuple[C, E], ...]]:
         """Omits a cursor whose event is missing. Close cursors get parts of one page, and are equal afterwards."""
