@@ -5,6 +5,7 @@ import inspect
 import logging
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from contextvars import Context, copy_context
 from datetime import timedelta
 from math import inf
 
@@ -77,7 +78,7 @@ class LeaderJob:
             await self._role_changed.wait()
 
     async def _run_passes(self, term: int) -> None:
-        backoff = Backoff(FIRST_BACKOFF, LONGEST_BACKOFF)
+        backoff, context = Backoff(FIRST_BACKOFF, LONGEST_BACKOFF), copy_context()
         while self._term == term:
             try:
                 await self._raft.read_index()  # The state then has all acknowledged writes.
@@ -85,7 +86,7 @@ class LeaderJob:
                 await asyncio.sleep(FIRST_BACKOFF)
                 continue
             began = system.monotonic()
-            finished = await self._run_pass()
+            finished = await self._run_pass(context)
             if self._term != term:
                 return
             try:
@@ -100,14 +101,15 @@ class LeaderJob:
                 return
             await asyncio.sleep(0 if has_more else self._interval or 0)
 
-    async def _run_pass(self) -> asyncio.Task[object]:
-        """Returns the finished task of a pass. If it is cancelled, it first cancels the pass, and waits for it."""
+    async def _run_pass(self, context: Context) -> asyncio.Task[object]:
+        """Returns the finished task of a pass. A cancellation propagates only once the pass has finished."""
 
         async def work() -> object:
             return await self._work()
 
-        running = asyncio.create_task(work(), name=self._name)
-        running.add_done_callback(lambda task: task.cancelled() or task.exception())  # It is moot after the term.
+        running = asyncio.create_task(work(), name=self._name, context=context)
+        # Nothing reads the error of a pass that has outlasted its term, and asyncio would complain about that.
+        running.add_done_callback(lambda task: task.cancelled() or task.exception())
         try:
             await asyncio.wait([running])
         except asyncio.CancelledError:
@@ -124,7 +126,7 @@ class LeaderJob:
 
     def _cancel_again(self, running: asyncio.Task[object]) -> None:
         if not running.done():
-            text = "%s is still running after its term: it must finish within %g s of a CancelledError"
+            text = "%s is still running after its term or a stop, and is cancelled again: its cleanup has %g s"
             logger.error(text, self._name, GRACE_PERIOD)
             self._keep_cancelling(running)
 
