@@ -7,6 +7,7 @@ from itertools import permutations
 import grpc
 import pytest
 from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import pkcs12
 
 from grpc_lite.server.server import AsyncioServer
@@ -50,6 +51,11 @@ def to_der(secret, label="CERTIFICATE"):
     return base64.b64decode(secret.split(f"{label}-----")[1].partition("-----")[0])
 
 
+def ed25519_key():
+    form = serialization.Encoding.DER, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    return Ed25519PrivateKey.generate().private_bytes(*form)
+
+
 def to_pkcs12(secret):
     key = serialization.load_pem_private_key(secret.encode(), None)
     return pkcs12.serialize_key_and_certificates(b"", key, None, None, serialization.BestAvailableEncryption(b"1234"))
@@ -60,6 +66,7 @@ LOSSES = {
     "DER first": (lambda old, new: to_der(new) + old.encode(), "PEM rather than DER"),
     "DER through PowerShell": (lambda old, new: (old + to_der(new).decode("latin-1")).encode("utf-16"), "than DER"),
     "key in DER": (lambda old, new: old.encode() + to_der(new, "PRIVATE KEY"), "PEM rather than DER"),
+    "Ed25519 in DER": (lambda old, _: old.encode() + ed25519_key(), "PEM rather than DER"),
     "PKCS #12": (lambda old, new: old.encode() + to_pkcs12(new), "PKCS #12"),
     "Latin-1 in a block": (lambda old, new: f"{old}{new[:80]}ü{new[80:]}".encode("latin-1"), "corrupt"),
     "hole": (lambda old, new: (old + new[:80] + "\0" * 64 + new[144:]).encode(), "corrupt"),
