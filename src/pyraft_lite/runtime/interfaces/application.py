@@ -18,7 +18,7 @@ class Application:
         takes_commands: Whether the program has code that runs on every node.
         schema_part: A part that all versions of the program compare, if they encode equal data equally.
         pause_reason: Why the node applies no entries, as a phrase that ends with "the leader"; otherwise "".
-        leader_error: Why it cannot ask the leader to end that pause, once that has lasted; otherwise "".
+        leader_error: The error of the call to the leader, if the pause has lasted for ten seconds; otherwise "".
     """
 
     takes_commands = True

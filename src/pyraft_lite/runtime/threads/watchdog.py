@@ -13,7 +13,7 @@ from pyraft_lite.runtime.slowness.frames import traceback_of
 
 try:
     import ctypes  # Not lazily: an interruption may fall into a moment without a free file descriptor.
-except ImportError:  # Python can be built without it, or lack its libffi.
+except Exception:  # Python can be built without it, lack its libffi, or be linked statically.
     _CAN_INTERRUPT = False
 else:
     _CAN_INTERRUPT = True
