@@ -15,8 +15,8 @@ from pyraft_lite import NodeOptions
 from raftexample.application import rank
 
 _STRAY_CHARACTERS = {
-    "\ufffd": "it is not valid UTF-8, or has a replacement character (U+FFFD)",
     "\0": "it is UTF-16, or has a NUL character",
+    "\ufffd": "it is not valid UTF-8, or has a replacement character (U+FFFD)",
     "\ufeff": "it has a byte order mark (BOM)",
     "\r": "it has a carriage return (CR), as in Windows line ends",
 }
@@ -31,14 +31,15 @@ def check_import(options: NodeOptions) -> None:
         return  # A node with data imports nothing.
     with suppress(OSError), path.open("rb") as file:  # The node reports a file that it cannot read.
         words = [line.removesuffix(b"\n").decode(errors="replace") for line in islice(file, 3)]
-        if stray := [cause for character, cause in _STRAY_CHARACTERS.items() if character in "".join(words)]:
-            problem = f"{', and '.join(stray)}: want UTF-8 without a BOM, and with LF line ends"
+        if causes := [cause for character, cause in _STRAY_CHARACTERS.items() if character in "".join(words)]:
+            problem = f"{causes[0]}; save it as UTF-8 without a BOM, and with LF line ends"
         elif words != sorted(words, key=rank) or any(line != b"\n" for line in file):
-            problem = "want at most three words, one per line, the longest first, and equally long ones in byte order"
+            problem = (
+                "want at most three words, one per line, the longest first, and equally long ones in byte order; to "
+                "load any other list, start without --restore, and call AddWord for each word"
+            )
         else:
             return
         if not tarfile.is_tarfile(path):  # The node has better advice for a backup.
-            raise click.ClickException(
-                f"cannot import {path}: {problem}; to load any other list, start without --restore, and call AddWord "
-                "for each word; to rejoin a cluster, omit --restore and --restore_format"
-            )
+            other = "to rejoin a cluster, omit --restore and --restore_format"
+            raise click.ClickException(f"cannot import {path}: {problem}; {other}")
