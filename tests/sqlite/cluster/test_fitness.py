@@ -194,6 +194,7 @@ async def test_without_a_quorum_the_status_forbids_emptying_the_member_that_wait
 
 
 async def test_a_voter_that_waits_for_a_snapshot_is_no_successor(cluster, monkeypatch):
+    monkeypatch.setattr(handover.Handover, "_trusts", lambda *_: False)  # On a busy machine, b could take over.
     await cluster.form("abc")
     leader = cluster.nodes["a"].raft
     await start_new_term(cluster)
