@@ -248,11 +248,25 @@ groups:
           next_step: "For PERMISSION_DENIED, the node's log names the rejected clients. For RESOURCE_EXHAUSTED, reduce the load, unless a disk is full."
           runbook: runbooks.md#rejected-calls
 
+      - alert: RaftMethodFails
+        # The share has a shorter window than "for", so that one burst of errors, as in a failover, cannot fire this.
+        # The built-in services report ordinary rejections as UNKNOWN, like those of hashicorp/raft.
+        expr: |
+          sum by (job, method) (rate(grpc_calls_total{job=~"raft.*", code=~"UNKNOWN|INTERNAL", method!~"/Raft(Admin|Backup|Status|Transport)/.*"}[4m]))
+          / sum by (job, method) (rate(grpc_calls_total[4m])) > 0.5
+          and sum by (job, method) (increase(grpc_calls_total[5m])) >= 10
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "In {{ $labels.job }}, {{ $value | humanizePercentage }} of the calls of {{ $labels.method }} fail with UNKNOWN or INTERNAL"
+          next_step: Find the method's traceback in the log of the leader. If the errors have started with a deploy, roll it back.
+          runbook: runbooks.md#failing-method
+
       - alert: RaftHandshakesFail
         expr: rate(tls_failed_handshakes_total[5m]) > 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanize }} TLS handshakes per second are failing on {{ $labels.instance }}"
+          summary: "{{ $value | printf \"%.2f\" }} TLS handshakes per second are failing on {{ $labels.instance }}"
           next_step: The node's log names the clients and the reasons. Check the certificates of those clients.
           runbook: runbooks.md#bad-certificate

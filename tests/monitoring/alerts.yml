@@ -186,3 +186,40 @@ tests:
       - expr: *missing_backups
         eval_time: 50h
         exp_samples: *both
+
+  # From minute 10 on, 60 % of Place fail, half of Stock, all of the rarely called Audit, and all of a built-in method.
+  # Cancel is idle, except for a failover in which all of its calls fail.
+  - interval: 15s
+    input_series:
+      - {series: 'grpc_calls_total{job="raft", instance="a", method="/Shop/Place", code="OK"}', values: 0+10x40 404+4x60}
+      - {series: 'grpc_calls_total{job="raft", instance="a", method="/Shop/Place", code="UNKNOWN"}', values: 0x40 3+3x60}
+      - {series: 'grpc_calls_total{job="raft", instance="b", method="/Shop/Place", code="INTERNAL"}', values: 0x40 3+3x60}
+      - {series: 'grpc_calls_total{job="raft", instance="a", method="/Shop/Stock", code="OK"}', values: 0+8x100}
+      - {series: 'grpc_calls_total{job="raft", instance="a", method="/Shop/Stock", code="UNKNOWN"}', values: 0x40 8+8x60}
+      - {series: 'grpc_calls_total{job="raft", instance="a", method="/Shop/Audit", code="UNKNOWN"}', values: 0x40 0.45+0.45x60}
+      - {series: 'grpc_calls_total{job="raft", instance="a", method="/RaftAdmin/Await", code="UNKNOWN"}', values: 0x40 9+9x60}
+      - {series: 'grpc_calls_total{job="raft", instance="a", method="/Shop/Cancel", code="UNKNOWN"}', values: 0x40 500 900 1000x58}
+      - {series: 'tls_failed_handshakes_total{job="raft", instance="a"}', values: 0+2x100}
+    promql_expr_test:
+      - expr: count by (method) (count_over_time(ALERTS{alertname="RaftMethodFails", alertstate="firing"}[25m]))
+        eval_time: 25m
+        exp_samples: [{labels: '{method="/Shop/Place"}', value: 1}]
+    alert_rule_test:
+      - alertname: RaftMethodFails
+        eval_time: 15m
+      - alertname: RaftMethodFails
+        eval_time: 19m
+        exp_alerts:
+          - exp_labels: {job: raft, method: /Shop/Place, severity: critical}
+            exp_annotations:
+              summary: In raft, 60% of the calls of /Shop/Place fail with UNKNOWN or INTERNAL
+              next_step: Find the method's traceback in the log of the leader. If the errors have started with a deploy, roll it back.
+              runbook: runbooks.md#failing-method
+      - alertname: RaftHandshakesFail
+        eval_time: 19m
+        exp_alerts:
+          - exp_labels: {job: raft, instance: a, severity: warning}
+            exp_annotations:
+              summary: 0.13 TLS handshakes per second are failing on a
+              next_step: The node's log names the clients and the reasons. Check the certificates of those clients.
+              runbook: runbooks.md#bad-certificate

@@ -13,6 +13,7 @@ from urllib.parse import quote
 import grpc
 import pytest
 
+from pyraft_lite import grpcio_channel
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import free_ports
 from tests.docs.walk_through import ROOT
@@ -107,6 +108,47 @@ def test_dashboard_and_alerts_work_with_a_real_cluster(tmp_path: Path) -> None:
             cluster.wait_for(lambda: not find_alerts(), "the alerts of the start have ended")
             cluster.kill("a")
             cluster.wait_for(lambda: find_alerts() == expected, "the alerts are raised")
+
+
+FAILING_SHOP = """
+import sys
+sys.path.insert(0, {example!r})
+import server
+
+server.restock = lambda db, delivery: db.execute("INSERT INTO stokc VALUES (1)")
+server.main()
+"""
+
+
+def test_a_method_with_a_typo_raises_an_alert_and_a_failover_does_not(tmp_path):
+    (program := tmp_path / "failing_shop.py").write_text(
+        FAILING_SHOP.format(example=str(ROOT / "examples/sqlite_shop"))
+    )
+    http = {name: f"127.0.0.1:{port}" for name, port in zip(NODES, free_ports(len(NODES)), strict=True)}
+
+    class Monitored(LocalCluster):
+        def command(self, node):
+            return [*super().command(node), "--http_address", http[node.name]]
+
+    with (
+        Monitored(program, tmp_path / "nodes") as cluster,
+        prometheus(tmp_path, [*http.values()]) as address,
+        grpcio_channel(cluster.addresses, request_ids=True) as channel,
+    ):
+
+        def find_alerts():
+            channel.unary_unary("/shop.v1.Shop/GetStock")(b"", timeout=60)
+            with pytest.raises(grpc.RpcError, match="UNKNOWN"):
+                channel.unary_unary("/shop.v1.Shop/Restock")(b"\x0a\x01a\x10\x01", timeout=60)
+            with suppress(OSError, ValueError):  # Prometheus is still starting.
+                return [(x["labels"]["alertname"], x["labels"].get("method")) for x in ask(address, "alerts")["alerts"]]
+            return []
+
+        expected = "RaftMethodFails", "/shop.v1.Shop/Restock"
+        cluster.wait_for(lambda: expected in find_alerts(), "the alert is raised")
+        cluster.kill(cluster.leader())
+        cluster.wait_for(lambda: ("RaftQuorumAtRisk", None) in find_alerts(), "Prometheus has seen the new leader")
+        assert [each for each in find_alerts() if each[1]] == [expected]
 
 
 def test_alerts_wait_until_a_problem_lasts() -> None:
