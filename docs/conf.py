@@ -26,6 +26,7 @@ include_patterns = [
     "examples/lmdb_locks/README.md",
     "examples/memory_bank/README.md",
     "examples/sqlite_outbox/README.md",
+    "examples/sqlite_queue/README.md",
 ]
 exclude_patterns = [".*", "build", "data"]  # Sphinx would otherwise walk through the virtual environments.
 

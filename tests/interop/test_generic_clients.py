@@ -1,6 +1,8 @@
 """A client that knows none of the services learns of them by reflection and health, alike on both kinds."""
 
 import asyncio
+import re
+import subprocess
 from pathlib import Path
 
 import grpc
@@ -10,9 +12,13 @@ from google.protobuf.message_factory import GetMessageClass
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoReflectionDescriptorDatabase
 
+from pyraft_lite.admin.secret import write_secret
 from pyraft_lite.clients.leader_channel import LeaderChannel
+from tests.docs.walk_through import ROOT
 from tests.grpc_lite.h2_peer import note_probes
 from tests.interop.mixed_cluster import MixedCluster
+from tests.support import engines
+from tests.support.example_cluster import ExampleCluster
 
 SERVING = health_pb2.HealthCheckResponse.SERVING
 NOT_SERVING = health_pb2.HealthCheckResponse.NOT_SERVING
@@ -75,3 +81,19 @@ async def test_a_go_node_keeps_the_connection_of_an_idle_client(
             for _ in range(6):
                 await asyncio.wait_for(probes.get(), 10)
             assert channel.connection() is connection
+
+
+@pytest.mark.skipif(engines.chosen == "grpcio", reason="It does not support TLS.")
+def test_grpcurl_uses_the_secret_as_documented_also_during_a_rotation(tmp_path, monkeypatch):
+    [command] = re.findall(r"`(grpcurl -cacert .+?)`", (ROOT / "docs/operations/security.md").read_text())
+    for name in "raft.secret", "new.secret":
+        write_secret(tmp_path / name)
+    old, new = ((tmp_path / name).read_text() for name in ("raft.secret", "new.secret"))
+    monkeypatch.setenv("RAFT_TLS_SECRET", old)
+    with ExampleCluster(tmp_path, ["nodeA"]) as cluster:
+        cluster.form()
+        arguments = command.replace("localhost:50051", cluster.addresses).split()[1:]
+        for content in old, old + new:
+            (tmp_path / "raft.secret").write_text(content)
+            listed = subprocess.check_output([ROOT / "build/interop/bin/grpcurl", *arguments], cwd=tmp_path, timeout=60)
+            assert b"Example" in listed.split()

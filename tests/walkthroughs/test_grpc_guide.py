@@ -80,3 +80,16 @@ def test_the_readme_of_the_outbox_works(tmp_path: Path, monkeypatch: pytest.Monk
     with kept_ports((50061, 50062, 50063, 50064)):
         run(["exec >>printed", *shown, *waits, "kill %4 %5", *STOP], copy, timeout=110)
     assert (copy / "printed").read_text().count("received: tea costs 300") == 1
+
+
+@pytest.mark.xdist_group("documented ports")
+def test_the_readme_of_the_queue_works(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PATH", f"{ROOT}/.venv/bin", prepend=":")
+    copy = shutil.copytree(ROOT / "examples/sqlite_queue", tmp_path / "copy")
+    wait = "until grep -q 'done mail/2' printed; do sleep 0.1; done"
+    shown = commands("examples/sqlite_queue/README.md")
+    with kept_ports((50061, 50062, 50063)):
+        run(["exec >>printed", *shown, wait, "python client.py stats", "kill %4", *STOP], copy, timeout=110)
+    printed = (copy / "printed").read_text()
+    assert [each for each in printed.splitlines() if each.startswith("job ")] == ["job 1", "job 2", "job 1"]
+    assert (printed.count("done mail/1"), "6 passed" in printed, printed.endswith("2 done\n")) == (1, True, True)

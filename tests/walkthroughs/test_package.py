@@ -81,9 +81,17 @@ def test_installed_manual_has_no_broken_links(distributions: Distributions, tmp_
     assert broken == []
 
 
-def test_secrets_and_data_in_the_working_tree_are_not_published(tmp_path: Path) -> None:
+def test_secrets_data_and_builds_in_the_working_tree_are_not_published(tmp_path: Path) -> None:
     project = copy_project(tmp_path)
-    for name in ("stray.txt", "examples/stray.secret", "deploy/stray.key", "examples/sqlite_kv/data/a/stray.mdb"):
+    folders = "go/bin", "go/pb", "java/target", "rust/target", "node/node_modules"
+    built = [f"examples/sqlite_queue/workers/{each}/stray" for each in folders]
+    for name in (
+        "stray.txt",
+        "examples/stray.secret",
+        "deploy/stray.key",
+        "examples/sqlite_kv/data/a/stray.mdb",
+        *built,
+    ):
         (project / name).parent.mkdir(parents=True, exist_ok=True)
         (project / name).touch()
     subprocess.run([*UV, "build", "--sdist", "--wheel", "--python", sys.executable], cwd=project, check=True)
