@@ -41,6 +41,10 @@ def port_of(address):
 
 
 class Cluster(LocalCluster):
+    """Its nodes use the proxies only after the rolling restart, since a proxy hides a crash, and slows the failover."""
+
+    has_proxies = False
+
     def __init__(self, directory, stack):
         super().__init__(SERVER, directory)
         self.links = {pair: stack.enter_context(Proxy(self.nodes[pair[1]].address)) for pair in permutations("abc", 2)}
@@ -49,7 +53,7 @@ class Cluster(LocalCluster):
         routes = {
             port_of(self.nodes[target].address): port_of(proxy.address)
             for (source, target), proxy in self.links.items()
-            if source == node.name
+            if source == node.name and self.has_proxies
         }
         return [sys.executable, "-c", THROUGH_PROXIES, repr(routes), *super().command(node)[1:]]
 
@@ -73,9 +77,11 @@ class Cluster(LocalCluster):
     def freeze_follower(self, name):
         if self.leader() == name:
             self.operate(name, "LeadershipTransfer")
+            time.sleep(1)  # The workers of the former leader are now those of a follower.
         return self._freeze(name)
 
     def restart_in_turn(self):
+        self.has_proxies = True
         for name in self.nodes:
             assert self.stop(name) == 0
             self.start(name)
@@ -133,9 +139,9 @@ def test_no_call_fails_and_each_job_is_completed_once(tmp_path, monkeypatch):
         for name, fault, *arguments in (
             *[("the leader crashes", cluster.crash_leader)] * 3,
             *[("the leader freezes", cluster.freeze_leader)] * 2,
-            *[("the leader is cut off from its peers", cluster.partition_leader)] * 2,
             *[("a follower freezes", cluster.freeze_follower, each) for each in cluster.nodes],
             ("the nodes restart in turn", cluster.restart_in_turn),
+            *[("the leader is cut off from its peers", cluster.partition_leader)] * 2,
         ):
             fill_backlog()
             wait_for_progress()
