@@ -24,15 +24,19 @@ MAX_PAYLOAD = 1_000_000
 MAX_RUN_AT = 100_000_000_000
 """A later time is probably in milliseconds."""
 
+ROUND_SECONDS = 0.05
+"""How long woken workers have for their claims, before the jobs that are still ready wake further workers."""
+
 
 class Queue(QueueServicer):
     def __init__(self, raft: Raft, database: store.Store, lease_seconds: int) -> None:
         self._database = database
         self._lease_seconds = lease_seconds
         self._feed = Feed(raft, self._page_at)
-        self._watches = KeyWatches(raft, self._read_next_job)
+        self._watches = KeyWatches(raft, self._count_ready)
         self._waiting_workers = asyncio.Lock()
-        self._last_announcement: object = None
+        self._wakeups = 0  # How many more workers the current round wakes.
+        self._end_of_round = 0.0
 
     async def Submit(self, job: pb.NewJob, context: ServicerContext) -> pb.JobId:
         if not 0 < len(job.key) <= MAX_NAME:
@@ -46,19 +50,24 @@ class Queue(QueueServicer):
     async def WaitForJob(self, request: pb.Empty, context: ServicerContext) -> AsyncIterator[pb.Empty]:
         """This is a stream, because a transfer of leadership waits for unary calls, but not for streams.
 
-        Workers wait in line, and only the first one watches the next job. It gets one announcement, so that a job does
-        not wake all workers. If that worker never claims the job, a later stream gets it again in a different second.
+        Workers wait in line, and only the first one watches the queue. Each round wakes one worker for each ready job.
         """
-        async with self._waiting_workers, aclosing(self._watches.follow("next")) as jobs:
-            async for job in jobs:
-                announcement = job, int(time.monotonic())
-                if job is not None and announcement != self._last_announcement:
-                    self._last_announcement = announcement
-                    break
+        async with self._waiting_workers:
+            if not self._wakeups or time.monotonic() > self._end_of_round:
+                await asyncio.sleep(self._end_of_round - time.monotonic())
+                self._wakeups = await self._wait_for_ready_jobs()
+                self._end_of_round = time.monotonic() + ROUND_SECONDS
+            self._wakeups -= 1
         yield pb.Empty()
 
-    async def _read_next_job(self, keys: list[str]) -> dict[str, object]:
-        return dict.fromkeys(keys, await self._database.read(store.next_job))
+    async def _wait_for_ready_jobs(self) -> int:
+        async with aclosing(self._watches.follow("ready")) as counts:
+            while not (count := await anext(counts)):
+                pass
+        return count
+
+    async def _count_ready(self, keys: list[str]) -> dict[str, int]:
+        return {"ready": await self._database.read(store.count_ready)}
 
     async def Claim(self, worker: pb.Worker, context: ServicerContext) -> pb.Job:
         arguments = worker.name[:MAX_NAME], self._lease_seconds

@@ -68,15 +68,16 @@ def submit(db: sqlite3.Connection, job: pb.NewJob) -> int:
     return job_id
 
 
-def next_job(db: sqlite3.Connection) -> tuple[int, str, int] | None:
-    """Returns the id, the key and the past attempts of the job that the next claim gets."""
-    sql = "SELECT id, key, attempts FROM jobs WHERE state = 'ready' ORDER BY priority DESC, id LIMIT 1"
-    return db.execute(sql).fetchone()
+def count_ready(db: sqlite3.Connection) -> int:
+    """Stops at 100, so that its cost does not grow with the backlog."""
+    [(count,)] = db.execute("SELECT count(*) FROM (SELECT 1 FROM jobs WHERE state = 'ready' LIMIT 100)")
+    return count
 
 
 def claim(db: sqlite3.Connection, worker: str, lease_seconds: int) -> pb.Job:
     """Leases the next job. It omits the payload, since every node stores this result for an hour."""
-    if (found := next_job(db)) is None:
+    sql = "SELECT id, key, attempts FROM jobs WHERE state = 'ready' ORDER BY priority DESC, id LIMIT 1"
+    if (found := db.execute(sql).fetchone()) is None:
         return pb.Job()
     job_id, key, attempts = found
     now, token = log_time(db), uuid.uuid4().hex

@@ -2,7 +2,7 @@
 
 import subprocess
 import sys
-from concurrent.futures import ThreadPoolExecutor
+import time
 from contextlib import ExitStack
 
 import grpc
@@ -27,10 +27,11 @@ def steps_of_a_job(backlog):
     store.payload_of(db, lease)
     store.complete(db, lease)
     store.advance(db)
+    store.count_ready(db)
     db.set_progress_handler(None, 1)
     return len(steps)
 
-print(steps_of_a_job(10), steps_of_a_job(5000))
+print(steps_of_a_job(300), steps_of_a_job(5000))
 """
 
 
@@ -63,22 +64,16 @@ def test_workers_complete_each_job_once_across_a_crash(tmp_path):
     assert sorted(workers[0].lines + workers[1].lines) == sorted(f"done {key}" for key in keys)
 
 
-def test_waiting_workers_write_nothing_and_a_job_wakes_few_of_them(tmp_path):
-    with LocalCluster(SERVER, tmp_path, size=1) as cluster, connect(cluster) as queue, ThreadPoolExecutor(50) as pool:
-        streams = [queue.WaitForJob(pb.Empty(), timeout=TIMEOUT) for _ in range(50)]
-        waits = [pool.submit(list, each) for each in streams]
-        try:
-            for count in range(1, 4):
-                submit(queue, str(count))
-                cluster.wait_for(lambda count=count: sum(each.done() for each in waits) >= count, "a worker wakes")
-                assert queue.Claim(pb.Worker(), timeout=TIMEOUT).key == str(count)
-            index = cluster.applied_index("a")
-            assert not queue.Claim(pb.Worker(), timeout=TIMEOUT).HasField("lease")
-            assert cluster.applied_index("a") <= index + 1  # A round of checks may start.
-            assert sum(each.done() for each in waits) < 10
-        finally:
-            for each in streams:
-                each.cancel()
+def test_a_job_wakes_one_worker_at_a_time_until_it_is_claimed(tmp_path):
+    with LocalCluster(SERVER, tmp_path, size=1) as cluster, connect(cluster) as queue:
+        streams = [queue.WaitForJob(pb.Empty(), timeout=TIMEOUT) for _ in range(21)]
+        with pytest.raises(grpc.RpcError, match="DEADLINE_EXCEEDED"):
+            list(queue.WaitForJob(pb.Empty(), timeout=1))
+        assert not any(each.done() for each in streams)
+        began = time.monotonic()
+        submit(queue, "unclaimed")
+        assert [len(list(each)) for each in streams] == [1] * 21
+        assert time.monotonic() - began >= 20 * 0.045
 
 
 def test_invalid_jobs_are_rejected_with_the_valid_form(tmp_path):

@@ -27,8 +27,8 @@ var temporary = []codes.Code{codes.Unavailable, codes.DeadlineExceeded, codes.Re
 
 // Failover sends calls to any node that works. Pass it to your generated NewXxxClient.
 type Failover struct {
-	nodes            []*grpc.ClientConn
-	current, streams atomic.Int64
+	nodes   []*grpc.ClientConn
+	current atomic.Int64
 }
 
 // NewFailover opens a channel to each address.
@@ -72,18 +72,24 @@ func (f *Failover) Invoke(ctx context.Context, method string, request, reply any
 	}
 }
 
-// NewStream takes the nodes in turn. Open streams within Follow.
+// streamNode is the key under which Follow passes its node to NewStream.
+type streamNode struct{}
+
+// NewStream opens a stream on the node that Follow has chosen.
 func (f *Failover) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, options ...grpc.CallOption) (grpc.ClientStream, error) {
-	return f.nodes[f.streams.Add(1)%int64(len(f.nodes))].NewStream(ctx, desc, method, options...)
+	node, _ := ctx.Value(streamNode{}).(int64)
+	return f.nodes[node].NewStream(ctx, desc, method, options...)
 }
 
 // Follow calls read until it returns nil or a lasting error. Each time, read opens a stream from its last cursor.
-func Follow(ctx context.Context, read func(context.Context) error) error {
-	for {
-		stream, cancel := context.WithTimeout(ctx, streamTimeout) // A frozen node looks like an idle one.
+func (f *Failover) Follow(ctx context.Context, read func(context.Context) error) error {
+	for node := f.current.Load(); ; node = (node + 1) % int64(len(f.nodes)) {
+		// Without a deadline, a frozen node would look like an idle one.
+		stream, cancel := context.WithTimeout(context.WithValue(ctx, streamNode{}, node), streamTimeout)
 		err := read(stream)
+		isTemporary := stream.Err() != nil || slices.Contains(temporary, status.Code(err))
 		cancel()
-		if ctx.Err() != nil || !slices.Contains(temporary, status.Code(err)) {
+		if err == nil || !isTemporary || ctx.Err() != nil {
 			return err
 		}
 		time.Sleep(retryDelay)

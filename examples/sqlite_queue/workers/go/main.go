@@ -58,9 +58,9 @@ func runJob(ctx context.Context, queue pb.QueueClient, job *pb.Job) (string, err
 }
 
 // waitForJob returns once a job is ready, although a different worker may get it first.
-func waitForJob(ctx context.Context, queue pb.QueueClient) error {
-	return Follow(ctx, func(ctx context.Context) error {
-		stream, err := queue.WaitForJob(ctx, &pb.Empty{})
+func waitForJob(ctx context.Context, failover *Failover) error {
+	return failover.Follow(ctx, func(ctx context.Context) error {
+		stream, err := pb.NewQueueClient(failover).WaitForJob(ctx, &pb.Empty{})
 		if err == nil {
 			_, err = stream.Recv()
 		}
@@ -69,13 +69,14 @@ func waitForJob(ctx context.Context, queue pb.QueueClient) error {
 }
 
 // takeTurn runs the next job, or waits for one.
-func takeTurn(ctx context.Context, queue pb.QueueClient) error {
+func takeTurn(ctx context.Context, failover *Failover) error {
+	queue := pb.NewQueueClient(failover)
 	job, err := queue.Claim(ctx, &pb.Worker{Name: fmt.Sprint("go-", os.Getpid())})
 	if err != nil {
 		return err
 	}
 	if job.Lease == nil {
-		return waitForJob(ctx, queue)
+		return waitForJob(ctx, failover)
 	}
 	outcome, err := runJob(ctx, queue, job)
 	if status.Code(err) == codes.Aborted {
@@ -101,10 +102,9 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	queue := pb.NewQueueClient(failover)
 	for {
 		// The cluster may be down for long. A job that this worker holds will expire.
-		if err := takeTurn(context.Background(), queue); err != nil {
+		if err := takeTurn(context.Background(), failover); err != nil {
 			log.Print("error: ", err)
 			time.Sleep(time.Second)
 		}

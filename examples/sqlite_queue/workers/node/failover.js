@@ -14,7 +14,6 @@ const TEMPORARY = [status.UNAVAILABLE, status.DEADLINE_EXCEEDED, status.RESOURCE
 export class Failover {
   #nodes;
   #current = 0;
-  #streams = 0;
 
   /** Opens a channel to each address. `Stub` is the service's class, and `options` are those of its channels. */
   constructor(Stub, addresses, credentials, options = {}) {
@@ -48,8 +47,8 @@ export class Failover {
 
   /** Yields the responses of a stream, which it reopens on the next node. `request()` must give the last cursor. */
   async *follow(method, request) {
-    while (true) {
-      const stub = this.#nodes[this.#streams++ % this.#nodes.length];
+    for (let node = this.#current; ; node = (node + 1) % this.#nodes.length) {
+      const stub = this.#nodes[node];
       const stream = stub[method](request(), { deadline: Date.now() + STREAM_TIMEOUT_MS }); // A frozen node looks idle.
       try {
         return yield* stream;

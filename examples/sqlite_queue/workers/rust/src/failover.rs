@@ -19,14 +19,13 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 pub struct Failover {
     nodes: Vec<Channel>,
     current: AtomicUsize,
-    streams: AtomicUsize,
 }
 
 impl Failover {
     /// Opens a channel to each endpoint.
     pub fn new(endpoints: Vec<Endpoint>) -> Self {
         let nodes = endpoints.into_iter().map(|each| each.connect_timeout(STREAM_TIMEOUT).connect_lazy()).collect();
-        Self { nodes, current: 0.into(), streams: 0.into() }
+        Self { nodes, current: 0.into() }
     }
 
     /// Makes a unary call. All of its attempts have one request id. For example:
@@ -63,12 +62,13 @@ impl Failover {
     /// Calls `read` until it succeeds or has a lasting error. Each time, it gets the next node, and opens a stream from
     /// its last cursor. The timeout drops it at any `await`, since a frozen node looks like an idle one.
     pub async fn follow<R>(&self, mut read: impl AsyncFnMut(Channel) -> Result<R, Status>) -> Result<R, Status> {
+        let mut node = self.current.load(Relaxed);
         loop {
-            let node = self.nodes[self.streams.fetch_add(1, Relaxed) % self.nodes.len()].clone();
-            match within(STREAM_TIMEOUT, read(node)).await {
+            match within(STREAM_TIMEOUT, read(self.nodes[node].clone())).await {
                 Err(status) if is_temporary(&status) => sleep(RETRY_DELAY).await,
                 result => return result,
             }
+            node = (node + 1) % self.nodes.len();
         }
     }
 }

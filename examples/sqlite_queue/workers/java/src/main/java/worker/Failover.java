@@ -15,7 +15,6 @@ import io.grpc.stub.AbstractStub;
 import java.util.List;
 import java.util.Set;
 import java.util.UUID;
-import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
 import java.util.function.Function;
 
@@ -33,7 +32,6 @@ final class Failover<S extends AbstractStub<S>> {
 
   private final List<ManagedChannel> nodes;
   private final Function<Channel, S> newStub;
-  private final AtomicInteger streams = new AtomicInteger();
   private volatile int current;
 
   /** Takes a channel for each node, and a function such as {@code ShopGrpc::newBlockingStub}. */
@@ -71,8 +69,7 @@ final class Failover<S extends AbstractStub<S>> {
    * and opens a stream from its last cursor.
    */
   void follow(Consumer<S> read) throws InterruptedException {
-    while (true) {
-      int node = Math.floorMod(streams.getAndIncrement(), nodes.size());
+    for (int node = current; ; node = (node + 1) % nodes.size()) {
       try { // Without a deadline, a frozen node would look like an idle one.
         read.accept(newStub.apply(nodes.get(node)).withDeadlineAfter(STREAM_SECONDS, SECONDS));
         return;
