@@ -11,6 +11,13 @@ from string import Template
 
 from pyraft_lite import LoadResult
 
+FEW_WORDS = 20
+"""With fewer words in an interval of under a second, its rate would show only whether a word happened to fall there."""
+
+_LATENCY = (
+    '<h2>Latency <small>in ms, logarithmic: <span class="key">p50</span> <span class="key p99">p99</span></small></h2>'
+)
+
 
 @dataclass(frozen=True, slots=True)
 class Run:
@@ -19,10 +26,12 @@ class Run:
     Attributes:
         result: The result of the load.
         changes: When the leader changed, in seconds since the beginning, and its address, which is empty for none.
+        failure: The error that has ended the load early, or an empty string.
     """
 
     result: LoadResult
     changes: list[tuple[float, str]]
+    failure: str = ""
 
     def leaders(self) -> list[tuple[float, str]]:
         """Returns when each leader was found. A new connection to the same leader does not count."""
@@ -47,6 +56,8 @@ def html_report(run: Run, parameters: Iterable[tuple[str, object]]) -> str:
     """Returns a page that needs no other file."""
     result = run.result
     width = result.responses.width
+    while width < 1 and width * result.per_second < FEW_WORDS:
+        width *= 2
     starts = [number * width for number in range(max(1, int(result.seconds / width)))]
     ends = [*starts[1:], result.seconds]  # So the last interval may be up to twice as long.
     parts = [result.responses.between(start, end) for start, end in zip(starts, ends, strict=True)]
@@ -72,14 +83,18 @@ def html_report(run: Run, parameters: Iterable[tuple[str, object]]) -> str:
         changes=max(0, len(run.leaders()) - 1),
         errors=f"{result.errors:,}",
         throughput=_chart(run, "Words per second over time", rate_ticks, rate_paths),
-        latency=_chart(run, "Latency over time", ms_ticks, ms_paths),
-        percentiles=_rows((name, f"{value:,.1f} ms") for name, value in result.latency_ms.items()),
-        leaders=_rows(
-            (f"{number}: from {time:.2f} s" if number else f"from {time:.2f} s", address)
-            for number, (time, address) in enumerate(run.leaders())
+        latency=_LATENCY + _chart(run, "Latency over time", ms_ticks, ms_paths) if result.acknowledged else "",
+        percentiles=_table("Latency", ((name, f"{value:,.1f} ms") for name, value in result.latency_ms.items())),
+        leaders=_table(
+            "Leaders",
+            (
+                (f"{number}: from {time:.2f} s" if number else f"from {time:.2f} s", address)
+                for number, (time, address) in enumerate(run.leaders())
+            ),
         ),
-        parameters=_rows(
-            (name, f"{value:g}" if isinstance(value, float) else value) for name, value in parameters if value
+        parameters=_table(
+            "Parameters",
+            ((name, f"{value:g}" if isinstance(value, float) else value) for name, value in parameters if value),
         ),
         intervals=_rows(
             (f"{start:.2f} s", f"{rate:,.0f}", *(f"{ms:,.1f}" if ms else "–" for ms in pair))
@@ -132,6 +147,12 @@ def _ticks(highest: float, count: int) -> list[float]:
     power = 10.0 ** floor(log10(highest / count))
     step = next(step for step in (power, 2 * power, 5 * power, 10 * power) if step * count >= highest)
     return [number * step for number in range(ceil(highest / step) + 1)]
+
+
+def _table(title: str, rows: Iterable[Sequence[object]]) -> str:
+    """Returns a section with a table, or nothing without rows."""
+    content = _rows(rows)
+    return content and f"<section><h2>{title}</h2><table>{content}</table></section>"
 
 
 def _rows(rows: Iterable[Sequence[object]]) -> str:

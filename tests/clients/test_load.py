@@ -107,3 +107,36 @@ async def test_the_rate_includes_an_outage_at_the_end() -> None:
     result = await Load(lambda items: asyncio.sleep(0.01 if items[0] < 10 else 60), timeout=0.5, duration=0.1).run()
     assert result.acknowledged == 10
     assert result.per_second == pytest.approx(10 / result.seconds, abs=0.1)
+
+
+@pytest.mark.parametrize(("end", "seconds"), [(Load.stop, 1.5), (Load.abandon, 1)])
+async def test_a_load_that_ends_early_counts_the_items_that_were_due(end, seconds, monkeypatch):
+    monkeypatch.setattr("pyraft_lite.clients.load.STOP_TIMEOUT", 0.5)
+    load = Load(lambda items: asyncio.sleep(0 if items[0] < 20 else 60), timeout=60, duration=60, rate=100)
+    asyncio.get_running_loop().call_later(1, end, load)
+    result = await load.run()
+    assert (result.acknowledged, result.errors) == (20, pytest.approx(80, abs=3))
+    assert result.seconds == pytest.approx(seconds, abs=0.1)
+
+
+async def test_a_stop_sends_the_items_that_are_due():
+    load = Load(lambda items: asyncio.sleep(0 if items[0] else 1), timeout=60, callers=1, duration=60, rate=100)
+    asyncio.get_running_loop().call_later(0.5, load.stop)
+    result = await load.run()
+    assert (result.acknowledged, result.errors, result.first_error) == (pytest.approx(50, abs=3), 0, "")
+
+
+async def test_a_rejected_load_counts_only_the_items_that_were_due():
+    async def send(items):
+        if items[0] == 10:
+            raise CallError(grpc.StatusCode.INVALID_ARGUMENT, "as told")
+
+    with pytest.raises(LoadError):
+        await (load := Load(send, timeout=5, duration=60, rate=20)).run()
+    result = load.result()
+    assert (result.acknowledged, result.errors, result.first_error) == (10, 1, "INVALID_ARGUMENT: as told")
+
+
+async def test_a_rate_lasts_for_the_interval_of_its_last_item():
+    result = await Load(lambda _: asyncio.sleep(0), timeout=5, duration=1, rate=2).run()
+    assert (result.acknowledged, result.seconds, result.per_second) == (2, 1, 2)

@@ -1,6 +1,7 @@
 """The report of hammer in a browser."""
 
 import asyncio
+import re
 import shutil
 from pathlib import Path
 
@@ -64,5 +65,24 @@ async def test_a_report_without_answers_is_shaded_and_gives_the_reason() -> None
         header = await tab.inner_text("header")
         assert "First error: no response within 0.1 s" in header
         assert "0.0 ms" not in header
-        assert [await each.get_attribute("width") for each in await tab.locator(".lost").all()] == ["100.00%"] * 2
+        assert [await each.get_attribute("width") for each in await tab.locator(".lost").all()] == ["100.00%"]
+        assert await tab.locator(".chart").count() == 1
+        assert not await tab.locator("h2:has-text('Latency'), h2:has-text('Parameters'), table:not(:has(tr))").count()
         await browser.close()
+
+
+@pytest.mark.parametrize("rate", [1, 3, 10, 50])
+def test_a_low_rate_has_no_spikes(rate):
+    responses = Responses()
+    for number in range(5 * rate):
+        responses.add(number / rate + 0.003, [0.003])
+    responses.merge(5)
+    figures = {
+        "acknowledged": 5 * rate,
+        "per_second": rate,
+        "latency_ms": responses.latency_ms(),
+        "longest_gap": (1, 0),
+    }
+    result = LoadResult(seconds=5, responses=responses, errors=0, first_error="", **figures)
+    table = html_report(Run(result, [(0.0, "a:1")]), []).partition("The charts as a table")[2]
+    assert set(re.findall(r" s</th><td>(\d+)<", table)) == {str(rate)}

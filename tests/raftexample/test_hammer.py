@@ -25,8 +25,9 @@ from tests.node.scripted_raft import ScriptedRaft, run, serving
 from tests.support import forks
 from tests.support.certificates import Authority
 from tests.support.example_cluster import program
+from tests.support.platforms import needs_linux
 from tests.support.programs import run_here
-from tests.support.timing import growing_timeouts
+from tests.support.timing import growing_timeouts, until
 
 LINE = (
     'read_at_index:{} best_words:"éénduizend negenhonderdnegenennegentig" '
@@ -134,7 +135,11 @@ async def test_a_word_that_is_refused_ends_it_with_the_reason():
     cluster.at = {10: lambda: CommandTooLargeError("too large")}
     async with serving(cluster.nodes[0], cluster.service(0)) as address:
         result = await hammer("--target", address)
-    assert result == (1, "", "hammer: INVALID_ARGUMENT: too large\n")
+    assert (result[0], result[1].startswith("acknowledged:"), result[2]) == (
+        1,
+        True,
+        "hammer: INVALID_ARGUMENT: too large\n",
+    )
 
 
 async def test_get_words_that_fails_ends_it_with_the_reason():
@@ -209,7 +214,8 @@ async def test_a_refused_streamed_word_ends_the_run():
     cluster.at = {1000: refuse}
     async with serving(cluster.nodes[0], cluster.service(0)) as address:
         result = await hammer("--target", address, "--mode", "stream", "--concurrency", "1")
-    assert result == (1, "", "hammer: INVALID_ARGUMENT: request 11: too large\n")
+    assert (result[0], result[2]) == (1, "hammer: INVALID_ARGUMENT: request 11: too large\n")
+    assert result[1].startswith("acknowledged:1000 ")
 
 
 @pytest.mark.parametrize("mode", ["unary", "stream"])
@@ -289,24 +295,103 @@ async def test_a_failed_run_neither_creates_nor_changes_its_report(name, tmp_pat
     assert (tmp_path / "old.html").read_text() == "the previous report"
 
 
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL], ids=lambda number: number.name)
-async def test_an_aborted_run_leaves_no_empty_report(number, tmp_path):
-    cluster, begun = Cluster(), asyncio.Event()
+def stopping_at(cluster, words):
+    """Lets the cluster stop answering after so many words. Returns an event that is set then."""
+    has_stopped = asyncio.Event()
 
     def stop_answering() -> None:
         cluster.nodes[0].outcomes["apply"] = asyncio.get_running_loop().create_future()
-        begun.set()
+        has_stopped.set()
 
-    cluster.at = {50: stop_answering}
+    cluster.at = {words - 1: stop_answering}
+    return has_stopped
+
+
+async def test_a_killed_run_leaves_no_empty_report(tmp_path):
+    has_stopped = stopping_at(cluster := Cluster(), 50)
     async with serving(cluster.nodes[0], cluster.service(0)) as address:
-        with (tmp_path / "output").open("wb") as log:
-            process = forks.start(
-                [*program("hammer"), "--target", address, "--report", str(tmp_path / "run.html")], log
-            )
-        await begun.wait()
-        process.send_signal(number)
-        assert await asyncio.to_thread(process.wait) != 0
+        process = await hammer_process("--target", address, "--report", str(tmp_path / "run.html"))
+        await has_stopped.wait()
+        process.kill()
+        await process.communicate()
     assert not (tmp_path / "run.html").exists()
+
+
+@pytest.mark.parametrize("flags", [[], ["--duration", "600"]])
+@pytest.mark.parametrize("first", [signal.SIGINT, signal.SIGTERM], ids=lambda number: number.name)
+async def test_a_signal_says_that_it_waits_and_ctrl_c_ends_only_the_wait(first, flags, tmp_path):
+    (report := tmp_path / "run.html").write_text("the previous report")
+    has_stopped = stopping_at(cluster := Cluster(), 50)
+    async with serving(cluster.nodes[0], cluster.service(0)) as address:
+        process = await hammer_process("--target", address, "--report", str(report), "--concurrency", "1", *flags)
+        await has_stopped.wait()
+        await until(lambda: len(cluster.nodes[0].calls) > 50)
+        process.send_signal(first)
+        assert b"waiting up to 5 s for the last calls" in await process.stderr.readline()
+        process.send_signal(signal.SIGINT)
+        output, errors = await process.communicate()
+    assert re.fullmatch(rb"acknowledged:50 .* errors:1\n", output)
+    assert SUMMARY.match(errors.decode())
+    assert (process.returncode, errors.endswith(b"before the load was abandoned\n")) == (1, True)
+    assert ">50 words in" in report.read_text()
+
+
+async def test_an_outage_until_the_timeout_keeps_the_results_so_far(tmp_path):
+    stopping_at(cluster := Cluster(), 50)
+    async with serving(cluster.nodes[0], cluster.service(0)) as address:
+        code, output, errors = await hammer("--target", address, "--timeout", "3", "--report", str(tmp_path / "r.html"))
+    assert (code, errors) == (1, "hammer: no response within 3 s\n")
+    assert re.fullmatch(r"acknowledged:50 .* errors:10\n", output)
+    assert "First error: no response within 3 s" in (tmp_path / "r.html").read_text()
+
+
+async def test_a_run_without_any_answer_replaces_the_previous_report(tmp_path):
+    (report := tmp_path / "run.html").write_text("the previous report")
+    async with serving(ScriptedRaft(State.FOLLOWER)) as address:
+        code, *_ = await hammer("--target", address, "--timeout", "0.3", "--report", str(report))
+    assert (code, ">0 words in" in report.read_text()) == (1, True)
+
+
+async def test_a_stopped_run_without_a_duration_is_no_success():
+    cluster = Cluster()
+    async with serving(cluster.nodes[0], cluster.service(0)) as address:
+        process = await hammer_process("--target", address, "--concurrency", "1")
+        cluster.at = {50: process.terminate}
+        output, errors = await process.communicate()
+    assert re.fullmatch(rf"acknowledged:{len(cluster.log)} .* errors:0\n", output.decode())
+    assert (process.returncode, errors.endswith(b"stopped after %d of 1999 words\n" % len(cluster.log))) == (1, True)
+
+
+async def test_a_run_says_that_it_waits_after_its_duration():
+    stopping_at(cluster := Cluster(), 1)
+    async with serving(cluster.nodes[0], cluster.service(0)) as address:
+        process = await hammer_process("--target", address, "--duration", "1")
+        line = await process.stderr.readline()
+        process.kill()
+        await process.communicate()
+    assert line == b"hammer: the duration is over; waiting up to 60 s for the last calls\n"
+
+
+@needs_linux("/dev/full")
+async def test_a_report_that_cannot_be_written_does_not_cost_the_figures():
+    cluster = Cluster()
+    async with serving(cluster.nodes[0], cluster.service(0)) as address:
+        code, output, errors = await hammer("--target", address, "--duration", "0.3", "--report", "/dev/full")
+    assert (code, output.startswith(f"acknowledged:{len(cluster.log)} "), "No space left" in errors) == (1, True, True)
+
+
+async def test_a_terminal_that_hangs_up_does_not_cost_the_report(tmp_path):
+    cluster, begun, (terminal, other_end) = Cluster(), asyncio.Event(), pty.openpty()
+    cluster.at = {50: begun.set}
+    async with serving(cluster.nodes[0], cluster.service(0)) as address:
+        flags = "--target", address, "--duration", "600", "--report", str(tmp_path / "run.html")
+        process = await hammer_process(*flags, stdout=other_end, stderr=other_end)
+        await begun.wait()
+        for each in terminal, other_end:
+            os.close(each)
+        process.send_signal(signal.SIGHUP)
+        await process.wait()
+    assert f">{len(cluster.log):,} words in" in (tmp_path / "run.html").read_text()
 
 
 async def test_a_permanent_error_ends_the_run():
@@ -449,7 +534,7 @@ async def test_unread_results_are_in_the_error_and_report(tmp_path):
         _, errors = await process.communicate()
     assert process.returncode == 1
     expected = rf"hammer: cannot write to stdout: Broken pipe: acknowledged:{len(cluster.log)} .*\n"
-    assert re.fullmatch(expected, errors.decode())
+    assert re.fullmatch(expected, SUMMARY.sub("", errors.decode()))
     assert f">{len(cluster.log):,} words in" in (tmp_path / "run.html").read_text()
 
 
@@ -480,7 +565,7 @@ async def test_control_characters_of_a_server_do_not_reach_the_terminal():
     cluster.at = {10: lambda: CommandTooLargeError("\x1b[2J\x9b2J")}
     async with serving(cluster.nodes[0], cluster.service(0)) as address:
         result = await hammer("--target", address)
-    assert result == (1, "", "hammer: INVALID_ARGUMENT: \\u001b[2J\\u009b2J\n")
+    assert (result[0], result[2]) == (1, "hammer: INVALID_ARGUMENT: \\u001b[2J\\u009b2J\n")
 
 
 def test_a_new_connection_to_the_leader_is_no_new_leader():
