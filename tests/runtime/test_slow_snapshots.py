@@ -26,7 +26,8 @@ def make_slow(journal: Journal) -> threading.Event:
     return begun
 
 
-async def test_a_leader_hands_over_before_a_slow_snapshot_and_a_new_leader_interrupts_its_own(tmp_path):
+async def test_a_leader_hands_over_before_a_slow_snapshot_and_a_new_leader_interrupts_its_own(tmp_path, caplog):
+    caplog.set_level("INFO")
     async with cluster(tmp_path) as members:
         first = await members.leader()
         await first.raft.apply(b"one")
@@ -34,6 +35,7 @@ async def test_a_leader_hands_over_before_a_slow_snapshot_and_a_new_leader_inter
         taking = asyncio.create_task(first.raft.snapshot())
         await asyncio.to_thread(begun.wait)
         assert first.raft.state is State.FOLLOWER
+        assert "transferring leadership, since a snapshot is due" in caplog.text
         second = await members.leader()
         assert (await second.raft.apply(b"two")).response == 2  # While the snapshot goes on.
         first.elect()

@@ -159,6 +159,7 @@ class StopSequence:
     async def _transfer_leadership(self) -> None:
         if self._raft.state is not State.LEADER or len(self._raft.configuration.voters) < 2:
             return
+        logger.info("transferring leadership, since this node is stopping")
         try:
             await self._raft.leadership_transfer()
         except RaftError as error:
