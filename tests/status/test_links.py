@@ -7,7 +7,7 @@ import pytest
 
 from pyraft_lite.core.advice import CHECK_STALLS
 from pyraft_lite.pb.private.raft_status_pb2 import Member
-from pyraft_lite.status.links import Cut, count_lost_voters, remark_on_stalls
+from pyraft_lite.status.links import Cut, count_lost_voters, find_stalled
 from pyraft_lite.status.verdict import judge, judge_without_answer
 from tests.status.test_verdict import member
 
@@ -46,9 +46,10 @@ def test_a_follower_that_stalls_is_not_blamed_on_a_firewall():
 
 def test_a_member_that_looks_down_but_accepts_connections_gets_a_remark():
     witness = probing("b", c=FAILS | {"is_stalled": True})
-    assert remark_on_stalls([witness, Member(id="c", **LATE)]).startswith("c accepts connections, but does not answer")
-    assert remark_on_stalls([witness, member("c")]) == ""
-    assert remark_on_stalls([probing("b", c=FAILS), Member(id="c", **LATE)]) == ""
+    _, verdict = judge([member("a", "Leader"), witness, Member(id="c", suffrage="Voter", **LATE | {"silence": 5})])
+    assert verdict.endswith("5 s (it accepts connections, but does not answer); restart or replace it")
+    assert find_stalled([witness, member("c")]) == set()
+    assert find_stalled([probing("b", c=FAILS), Member(id="c", **LATE)]) == set()
 
 
 def test_a_leader_that_stalls_is_not_blamed_on_a_firewall():

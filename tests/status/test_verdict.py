@@ -252,3 +252,17 @@ def test_without_a_quorum_a_withheld_snapshot_calls_for_no_replacement(other, is
 def test_a_voter_that_needs_a_quorum_to_return_does_not_count_for_a_replacement(defect):
     waiting = Member(id="c", suffrage="Voter", node=NodeResponse(role="Follower", **{defect: True}))
     assert "; restart b, or repair" in judge([member("a", "Leader"), member("b", **DEAD), waiting])[1]
+
+
+@pytest.mark.parametrize(
+    ("names", "silent", "expected"),
+    [
+        ("bc", "c", "healthy, tolerates no more failures: waiting for an answer from c"),
+        ("bc", "bc", "healthy, tolerates no more failures: waiting for an answer from b and c"),
+        ("bcde", "e", "healthy, tolerates 1 more failure: waiting for an answer from e"),
+        ("bc", "n", "healthy, tolerates 1 failure"),
+    ],
+)
+def test_the_tolerance_excludes_a_silent_voter_but_the_health_does_not_change(names, silent, expected):
+    members = [member("a", "Leader"), *map(member, names), member("n", suffrage="Nonvoter")]
+    assert judge(members, "a", {*silent}) == (ClusterResponse.HEALTHY, expected)

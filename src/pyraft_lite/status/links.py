@@ -5,7 +5,6 @@ from collections.abc import Sequence
 from itertools import combinations
 from typing import NamedTuple
 
-from pyraft_lite.core.advice import CHECK_STALLS
 from pyraft_lite.core.reachability import UNREACHABLE_AFTER_ROUNDS
 from pyraft_lite.pb.private.raft_status_pb2 import Member, NodeResponse
 
@@ -76,12 +75,10 @@ def find_witness(silent: Member, members: Sequence[Member]) -> Member | None:
     return None
 
 
-def remark_on_stalls(members: Sequence[Member]) -> str:
-    """Returns a remark on the members that look down, although their machines accept connections, or ""."""
-    probes = (each for member in members for each in member.node.probes)
-    stalled = {each.id for each in probes if each.is_stalled}
-    names = [member.id for member in members if member.error and member.id in stalled]
-    return "; ".join(f"{name} accepts connections, but does not answer: {CHECK_STALLS}" for name in names)
+def find_stalled(members: Sequence[Member]) -> set[str]:
+    """Returns the ids of the members that look down, although their machines accept connections."""
+    stalled = {each.id for member in members for each in member.node.probes if each.is_stalled}
+    return {member.id for member in members if member.error and member.id in stalled}
 
 
 def _probes(source: Member, target: Member) -> NodeResponse.Probes:

@@ -9,6 +9,7 @@ from typing import Any, Protocol
 
 from pyraft_lite.core import RawNode, State, effects
 from pyraft_lite.core.entry import Position
+from pyraft_lite.core.milestones import thin_out_snapshots
 from pyraft_lite.runtime.calls.drain import Drain
 from pyraft_lite.runtime.calls.operations import notify
 from pyraft_lite.runtime.calls.proposals import Proposals
@@ -101,7 +102,9 @@ class Dispatcher:
             case effects.LogMessage() if not self.step_downs.replaces(effect):
                 self.log.write(effect.level, effect.message, **effect.fields)
             case effects.Milestone():
-                self.owner.milestones.append(effect)
+                kept = thin_out_snapshots([*self.owner.milestones, effect])
+                self.owner.milestones.clear()
+                self.owner.milestones.extend(kept)
                 if effect.cause and self.core.state is State.LEADER:
                     self.owner.elections[effect.cause] += 1
             case effects.CloseStream():
