@@ -19,8 +19,8 @@ from playwright.sync_api import Browser, Page, Route, expect, sync_playwright
 
 from pyraft_lite.locks import Locks
 from pyraft_lite.node.http import HttpServer
-from pyraft_lite.testing.processes import WAIT_TIMEOUT, LocalClusterError, free_ports
-from tests.e2e.harness import FLAGS, Cluster, finish
+from pyraft_lite.testing.processes import WAIT_TIMEOUT, LocalClusterError, LocalNode, free_ports
+from tests.e2e.harness import FLAGS, Cluster, add_word, finish
 from tests.node.guarded_nodes import AWKWARD, difference, guarded_nodes
 from tests.node.scripted_raft import ScriptedRaft
 from tests.node.test_page_updates import HeldStatus
@@ -289,6 +289,82 @@ def test_the_page_of_a_removed_and_stopped_node_links_to_the_members(
     page.get_by_role("link", name="nodeB").click()
     expect(page.locator("#source")).to_have_text("Connected to nodeB")
     expect(page.locator("#headline")).to_have_text("healthy")
+
+
+@pytest.mark.parametrize("is_source_removed", [False, True])
+def test_the_page_moves_on_from_a_removed_node(three_voters, browser, is_source_removed):
+    cluster, (port, http) = three_voters, free_ports(2)
+    page = cluster.open(browser, "nodeA")
+    expect(page.locator("#verdict")).to_contain_text("tolerates 1 failure")
+    cluster.nodes["nodeD"] = LocalNode("nodeD", f"127.0.0.1:{port}", cluster.directory / "nodeD.log")
+    cluster.http["nodeD"] = http
+    cluster.start("nodeD")
+    cluster.add("nodeD")
+    expect(page.locator("#members a[href]")).to_have_count(4)
+    cluster.operate("nodeA", "LeadershipTransferToServer", id="nodeC", address=cluster.nodes["nodeC"].address)
+    expect_leader(page, "nodeC")
+    if is_source_removed:
+        cluster.kill("nodeA")
+        expect(page.locator("#source")).to_have_text("Connected to nodeB")
+    cluster.operate(cluster.leader(), "RemoveServer", id="nodeB")
+    expect(page.locator("#members a")).to_have_text(["nodeA", "nodeC", "nodeD"])
+    if not is_source_removed:
+        cluster.kill("nodeA")
+    expect(page.locator("#source")).to_have_text(re.compile("Connected to node[CD]"))
+    expect(page.locator("#headline")).to_have_text("quorum at risk")
+
+
+def test_the_page_shows_the_rate_of_a_cluster_that_was_wiped(tmp_path, browser):
+    with ClusterWithPages(tmp_path) as cluster:
+        del cluster.nodes["nodeB"], cluster.nodes["nodeC"]
+        cluster.form()
+        finish(cluster.start_hammer("--mode", "stream", "--duration", "2", "--rate", "20000"))
+        page = cluster.open(browser, "nodeA")
+        expect(page.locator("#rate")).to_have_text("0/s")
+        cluster.kill("nodeA")
+        shutil.rmtree(tmp_path / "nodeA")
+        cluster.start("nodeA")
+        expect(page.locator("#headline")).to_have_text("no cluster")
+        cluster.stop("nodeA")
+        cluster.form()
+        with cluster.start_hammer("--duration", "90", "--rate", "100") as hammer:
+            try:
+                expect(page.locator("#rate")).to_have_text(re.compile(r"^(9\d|10\d)/s"))
+            finally:
+                hammer.kill()
+
+
+@pytest.mark.parametrize("role", ["leader", "follower"])
+def test_no_tolerance_depends_on_a_frozen_member(three_voters, browser, role):
+    cluster = three_voters
+    source, other = cluster.followers()
+    frozen = cluster.leader() if role == "leader" else other
+    page = cluster.open(browser, source)
+    expect(page.locator("#verdict")).to_contain_text("tolerates 1 failure")
+    page.evaluate("""() => {
+        const original = show
+        window.updates = []
+        show = update => { updates.push(update); original(update) }
+    }""")
+    cluster.pause(frozen)
+    expect(page.locator("#detail")).to_contain_text("it accepts connections, but does not answer")
+    expect(page.locator("#step")).to_have_text("Next step: restart or replace it")
+    updates = page.evaluate("updates")
+    verdicts = [x["verdict"] for x in updates if not all((each.get("node") or {}).get("role") for each in x["members"])]
+    assert verdicts
+    assert not [each for each in verdicts if "tolerates 1" in each or (role == "leader" and "healthy" in each)]
+
+
+def test_snapshots_do_not_push_other_events_out_of_the_timeline(cluster, browser):
+    for number in range(60):
+        add_word(cluster, "nodeA", str(number))
+        cluster.wait_for(lambda: cluster.applied_index("nodeB") == cluster.applied_index("nodeA"), "nodeB has the word")
+        for name in "nodeA", "nodeB":
+            cluster.operate(name, "Snapshot")
+    timeline = cluster.open(browser, "nodeB").locator("#milestones")
+    expect(timeline).to_contain_text("nodeA leads term 2")
+    expect(timeline).to_contain_text("nodeB is a voter")
+    expect(timeline.get_by_text("took a snapshot")).to_have_count(6)
 
 
 def test_the_page_of_the_only_node_with_http_reports_its_loss(tmp_path: Path, browser: Browser) -> None:
