@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -75,21 +76,25 @@ func (f *Failover) Invoke(ctx context.Context, method string, request, reply any
 // streamNode is the key under which Follow passes its node to NewStream.
 type streamNode struct{}
 
-// NewStream opens a stream on the node that Follow has chosen.
+// NewStream opens a stream on the node that Follow has chosen, or otherwise on the current one.
 func (f *Failover) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, options ...grpc.CallOption) (grpc.ClientStream, error) {
-	node, _ := ctx.Value(streamNode{}).(int64)
+	node, isChosen := ctx.Value(streamNode{}).(int64)
+	if !isChosen {
+		node = f.current.Load()
+	}
 	return f.nodes[node].NewStream(ctx, desc, method, options...)
 }
 
-// Follow calls read until it returns nil or a lasting error. Each time, read opens a stream from its last cursor.
+// Follow calls read until it returns nil or a lasting error. Each time, read opens a stream from its own cursor, which
+// it updates after each event.
 func (f *Failover) Follow(ctx context.Context, read func(context.Context) error) error {
 	for node := f.current.Load(); ; node = (node + 1) % int64(len(f.nodes)) {
 		// Without a deadline, a frozen node would look like an idle one.
 		stream, cancel := context.WithTimeout(context.WithValue(ctx, streamNode{}, node), streamTimeout)
 		err := read(stream)
-		isTemporary := stream.Err() != nil || slices.Contains(temporary, status.Code(err))
+		isTemporary := errors.Is(err, context.DeadlineExceeded) || slices.Contains(temporary, status.Code(err))
 		cancel()
-		if err == nil || !isTemporary || ctx.Err() != nil {
+		if !isTemporary || ctx.Err() != nil {
 			return err
 		}
 		time.Sleep(retryDelay)

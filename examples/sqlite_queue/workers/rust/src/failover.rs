@@ -1,5 +1,6 @@
 //! Copy this file for any service that has `forward=`, and that passes request ids to its writes.
 //! It needs tonic, tokio with "time", and uuid with "v4".
+#![allow(dead_code, reason = "a client may not need streams")]
 
 use std::error::Error;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -52,15 +53,17 @@ impl Failover {
             node = (node + 1) % self.nodes.len();
             self.current.store(node, Relaxed);
             sleep(RETRY_DELAY).await;
-            if Instant::now() >= end || status.metadata().get("grpc-retry-pushback-ms").is_some_and(|ms| ms == "-1") {
+            let is_final = status.metadata().get("grpc-retry-pushback-ms").is_some_and(|ms| ms == "-1");
+            if is_final || end - Instant::now() < ATTEMPT_TIMEOUT {
                 return Err(status);
             }
             headers.insert("raft-retry", MetadataValue::from_static("1"));
         }
     }
 
-    /// Calls `read` until it succeeds or has a lasting error. Each time, it gets the next node, and opens a stream from
-    /// its last cursor. The timeout drops it at any `await`, since a frozen node looks like an idle one.
+    /// Calls `read` with one node after another, until it succeeds or has a lasting error. `read` opens a stream from
+    /// its own cursor, which it updates after each event. Write it as `async move |node|`, or `spawn` rejects it.
+    /// The timeout drops it at any `await`, since a frozen node looks like an idle one.
     pub async fn follow<R>(&self, mut read: impl AsyncFnMut(Channel) -> Result<R, Status>) -> Result<R, Status> {
         let mut node = self.current.load(Relaxed);
         loop {

@@ -17,7 +17,7 @@ use failover::Failover;
 use pb::queue_client::QueueClient;
 
 /// Sleeps for the milliseconds in the payload. A job can run twice, so make its effects idempotent by its key.
-async fn work(job: &pb::Job) -> Result<(), Box<dyn Error>> {
+async fn work(job: &pb::Job) -> Result<(), Box<dyn Error + Send + Sync>> {
     sleep(Duration::from_millis(str::from_utf8(&job.payload)?.parse()?)).await;
     Ok(())
 }
@@ -50,7 +50,7 @@ async fn run_job(queue: &Failover, job: &pb::Job, lease: pb::Lease) -> Result<&'
 
 /// Returns once a job is ready, although a different worker may get it first.
 async fn wait_for_job(queue: &Failover) -> Result<(), Status> {
-    let read = async |node| QueueClient::new(node).wait_for_job(pb::Empty {}).await?.into_inner().message().await;
+    let read = async move |node| QueueClient::new(node).wait_for_job(pb::Empty {}).await?.into_inner().message().await;
     queue.follow(read).await.map(drop)
 }
 

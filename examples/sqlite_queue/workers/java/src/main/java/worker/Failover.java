@@ -65,8 +65,8 @@ final class Failover<S extends AbstractStub<S>> {
   }
 
   /**
-   * Calls {@code read} until it returns or has a lasting error. Each time, it gets the next node,
-   * and opens a stream from its last cursor.
+   * Calls {@code read} with one node after another, until it returns or has a lasting error. {@code
+   * read} opens a stream from its own cursor, which it updates after each event.
    */
   void follow(Consumer<S> read) throws InterruptedException {
     for (int node = current; ; node = (node + 1) % nodes.size()) {

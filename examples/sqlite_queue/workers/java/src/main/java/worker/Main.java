@@ -71,7 +71,10 @@ record Main(Failover<QueueBlockingStub> queue) {
         }
       } catch (StatusRuntimeException error) {
         // The cluster may be down for long. A job that this worker holds will expire.
-        System.err.println("error: " + error.getMessage());
+        System.err.println(
+            "error: "
+                + error.getMessage()
+                + (error.getCause() == null ? "" : ": " + error.getCause()));
         Thread.sleep(1000);
       }
     }
