@@ -52,9 +52,10 @@ def summary(run: Run) -> str:
     )
 
 
-def html_report(run: Run, parameters: Iterable[tuple[str, object]]) -> str:
-    """Returns a page that needs no other file."""
+def html_report(run: Run, parameters: Iterable[tuple[str, object]], shortfall: str = "") -> str:
+    """Returns a page that needs no other file. ``shortfall`` says how a run has ended early."""
     result = run.result
+    remarks = shortfall.capitalize(), result.first_error and f"First error: {result.first_error}"
     width = result.responses.width
     while width < 1 and width * result.per_second < FEW_WORDS:
         width *= 2
@@ -78,7 +79,7 @@ def html_report(run: Run, parameters: Iterable[tuple[str, object]]) -> str:
         date=f"{datetime.now().astimezone():%d %B %Y, %H:%M %Z}".removeprefix("0"),
         rate=f"{result.per_second:,.0f}",
         p50=f"{result.latency_ms['p50']:,.1f} ms" if result.latency_ms else "–",
-        reason=f"<p>First error: {escape(result.first_error)}</p>" if result.first_error else "",
+        reason="".join(f"<p>{escape(each)}</p>" for each in remarks if each),
         gap=f"{result.longest_gap[0]:.2f}",
         changes=max(0, len(run.leaders()) - 1),
         errors=f"{result.errors:,}",

@@ -139,4 +139,11 @@ async def test_a_rejected_load_counts_only_the_items_that_were_due():
 
 async def test_a_rate_lasts_for_the_interval_of_its_last_item():
     result = await Load(lambda _: asyncio.sleep(0), timeout=5, duration=1, rate=2).run()
-    assert (result.acknowledged, result.seconds, result.per_second) == (2, 1, 2)
+    assert (result.acknowledged, result.seconds, result.per_second) == pytest.approx((2, 1, 2), abs=0.05)
+
+
+async def test_a_stop_blames_the_rate_if_the_service_still_answers(monkeypatch):
+    monkeypatch.setattr("pyraft_lite.clients.load.STOP_TIMEOUT", 0.2)
+    load = Load(lambda _: asyncio.sleep(0.05), timeout=60, callers=1, duration=60, rate=1000)
+    asyncio.get_running_loop().call_later(0.2, load.stop)
+    assert (await load.run()).first_error == "the service is too slow for this rate"

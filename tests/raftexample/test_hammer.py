@@ -342,7 +342,7 @@ async def test_an_outage_until_the_timeout_keeps_the_results_so_far(tmp_path):
         code, output, errors = await hammer("--target", address, "--timeout", "3", "--report", str(tmp_path / "r.html"))
     assert (code, errors) == (1, "hammer: no response within 3 s\n")
     assert re.fullmatch(r"acknowledged:50 .* errors:10\n", output)
-    assert "First error: no response within 3 s" in (tmp_path / "r.html").read_text()
+    assert "Stopped after 50 of 1999 words</p><p>First error: no response" in (tmp_path / "r.html").read_text()
 
 
 async def test_a_run_without_any_answer_replaces_the_previous_report(tmp_path):
