@@ -121,6 +121,18 @@ async def test_a_member_that_answers_the_leader_is_healthy(silent):
     assert row(answer.members[1]) == ["b", silent, "", "0.1 s"]
 
 
+async def test_a_follower_that_judges_does_not_count_on_a_member_that_has_not_answered_it(silent):
+    class Leader(StatusService):
+        def node(self) -> NodeResponse:
+            return NodeResponse(role="Leader", silences={"a": 0.1, "c": 0.1})
+
+    add_RaftStatusServicer_to_server(Leader(ScriptedRaft(), None, None), server := chosen_engine())
+    async with listening(server) as address:
+        members = Configuration((Server("a", "127.0.0.1:1"), Server("b", address), Server("c", silent)))
+        answer = await Follower(ScriptedRaft(State.FOLLOWER, configuration=members), None, None).cluster()
+    assert answer.verdict == "healthy, tolerates no more failures: waiting for an answer from c"
+
+
 async def test_a_refused_connection_counts_at_once():
     members = Configuration((Server("a", "127.0.0.1:1"), Server("b", "127.0.0.1:1")))
     answer = await LeaderOfTwo(ScriptedRaft(configuration=members), None, None).cluster()
