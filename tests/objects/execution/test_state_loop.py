@@ -9,8 +9,8 @@ from random import Random
 
 import pytest
 
+from pyraft_lite.objects.execution.daemon_threads import start_daemon
 from pyraft_lite.objects.execution.state_loop import StateLoop
-from pyraft_lite.program.threads import start_daemon
 from pyraft_lite.testing.processes import WAIT_TIMEOUT
 
 

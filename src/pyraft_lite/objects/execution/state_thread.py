@@ -11,9 +11,9 @@ from typing import Any
 
 from grpc_lite import system
 from pyraft_lite.core.errors import NotLeaderError, ShutdownError
+from pyraft_lite.objects.execution.daemon_threads import start_daemon
 from pyraft_lite.objects.execution.state_loop import StateLoop
 from pyraft_lite.program.own_threads import in_own_thread
-from pyraft_lite.program.threads import start_daemon
 from pyraft_lite.runtime.calls.operations import notify
 from pyraft_lite.runtime.machine.stuck import STUCK
 from pyraft_lite.runtime.threads import switch_interval

@@ -1,7 +1,7 @@
 """Large values are converted while the garbage collector is paused."""
 
 from pyraft_lite.objects.codec.calls.large import without_collections
-from tests.program.test_collector_pause import check_overlapping_pauses, setting
+from tests.objects.codec.calls.test_collector_pause import check_overlapping_pauses, setting
 
 __all__ = ["setting"]  # A fixture.
 

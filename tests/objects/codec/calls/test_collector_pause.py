@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from pyraft_lite.program.collector_pause import with_collector_paused
+from pyraft_lite.objects.codec.calls.collector_pause import with_collector_paused
 from tests.support.timing import WAIT_TIMEOUT
 
 
@@ -46,7 +46,7 @@ def test_an_exception_ends_a_pause(setting):
 
 FORK = """
 import gc, os, threading
-from pyraft_lite.program.collector_pause import with_collector_paused
+from pyraft_lite.objects.codec.calls.collector_pause import with_collector_paused
 
 threading.Thread(target=with_collector_paused, args=[threading.Event().wait], daemon=True).start()
 while gc.isenabled():
