@@ -4,6 +4,8 @@ import lzma
 import subprocess
 import sys
 
+from pyraft_lite.testing.processes import free_ports
+
 PROGRAM = """
 import pkgutil, sys
 sys.modules.update(dict.fromkeys("_bz2 _ctypes _curses _dbm _lzma _sqlite3 _tkinter _uuid _zstd readline".split()))
@@ -25,3 +27,14 @@ def test_all_modules_load_and_a_backup_in_xz_is_rejected_with_a_message(tmp_path
     ended = subprocess.run(command, capture_output=True, text=True, timeout=100)
     assert "Traceback" not in ended.stderr, ended.stderr
     assert "expected a file of raftadmin backup" in ended.stderr
+
+
+def test_a_node_without_the_http_extra_exits_before_it_touches_its_data(tmp_path):
+    program = "import sys; sys.modules['aiohttp'] = None; from raftexample.start import main; main()"
+    address, http = (f"localhost:{port}" for port in free_ports(2))
+    flags = "--raft_id", "a", "--raft_bootstrap", "--address", address, "--http_address", http
+    command = [sys.executable, "-c", program, *flags, "--raft_data_dir", tmp_path]
+    ended = subprocess.run(command, capture_output=True, text=True, timeout=100)
+    assert ended.returncode == 1
+    assert ended.stderr.endswith("--http_address needs the package aiohttp: install pyraft-lite[http]\n")
+    assert list(tmp_path.iterdir()) == []

@@ -47,3 +47,12 @@ def test_gevent_gets_an_error_with_the_alternative(tmp_path):
     result = subprocess.run([sys.executable, *arguments], capture_output=True, text=True, timeout=3 * WAIT_TIMEOUT)
     assert "use connect() here" in result.stderr
     assert (result.returncode, result.stdout) == (1, "")
+
+
+def test_a_worker_without_the_http_extra_fails_before_it_waits_for_its_turn(tmp_path):
+    without_aiohttp = "import sys; sys.modules['aiohttp'] = None"
+    opening = OPEN.replace("timeout=60", "http_address='127.0.0.1:1'")
+    arguments = program(tmp_path / "data", without_aiohttp, CLASS, HELPER, opening)
+    result = subprocess.run([sys.executable, *arguments], capture_output=True, text=True, timeout=3 * WAIT_TIMEOUT)
+    assert "--http_address needs the package aiohttp: install pyraft-lite[http]" in result.stderr
+    assert not (tmp_path / "data").exists()
