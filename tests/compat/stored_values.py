@@ -75,15 +75,13 @@ def exchange():
     pickle.dump(results, sys.stdout.buffer)
 
 
-def check_exchange(python, *paths):
+def check_exchange(*paths):
     """Checks that this process and another one restore each other's snapshots, and that their digests agree.
 
-    Args:
-        python: The interpreter of the other process.
-        paths: Its ``PYTHONPATH``.
+    ``paths`` are the ``PYTHONPATH`` of the other process.
     """
     ours = [(snapshot_of(case), store_rows(case), digests_of(case)) for case in CORPUS]
-    command = [python, "-c", "from tests.compat.stored_values import exchange; exchange()"]
+    command = [sys.executable, "-c", "from tests.compat.stored_values import exchange; exchange()"]
     environment = os.environ | {"PYTHONPATH": os.pathsep.join(map(str, paths))}
     results = pickle.loads(subprocess.check_output(command, input=pickle.dumps(ours), env=environment))
     for case, (_, _, digests), result in zip(CORPUS, ours, results, strict=True):
