@@ -1,5 +1,8 @@
 # What .ci/run and scripts/nightly share. Each defines the array "steps", and the function "run_step NAME".
 
+# For a step, the later steps that run in the background from its start. Their output appears when their turn comes.
+declare -A beside=()
+
 # Exits unless each argument is in the array "steps".
 check_steps() {
     local step
@@ -13,20 +16,28 @@ check_steps() {
 
 # Runs each of the steps once, also after a failure. Then prints their results, and exits with 1 if any has failed.
 run_steps() {
-    local step status exit_code=0
-    results=() running= verdict=FAILED
-    trap print_results EXIT
+    local step other status exit_code=0
+    local -A started=()
+    results=() running= verdict=FAILED logs=$(mktemp -d)
+    trap 'print_results; rm -r "$logs"' EXIT
     trap 'exit 130' INT # Otherwise, Ctrl-C would only fail the current step, since pytest handles the signal.
     for step; do
         echo "== $step" >&2
         running=$step began=$SECONDS
         # In a condition, bash would ignore "set -e", and a step would continue after a failed command.
         set +e
-        (
-            set -e
-            run_step "$step"
-        )
-        status=$?
+        for other in ${beside[$step]:-}; do
+            run_alone "$other" >"$logs/$other" 2>&1 &
+            started[$other]=$!
+        done
+        if [ -n "${started[$step]:-}" ]; then
+            wait "${started[$step]}"
+            status=$?
+            cat "$logs/$step"
+        else
+            run_alone "$step"
+            status=$?
+        fi
         set -e
         if [ $status = 0 ]; then
             note_result passed
@@ -38,6 +49,12 @@ run_steps() {
     [ $exit_code != 0 ] || verdict=passed
     exit $exit_code
 }
+
+run_alone() (
+    trap - INT # In the background, the step would ignore Ctrl-C.
+    set -e
+    run_step "$1"
+)
 
 note_result() {
     results+=("$(format_row "$running" "$1" $((SECONDS - began)))")
