@@ -9,7 +9,7 @@ import pytest
 
 from pyraft_lite.store import Store
 from pyraft_lite.testing.processes import free_ports
-from tests.e2e.uwsgi_command import uwsgi_command
+from tests.objects.e2e.uwsgi_command import uwsgi_command
 from tests.objects.replica.test_busy import wait_for
 
 APP = """

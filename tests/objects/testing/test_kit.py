@@ -21,8 +21,8 @@ from pyraft_lite.sim import Violation
 from pyraft_lite.sim.faults import Fault, Kind
 from pyraft_lite.sim.nodes import simulation
 from pyraft_lite.testing import check_determinism, check_linearizability, simulate
+from tests.objects.testing.club import Club
 from tests.support.sizes import size
-from tests.testing.club import Club
 
 
 @pytest.fixture(autouse=True)
@@ -64,7 +64,7 @@ def test_a_simulation_finds_commands_that_use_a_clock() -> None:
     with pytest.raises(Violation, match=r"the state of n. differs") as found:
         simulate(Club, note_time, 7)
     note, _ = found.value.__notes__
-    assert note.startswith("To reproduce seed 7: pytest 'tests/testing/test_kit.py::test_a_simulation_finds_")
+    assert note.startswith("To reproduce seed 7: pytest 'tests/objects/testing/test_kit.py::test_a_simulation_finds_")
 
 
 def test_a_simulated_interruption_needs_no_operator(monkeypatch: pytest.MonkeyPatch) -> None:

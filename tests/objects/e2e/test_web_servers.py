@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 from pyraft_lite.testing.processes import free_ports
-from tests.e2e.uwsgi_command import uwsgi_command
-from tests.e2e.web_app import Hall
+from tests.objects.e2e.uwsgi_command import uwsgi_command
+from tests.objects.e2e.web_app import Hall
 from tests.support import forks
 from tests.support.certificates import Authority
 from tests.support.platforms import process_ids
