@@ -2,9 +2,6 @@
 
 import json
 
-import pytest
-
-from examples.classes.counter import Counter
 from pyraft_lite.runtime import Applied
 from pyraft_lite.testing import LocalCluster
 from tests.admin.sql_client import NODE
@@ -15,18 +12,17 @@ from tests.support.programs import run_program
 WARNING = "warning: the command is in the log, but failed: "
 
 
-@pytest.mark.parametrize(
-    ("program", "failure"),
-    [(NODE, "it was rolled back after AssertionError: the library"), (Counter, "ValueError: malformed command")],
-    ids=["sqlite", "class"],
-)
-def test_failure_of_a_real_state_machine_is_a_warning(tmp_path, program, failure):
-    with LocalCluster(program, tmp_path, size=1) as cluster:
+def assert_nonsense_gives_a_warning(program, directory, failure):
+    with LocalCluster(program, directory, size=1) as cluster:
         result = run_program("raftadmin", "--leader", cluster.nodes["a"].address, "apply_log", "nonsense", "")
     assert (result.returncode, result.stdout) == (0, "")
     *_, response, warning = result.stderr.splitlines()
     assert "Response: index: " in response
     assert WARNING + failure in warning
+
+
+def test_failure_of_a_real_state_machine_is_a_warning(tmp_path):
+    assert_nonsense_gives_a_warning(NODE, tmp_path, "it was rolled back after AssertionError: the library")
 
 
 async def test_returned_exception_is_one_short_line_and_leaves_stdout_unchanged():

@@ -9,7 +9,6 @@ from functools import partial
 import grpc
 import pytest
 
-from examples.classes.counter import Counter
 from grpc_lite import addresses
 from pyraft_lite.clients.targets import FORWARD_TO
 from pyraft_lite.node.calls.interceptor import FORWARDED
@@ -21,9 +20,10 @@ from pyraft_lite.pb.private.raft_status_pb2 import VerifyRequest
 from pyraft_lite.pb.private.raft_status_pb2_grpc import RaftStatusStub
 from pyraft_lite.storage.backups import open_backup
 from pyraft_lite.testing import LocalCluster
-from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
-from tests.admin.test_backup import node, run
+from pyraft_lite.testing.processes import WAIT_TIMEOUT
+from tests.admin.test_backup import lone_node, run
 from tests.e2e.harness import STEADY, Cluster
+from tests.e2e.kv_store import SCRIPT, read, write
 from tests.e2e.test_tls import TlsCluster
 from tests.interop.proxy import Proxy
 
@@ -144,41 +144,36 @@ def test_the_outcome_of_its_removal_comes_from_the_removed_leader(cluster):
         assert admin.Await(token, **options).index
 
 
-def test_status_verify_and_a_stale_backup_of_a_class(tmp_path, caplog):
+def test_status_verify_and_a_stale_backup_work(tmp_path):
     file = tmp_path / "saved"
-    with LocalCluster(Counter, tmp_path / "cluster") as cluster:
+    with LocalCluster(SCRIPT, tmp_path / "cluster") as cluster:
         assert "verified: all 3 members are equal" in from_outside(cluster, "verify")
         assert "Unreachable" not in from_outside(cluster, "status")
 
         survivor = cluster.leader()
-        address = cluster.nodes[survivor].address
         behind, other = cluster.nodes.keys() - {survivor}
         cluster.kill(behind)
-        with Counter.connect(cluster.addresses, timeout=WAIT_TIMEOUT) as counter:
-            value = counter.add()
+        write(cluster, ["put", "key", "last"])
         cluster.kill(other)
         refusal = run(f"--timeout={10 * WAIT_TIMEOUT}", cluster.addresses, "backup", file)
         (command,) = re.findall(r"no quorum: 1 of 3 voters .* run: raftadmin (.* --stale .*)\n1$", refusal)
         assert run(*command.split()).endswith("\n0")
         with Balancer([cluster.nodes[name] for name in (behind, other, survivor)]) as entrance:
             assert run(entrance.address, "backup", "--stale", file).endswith("\n0")
-        assert f"is stale: it may lack the last writes, since it was taken from {address}" in run(file, "check")
+        assert f"is stale: it may lack the last writes, since it was taken from {survivor}" in run(file, "check")
     with tarfile.open(file) as archive:
         assert b"may lack the last writes" in archive.extractfile("STALE.txt").read()
-    with node(address, data=tmp_path / "restored", restore=file) as counter:
-        assert counter.read() == value
-    assert "is stale: it may lack the last writes" in caplog.text
+    with lone_node(tmp_path / "restored", "--restore", file) as restored:
+        assert read(restored, "key") == "last"
+    assert "is stale: it may lack the last writes" in restored.nodes["a"].log.read_text()
 
 
 def test_a_stale_backup_rejects_nodes_of_several_clusters(tmp_path):
-    first, second = (f"127.0.0.1:{port}" for port in free_ports(2))
-    assert "no node can send a backup: 127" in run(first, "backup", "--stale", tmp_path / "saved")
-    with (
-        node(first, data=tmp_path / "a", bootstrap=True) as one,
-        node(second, data=tmp_path / "b", bootstrap=True) as other,
-    ):
-        assert (one.add(), other.add()) == (1, 1)
-        assert "several clusters" in run(f"{first},{second}", "backup", "--stale", tmp_path / "saved")
+    one, other = (LocalCluster(SCRIPT, tmp_path / name, size=1) for name in ("one", "other"))
+    assert "no node can send a backup: 127" in run(one.addresses, "backup", "--stale", tmp_path / "saved")
+    with one, other:
+        assert [write(each, ["put", "key", "value"]) for each in (one, other)] == [None, None]
+        assert "several clusters" in run(f"{one.addresses},{other.addresses}", "backup", "--stale", tmp_path / "saved")
     assert not (tmp_path / "saved").exists()
 
 

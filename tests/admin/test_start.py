@@ -6,13 +6,14 @@ import sys
 
 import pytest
 
-from examples.classes.counter import Counter
 from pyraft_lite.admin.raftadmin import MODULES
 from pyraft_lite.testing import LocalCluster
-from tests.compat.recorded import RELEASES
+from tests.compat.frozen import assemble
+from tests.e2e.kv_store import SCRIPT
 from tests.support.programs import TIMEOUT
 
-HISTORY = RELEASES / "v0_18_0/shop_history.backup"
+HISTORY = assemble() / "v0_18_0/shop_history.backup"
+CLASS_COMMANDS = {name for name, module in MODULES.items() if module.startswith("objects.")}
 
 
 def raftadmin(*arguments, options=()):
@@ -21,9 +22,15 @@ def raftadmin(*arguments, options=()):
     return done.stdout + done.stderr
 
 
+def assert_prints(target, command, expected):
+    output = raftadmin(*shlex.split(f"{target} {command}"))
+    assert expected in output
+    assert "Traceback" not in output
+
+
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory):
-    with LocalCluster(Counter, tmp_path_factory.mktemp("cluster")) as cluster:
+    with LocalCluster(SCRIPT, tmp_path_factory.mktemp("cluster")) as cluster:
         yield cluster.addresses
 
 
@@ -40,10 +47,6 @@ def test_each_kind_of_command_works(nodes, tmp_path):
         (nodes, "state --output json", '"state"'),
         (f"--leader {nodes}", "remove_server nobody 0", "nobody"),
         (nodes, "status", "Leader"),
-        (nodes, "methods", "add"),
-        (nodes, "call add amount=7", "7"),
-        (nodes, "dump", "7"),
-        (nodes, "log", "add"),
         (nodes, "verify", "verified"),
         (nodes, "sql 'SELECT 1'", "SqliteFSM"),
         (nodes, f"backup {tmp_path}/backup", "holds the state"),
@@ -52,9 +55,7 @@ def test_each_kind_of_command_works(nodes, tmp_path):
         (HISTORY, f"replay {tmp_path}/shop.db", "verified"),
         (tmp_path / "new", "secret", ""),
     ]
-    assert {command.split()[0] for _, command, _ in cases} >= MODULES.keys()
+    assert {command.split()[0] for _, command, _ in cases} >= MODULES.keys() - CLASS_COMMANDS
     for target, command, expected in cases:
-        output = raftadmin(*shlex.split(f"{target} {command}"))
-        assert expected in output
-        assert "Traceback" not in output
+        assert_prints(target, command, expected)
     assert {each.name for each in tmp_path.iterdir()} == {"backup", "state", "shop.db", "new"}

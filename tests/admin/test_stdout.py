@@ -2,19 +2,17 @@
 
 import os
 import subprocess
-import sys
 
 import pytest
 
-from examples.classes.counter import Counter
 from pyraft_lite.testing import LocalCluster
-from tests.compat.recorded import RELEASES
+from tests.compat.frozen import assemble
+from tests.e2e.kv_store import SCRIPT
 from tests.support.example_cluster import program
 from tests.support.platforms import needs_linux
 from tests.support.programs import TIMEOUT
 
-HISTORY = str(RELEASES / "v0_18_0/shop_history.backup")
-SERVE = "from pyraft_lite import serve; from pyraft_lite.store import Store; serve(Store)"
+HISTORY = str(assemble() / "v0_18_0/shop_history.backup")
 
 
 def write_to_full_disk(*command, is_buffered=True):
@@ -24,21 +22,30 @@ def write_to_full_disk(*command, is_buffered=True):
     return done.returncode, done.stderr
 
 
+def assert_reports_a_full_disk(cluster, command):
+    code, errors = write_to_full_disk(*program("raftadmin"), cluster.addresses, *command.split())
+    assert (code, errors.splitlines()[-1]) == (1, "cannot write to stdout: No space left on device"), command
+    assert "Traceback" not in errors
+
+
+def assert_rejects_the_dash(command, directory):
+    done = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=TIMEOUT)
+    assert done.returncode == 2
+    assert (done.stdout, [*directory.iterdir()]) == ("", [])
+    assert "'-' is not supported" in done.stderr
+
+
 @pytest.mark.parametrize(
     "command",
     [
         [*program("raftadmin"), HISTORY, "replay", "-"],
         [*program("hammer"), "--target=localhost:1", "--report=-"],
         [*program("raft_example"), "--raft_id=a", "--raft_data_dir=-"],
-        [sys.executable, "-c", SERVE, "localhost:1", "--data=-"],
     ],
-    ids=["replay", "report", "raft_data_dir", "data"],
+    ids=["replay", "report", "raft_data_dir"],
 )
 def test_an_output_path_rejects_a_dash(tmp_path, command):
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=TIMEOUT)
-    assert done.returncode == 2
-    assert (done.stdout, [*tmp_path.iterdir()]) == ("", [])
-    assert "'-' is not supported" in done.stderr
+    assert_rejects_the_dash(command, tmp_path)
 
 
 @needs_linux("/dev/full")
@@ -59,8 +66,6 @@ def test_a_closed_stdout_is_no_success(arguments):
 
 @needs_linux("/dev/full")
 def test_the_commands_for_a_cluster_report_an_unwritable_stdout(tmp_path):
-    with LocalCluster(Counter, tmp_path, size=1) as cluster:
-        for command in ("status", "status --output json", "state --output json", "methods", "dump"):
-            code, errors = write_to_full_disk(*program("raftadmin"), cluster.addresses, *command.split())
-            assert (code, errors.splitlines()[-1]) == (1, "cannot write to stdout: No space left on device"), command
-            assert "Traceback" not in errors
+    with LocalCluster(SCRIPT, tmp_path, size=1) as cluster:
+        for command in ("status", "status --output json", "state --output json"):
+            assert_reports_a_full_disk(cluster, command)

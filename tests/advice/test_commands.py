@@ -4,14 +4,8 @@ import json
 import re
 import shlex
 import shutil
-import threading
-from dataclasses import dataclass
-from pathlib import Path
 
-import pytest
-
-from pyraft_lite import OutcomeUnknownError, Replicated, command
-from pyraft_lite.testing import LocalCluster
+from tests.admin.test_start import HISTORY
 from tests.e2e.harness import ALONE, STEADY, Cluster, add_word, after, members
 from tests.support.programs import run_program
 
@@ -81,26 +75,6 @@ def test_a_snapshot_replaces_the_backup_that_a_node_cannot_send(tmp_path):
         assert "saved" in cluster.words("a")
 
 
-@dataclass
-class Blocking(Replicated):
-    @command
-    def block(self) -> None:
-        threading.Event().wait()
-
-
-def test_the_status_of_a_stuck_node_names_the_method_and_a_runbook(tmp_path):
-    with LocalCluster(Blocking, tmp_path, size=1) as cluster:
-        with Blocking.connect(cluster.addresses, timeout=1.5) as client:
-            cluster.leader()
-            with pytest.raises(OutcomeUnknownError):
-                client.block()
-        advice = r'unavailable: \S+ has been running block for \d+ s; .*"(.*?)"'
-        found = cluster.wait_for(
-            lambda: re.search(advice, run_program("raftadmin", cluster.addresses, "status").stdout), "it is stuck"
-        )
-        assert f"## {found[1]}\n" in (Path(__file__).parents[2] / "docs/runbooks.md").read_text()
-
-
 SLOW_BARRIER = """
 import asyncio
 from pyraft_lite.runtime import Raft
@@ -135,3 +109,10 @@ def test_a_longer_timeout_gets_the_backup_of_a_slow_leader(tmp_path):
         )
         cluster.check_raftadmin(advice[1], "20", *backup)
         cluster.check_raftadmin(str(tmp_path / "saved"), "check")
+
+
+def test_check_lists_the_entries_that_a_replay_can_reach(tmp_path):
+    replay = "raftadmin", str(HISTORY), "replay", str(tmp_path / "shop.db"), "--until"
+    (command,) = re.findall(r"does not cover .*: raftadmin FILE (\w+)", run_program(*replay, "9999").stderr)
+    (last,) = re.findall(r"history: the entries \d+ to (\d+)", run_program("raftadmin", str(HISTORY), command).stdout)
+    assert run_program(*replay, last).returncode == 0

@@ -8,15 +8,15 @@ from pyraft_lite.admin.raftadmin import SERVICE, command_name
 from tests.admin import test_backup, test_entrance, test_no_effect, test_raftadmin, test_verify
 from tests.advice import test_commands, test_loopback, test_suggestions
 from tests.e2e import test_first_run, test_secret
-from tests.objects.replay import test_interrupted_replay, test_recorder
 from tests.sqlite.recovery import test_commands as test_recovery
 from tests.stories import test_moves
 
 SOURCES = Path(__file__).parents[2] / "src"
+CLASS_SOURCES = {*(SOURCES / "pyraft_lite/objects").rglob("*.py")}
+"""tests/objects/advice has the registry for these files."""
 
 TESTS = {
     ("tls_secret.py", "FILE secret"): test_secret.test_a_caller_without_the_secret_reaches_no_rpc,
-    ("advice.py", "FILE check"): test_interrupted_replay.test_a_later_base_avoids_the_call,
     ("backup.py", "suggest('snapshot'"): test_commands.test_a_snapshot_replaces_the_backup_that_a_node_cannot_send,
     ("check.py", "is in use"): test_backup.test_check_says_what_there_is_and_changes_nothing,
     ("extract.py", "NODES backup"): test_commands.test_an_extracted_state_forms_a_new_cluster,
@@ -24,7 +24,6 @@ TESTS = {
     ("formation.py", "suggest("): test_moves.test_a_node_that_moved_without_its_disk_prints_the_command,
     ("hints.py", "get_configuration"): test_first_run.test_a_change_with_a_wrong_index_succeeds_with_the_latest,
     ("loopback.py", "suggest("): test_loopback.test_the_status_fails_if_peers_have_formed_such_a_cluster,
-    ("machine.py", "FILE check"): test_interrupted_replay.test_a_later_base_avoids_the_call,
     ("membership_changes.py", "remove_server"): test_moves.test_the_leader_names_the_member_that_blocks_an_address,
     ("start.py", "add_voter"): test_moves.test_a_moved_node_without_a_list_prints_the_command,
     ("start.py", "bootstrap flag"): test_first_run.test_a_second_bootstrapped_node_is_told_to_move_its_own_directory,
@@ -32,16 +31,14 @@ TESTS = {
     ("no_effect.py", "run: "): test_no_effect.test_the_remark_names_a_command_that_has_the_effect,
     ("no_effect.py", "suggest("): test_no_effect.test_the_remark_names_a_command_that_has_the_effect,
     ("raftadmin.py", "suggest('await'"): test_raftadmin.test_after_a_timeout_the_outcome_can_be_asked_for,
-    ("backup.py", "suggest('backup'"): test_entrance.test_status_verify_and_a_stale_backup_of_a_class,
+    ("backup.py", "suggest('backup'"): test_entrance.test_status_verify_and_a_stale_backup_work,
     ("verify.py", "suggest("): test_verify.test_verify_under_a_leader_without_checks_advises_a_transfer_that_works,
     ("hammer.py", "suggest("): test_suggestions.test_a_suggestion_is_quoted_and_repeats_the_tls_flags,
     ("hints.py", "suggest("): test_suggestions.test_a_suggestion_is_quoted_and_repeats_the_tls_flags,
     ("raftadmin.py", "--help"): test_first_run.test_the_help_of_raftadmin_lists_every_command,
-    ("inspection.py", "FILE log"): test_recovery.test_log_omits_what_was_rolled_back,
-    ("positions.py", "FILE check"): test_interrupted_replay.test_a_later_base_avoids_the_call,
+    ("positions.py", "FILE check"): test_commands.test_check_lists_the_entries_that_a_replay_can_reach,
     ("recovery.py", "backup --history"): test_recovery.test_log_omits_what_was_rolled_back,
     ("replayer.py", "NODES log"): test_recovery.test_the_history_of_a_class_is_rejected_before_any_output,
-    ("run.py", "ADDRESS backup FILE --history --stale"): test_recorder.test_a_stale_export_takes_the_named_node,
     ("verdict.py", "add_voter"): test_commands.test_the_status_adds_an_empty_node_and_a_removed_one,
 }
 """The tests by file and part of the message."""
@@ -65,19 +62,23 @@ def texts(node):
             yield from texts(child)
 
 
-def test_each_advised_command_has_a_test():
+def assert_advice_has_tests(files, tests):
     advice = [
         (file.name, text)
-        for file in SOURCES.rglob("*.py")
+        for file in files
         if {"pb", "sim"}.isdisjoint(file.relative_to(SOURCES).parts)
         if file.name not in ("suggestions.py", "entrance.py")  # They build the commands of all others.
         if any(word in file.read_text() for word in ("raftadmin", "suggest(", *COMMANDS))  # Parsing is slow.
         for text in texts(ast.parse(file.read_text()))
         if " " in text and NAMES_COMMAND.search(text) and not USAGE.search(text)
     ]
-    keys = {each: [key for key in TESTS if key[0] == each[0] and key[1] in each[1]] for each in advice}
+    keys = {each: [key for key in tests if key[0] == each[0] and key[1] in each[1]] for each in advice}
     assert not [each for each in advice if not keys[each]], "write a test that runs this advice, and add it to TESTS"
-    assert {key for found in keys.values() for key in found} == TESTS.keys(), "remove outdated entries from TESTS"
+    assert {key for found in keys.values() for key in found} == tests.keys(), "remove outdated entries from TESTS"
+
+
+def test_each_advised_command_has_a_test():
+    assert_advice_has_tests({*SOURCES.rglob("*.py")} - CLASS_SOURCES, TESTS)
 
 
 def test_no_message_advises_emptying_a_node_without_saving_it():

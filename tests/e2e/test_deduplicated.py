@@ -1,6 +1,7 @@
 """The bank's ``Deduplicated`` state machine keeps its request ids on real nodes, wherever its snapshots go."""
 
 import shutil
+from pathlib import Path
 
 import pytest
 
@@ -8,11 +9,10 @@ from examples.memory_bank import bank_pb2 as pb
 from pyraft_lite import grpcio_channel
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import WAIT_TIMEOUT
-from tests.compat.recorded import EXAMPLES
 from tests.e2e.sqlite_kv import admin
 from tests.e2e.test_sqlite_ledger import wait_until_verified
 
-BANK = EXAMPLES / "memory_bank"
+BANK = Path(pb.__file__).parent
 
 pytestmark = pytest.mark.timeout(300)
 

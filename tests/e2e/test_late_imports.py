@@ -2,47 +2,15 @@
 
 import asyncio
 import re
-from dataclasses import dataclass
 from urllib.request import urlopen
 
-import pydantic
-import pytest
-
 from examples.sqlite_kv import kv_pb2
-from pyraft_lite import LeaderChannel, Replicated, command, query
+from pyraft_lite import LeaderChannel
 from pyraft_lite.admin.secret import write_secret
 from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from tests.e2e import sqlite_kv
 from tests.e2e.sqlite_kv import admin
-
-
-class Order(pydantic.BaseModel):
-    amount: int
-
-
-@dataclass
-class Till(Replicated):
-    total: int = 0
-
-    @command
-    def sell(self, order: Order) -> int:
-        self.total += 100 // order.amount
-        return self.total
-
-    @query
-    def read(self) -> int:
-        return self.total
-
-
-def use_class(cluster):
-    with Till.connect(cluster.addresses) as till:
-        assert till.sell(Order(amount=1)) == till.read() == 100
-        with pytest.raises(ZeroDivisionError):
-            till.sell(Order(amount=0))
-    for arguments in (["methods"], ["call", "sell", 'order={"amount": 2}'], ["dump"], ["log"]):
-        assert admin(cluster.addresses, *arguments).returncode == 0
-    assert admin(cluster.addresses, "call", "sell", 'order={"amount": "many"}').returncode == 1
 
 
 def use_service(cluster):
@@ -55,12 +23,8 @@ def use_service(cluster):
     assert admin(cluster.addresses, "sql", "SELECT * FROM missing").returncode == 1
 
 
-@pytest.mark.parametrize(
-    ("kind", "flags", "use"),
-    [(sqlite_kv.SERVER, sqlite_kv.FLAGS, use_service), (Till, [], use_class)],
-    ids=["service", "class"],
-)
-def test_a_node_imports_nothing_once_it_has_started(kind, flags, use, tmp_path, monkeypatch):
+def find_late_imports(kind, flags, use, tmp_path, monkeypatch):
+    """Returns the modules that a leader imports after its start, while clients and operators use it."""
     write_secret(tmp_path / "secret")
     monkeypatch.setenv("RAFT_TLS_SECRET_FILE", str(tmp_path / "secret"))
     http = f"localhost:{free_ports(1)[0]}"
@@ -81,5 +45,8 @@ def test_a_node_imports_nothing_once_it_has_started(kind, flags, use, tmp_path, 
 
     before, after = re.split(r"(?m)^\d.*$", log.read_text(), maxsplit=1)  # At the node's first log line.
     assert "aiohttp.web" in before
-    late = re.findall(r"(?m)^import time:.*\| +(\S+)$", after)
-    assert [each for each in late if not each.startswith("pydantic.")] == []  # pydantic defers some of its own.
+    return re.findall(r"(?m)^import time:.*\| +(\S+)$", after)
+
+
+def test_a_node_imports_nothing_once_it_has_started(tmp_path, monkeypatch):
+    assert find_late_imports(sqlite_kv.SERVER, sqlite_kv.FLAGS, use_service, tmp_path, monkeypatch) == []

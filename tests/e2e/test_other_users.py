@@ -8,11 +8,9 @@ import sys
 import pytest
 from h2.connection import H2Connection
 
-from examples.classes.counter import Counter
 from grpc_lite import local_users
 from grpc_lite.server.engines import ENGINES
 from pyraft_lite.admin.secret import write_secret
-from pyraft_lite.testing import LocalCluster
 from pyraft_lite.testing.processes import WAIT_TIMEOUT
 from tests.e2e.harness import add_word, get_words
 from tests.e2e.proxies import Nginx
@@ -136,7 +134,6 @@ def test_the_commands_of_a_different_user_fail_at_once(tmp_path):
             [*admin, cluster.target, "status"],
             [*admin, cluster.target, "backup", tmp_path / "backup"],
             [*admin, cluster.target, "sql", "SELECT 1"],
-            [*admin, cluster.target, "methods"],
             [*program("hammer"), "--target", cluster.target, "--timeout=1000"],
         ):
             result = run_as(STRANGER, *command)
@@ -152,14 +149,6 @@ def test_hammer_prints_the_refusal_once_and_without_a_hint(tmp_path):
             errors = run_as(STRANGER, *program("hammer"), "--target", cluster.target, *flags).stderr
             assert errors.count(local_users.RULE) == 1, errors
             assert "hint" not in errors
-
-
-def test_a_client_of_a_class_fails_at_once(tmp_path):
-    with LocalCluster(Counter, tmp_path, size=1) as cluster:
-        script = (
-            f"from examples.classes.counter import Counter; Counter.connect({cluster.addresses!r}, 1000).open().add()"
-        )
-        assert_explains(run_as(STRANGER, sys.executable, "-c", script).stderr)
 
 
 @pytest.mark.parametrize("remedy", ["secret", "plaintext"])
@@ -246,13 +235,6 @@ def test_a_node_that_is_denied_netlink_exits_with_its_remedies(tmp_path, error):
     for part in (error, "AF_NETLINK", "RAFT_TLS_SECRET_FILE", "--tls_mode=off"):
         assert part in line
     assert [*tmp_path.iterdir()] == [node.log]
-
-
-def test_an_embedded_node_that_is_denied_netlink_creates_no_directory(tmp_path):
-    start = f"from examples.classes.counter import Counter; Counter.node('localhost:1', data='{tmp_path}/a').open()"
-    errors = run_as(0, sys.executable, "-c", without_netlink("EPERM") + start).stderr
-    assert re.search(r'ListenError: .* denies this process netlink .* set tls_mode="off"', errors)
-    assert [*tmp_path.iterdir()] == []
 
 
 @pytest.mark.parametrize("remedy", ["secret", "plaintext"])

@@ -3,9 +3,7 @@
 import asyncio
 import socket
 import time
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
-from dataclasses import dataclass
 from http.client import HTTPConnection
 from types import SimpleNamespace
 
@@ -13,28 +11,17 @@ import grpc
 import pytest
 
 from grpc_lite.addresses import split_address
-from pyraft_lite import CallError, LeaderChannel, LeaderStream, OutcomeUnknownError
-from pyraft_lite.locks import Locks
-from pyraft_lite.store import Store
-from pyraft_lite.testing import LocalCluster
+from pyraft_lite import CallError, LeaderChannel, LeaderStream
 from pyraft_lite.testing.processes import WAIT_TIMEOUT, free_ports
 from raftexample.pb.example_pb2 import AddWordsRequest
 from raftexample.pb.example_pb2_grpc import ExampleStub
-from tests.e2e.harness import STEADY
+from tests.e2e.harness import STEADY, Cluster
 from tests.e2e.proxies import Nginx, haproxy, hide_nodes
-from tests.support.programs import run_program
-
-TOO_LARGE = "x" * 2_000_000
 
 
-@dataclass
-class Shop(Store, Locks):
-    pass
-
-
-class ShopCluster(LocalCluster):
+class ProbedCluster(Cluster):
     def __init__(self, directory):
-        super().__init__(Shop, directory, flags=STEADY)
+        super().__init__(directory, flags=STEADY)
         self.http_ports = dict(zip(self.nodes, free_ports(3), strict=True))
 
     def command(self, node):
@@ -42,99 +29,17 @@ class ShopCluster(LocalCluster):
 
 
 @pytest.fixture(scope="module")
-def shops(tmp_path_factory):
-    with ShopCluster(tmp_path_factory.mktemp("shops")) as cluster:
+def cluster(tmp_path_factory):
+    with ProbedCluster(tmp_path_factory.mktemp("cluster")) as cluster:
+        cluster.form()
         yield cluster
 
 
 @pytest.fixture
-def nginx(shops, tmp_path, monkeypatch):
-    hide_nodes(shops, monkeypatch)
-    with Nginx(shops, tmp_path).run() as nginx:
+def nginx(cluster, tmp_path, monkeypatch):
+    hide_nodes(cluster, monkeypatch)
+    with Nginx(cluster, tmp_path).run() as nginx:
         yield nginx
-
-
-@pytest.fixture
-def shop(nginx):
-    with Shop.connect(nginx.addresses, WAIT_TIMEOUT) as shop:
-        yield shop
-
-
-def answer(method, status):
-    return f"location /Shop/{method} {{ return {status}; }}"
-
-
-def test_watches_and_waits_survive_idle_timeouts_and_a_reload(nginx, shop):
-    def take_lock():
-        with shop.hold("idle") as token:
-            return token
-
-    values = shop.watch(Shop.get, "idle")
-    assert next(values) is None
-    with ThreadPoolExecutor() as pool:
-        with shop.hold("idle") as first:
-            second = pool.submit(take_lock)
-            waited = pool.submit(shop.wait, Shop.get, "idle", timeout=WAIT_TIMEOUT)
-            nginx.wait_for("timed out.*/Shop/Watch", 4)
-            nginx.reload()
-        shop.increment("idle")
-        assert next(values) == waited.result() == 1
-        assert second.result() > first
-
-
-def test_command_that_is_too_large_leaves_the_client_usable(shop):
-    with pytest.raises(ValueError, match="too large for a proxy"):
-        shop.set("large", TOO_LARGE)
-    assert shop.get("large") is None
-
-
-async def test_batch_that_is_too_large_is_split(nginx):
-    keys = [f"{number:030000}" for number in range(50)]
-    async with Shop.connect(nginx.addresses, WAIT_TIMEOUT) as shop:
-        await shop.delete("large")  # Opens the session, so that the next commands share a batch.
-        calls = [*map(shop.increment, keys), shop.set("large", TOO_LARGE)]
-        *counts, error = await asyncio.gather(*calls, return_exceptions=True)
-        assert isinstance(error, ValueError)
-        assert counts == await asyncio.gather(*map(shop.get, keys)) == [1] * 50
-    assert nginx.count("/Shop/Commands 413") >= 2
-
-
-@pytest.mark.parametrize(("status", "rejection"), [(429, 413), (502, 403), (504, 413)])
-def test_rejected_retry_has_an_unknown_outcome_that_a_query_settles(nginx, shop, status, rejection):
-    shop.delete("large")
-    nginx.reload(answer("Commands", status))
-    with ThreadPoolExecutor() as pool:
-        call = pool.submit(shop.set, "large", TOO_LARGE)
-        nginx.wait_for(f"/Shop/Commands {status}", 2)
-        nginx.reload(answer("Commands", rejection))
-        with pytest.raises(OutcomeUnknownError, match=f"HTTP status {rejection}"):
-            call.result()
-    nginx.reload()
-    assert shop.get("large") is None
-
-
-def test_rejected_watch_backs_off(nginx, shop):
-    nginx.reload(answer("Watch", 429))
-    started = time.monotonic()
-    with ThreadPoolExecutor() as pool:
-        first = pool.submit(next, shop.watch(Shop.get, "missing"))
-        nginx.wait_for("/Shop/Watch 429", 4)
-        elapsed = time.monotonic() - started
-        nginx.reload()
-        assert first.result() is None
-    assert elapsed > 0.1 + 0.2 + 0.4
-
-
-def test_commands_run_once_across_a_reload_and_a_failover(shops, nginx, shop):
-    leader = shops.leader()
-    with ThreadPoolExecutor(4) as pool:
-        counts = [pool.submit(shop.increment, "failover") for _ in range(1000)]
-        counts[100].result()
-        nginx.reload()
-        shops.kill(leader)
-        shops.start(leader)
-        assert sorted(each.result() for each in counts) == [*range(1, 1001)]
-    assert run_program("raftadmin", nginx.addresses, "call", "get", "key=failover").stdout == "1000\n"
 
 
 async def test_idle_channel_keeps_its_leader(nginx):
@@ -162,83 +67,64 @@ async def test_leader_stream_outlives_the_limits_on_time_and_size(cluster, tmp_p
             await stream.send(request)
 
 
-def test_only_the_leader_passes_the_probe(shops):
-    leader = shops.leader()
-    for name, port in shops.http_ports.items():
+def test_only_the_leader_passes_the_probe(cluster):
+    leader = cluster.leader()
+    for name, port in cluster.http_ports.items():
         with closing(HTTPConnection("127.0.0.1", port, WAIT_TIMEOUT)) as connection:
             connection.request("GET", "/leaderz")
             assert connection.getresponse().status == (200 if name == leader else 503)
 
 
-@pytest.mark.parametrize("changes", [{}, {"on-marked-down shutdown-sessions": ""}], ids=["manual", "sticky"])
-def test_client_follows_the_leader_through_haproxy(shops, tmp_path, monkeypatch, changes):
-    hide_nodes(shops, monkeypatch)
-    with haproxy(shops, tmp_path, changes) as address, Shop.connect(address, WAIT_TIMEOUT) as shop:
-        shop.set("moved", 0)
-        values = shop.watch(Shop.get, "moved")
-        assert next(values) == 0
-        shops.operate(shops.leader(), "LeadershipTransfer")
-        assert shop.increment("moved") == next(values) == 1
-
-
-def test_clients_reconnect_until_haproxy_picks_the_leader(shops, tmp_path, monkeypatch):
-    hide_nodes(shops, monkeypatch)
-    with haproxy(shops, tmp_path, {}, "nodes") as address, Shop.connect(address, WAIT_TIMEOUT) as shop:
-        assert shop.increment("balanced") == 1
-        shops.operate(shops.leader(), "LeadershipTransfer")
-        assert shop.increment("balanced") == 2
-
-
-def test_haproxy_waits_for_a_stalled_leader_but_not_forever(shops, tmp_path):
-    leader = shops.leader()
+def test_haproxy_waits_for_a_stalled_leader_but_not_forever(cluster, tmp_path):
+    leader = cluster.leader()
 
     def has_probed_all_nodes():
         log = (tmp_path / "haproxy.log").read_text()
         return "succeeded" in log and log.count("is DOWN") >= 2
 
-    with haproxy(shops, tmp_path, {"mode tcp": "mode tcp\noption log-health-checks"}) as address:
-        shops.wait_for(has_probed_all_nodes, "HAProxy uses only the leader")
+    with haproxy(cluster, tmp_path, {"mode tcp": "mode tcp\noption log-health-checks"}) as address:
+        cluster.wait_for(has_probed_all_nodes, "HAProxy uses only the leader")
         with socket.create_connection(split_address(address), WAIT_TIMEOUT) as connection:
             started = time.monotonic()
-            shops.pause(leader)
+            cluster.pause(leader)
             try:
                 with suppress(ConnectionResetError):
                     while connection.recv(1024):
                         pass
                 closed_after = time.monotonic() - started
             finally:
-                shops.resume(leader)
+                cluster.resume(leader)
     assert closed_after > 3.5  # A busy machine only makes it longer.
 
 
-def stand_in(shops, endpoint):
-    """Returns a cluster that has the probes of ``shops``, but whose calls all go to the given socket."""
+def stand_in(cluster, endpoint):
+    """Returns a cluster that has the probes of ``cluster``, but whose calls all go to the given socket."""
     address = f"127.0.0.1:{endpoint.getsockname()[1]}"
-    members = {name: SimpleNamespace(name=name, address=address) for name in shops.nodes}
-    return SimpleNamespace(nodes=members, http_ports=shops.http_ports, wait_for=shops.wait_for)
+    members = {name: SimpleNamespace(name=name, address=address) for name in cluster.nodes}
+    return SimpleNamespace(nodes=members, http_ports=cluster.http_ports, wait_for=cluster.wait_for)
 
 
-def test_haproxy_does_not_retry_a_crashed_leader(shops, tmp_path):
-    shops.leader()
+def test_haproxy_does_not_retry_a_crashed_leader(cluster, tmp_path):
+    cluster.leader()
     log = tmp_path / "haproxy.log"
     changes = {"mode tcp": "mode tcp\nlog stderr format raw daemon\nlog-format 'port %cp: %rc retries'"}
     with socket.socket() as crashed:
         crashed.bind(("127.0.0.1", 0))
-        with haproxy(stand_in(shops, crashed), tmp_path, changes) as address:
-            shops.wait_for(lambda: log.read_text().count("is DOWN") >= 4, "HAProxy logs both followers twice")
+        with haproxy(stand_in(cluster, crashed), tmp_path, changes) as address:
+            cluster.wait_for(lambda: log.read_text().count("is DOWN") >= 4, "HAProxy logs both followers twice")
             with socket.create_connection(split_address(address), WAIT_TIMEOUT) as connection:
                 client = f"port {connection.getsockname()[1]}:"
-                shops.wait_for(lambda: client in log.read_text(), "HAProxy closes the connection")
+                cluster.wait_for(lambda: client in log.read_text(), "HAProxy closes the connection")
     assert f"{client} 0 retries" in log.read_text()
 
 
-def test_nginx_gives_up_on_a_machine_that_is_down(shops, tmp_path):
+def test_nginx_gives_up_on_a_machine_that_is_down(cluster, tmp_path):
     with (
         socket.create_server(("127.0.0.1", 0), backlog=0) as silent,
         socket.create_connection(silent.getsockname()),  # Fills the backlog, so that further attempts get no answer.
-        Nginx(stand_in(shops, silent), tmp_path).run() as nginx,
+        Nginx(stand_in(cluster, silent), tmp_path).run() as nginx,
         grpc.insecure_channel(nginx.addresses.split(",")[0], [("grpc.enable_http_proxy", 0)]) as channel,
         pytest.raises(grpc.RpcError, match="UNAVAILABLE"),
     ):
-        channel.unary_unary("/Shop/Commands")(b"", timeout=20)
+        channel.unary_unary("/Example/AddWord")(b"", timeout=20)
     assert nginx.count("timed out.*while connecting")
