@@ -136,8 +136,7 @@ def test_a_lock_outlasts_a_lost_quorum_but_not_its_holder(tmp_path):
         for name in lost:
             cluster.kill(name)
         time.sleep(6)
-        for name in lost:
-            cluster.start(name)
+        cluster.start(lost[0])  # The quorum is back, so the lease runs again.
         assert list(stub.KeepAlive(iter([pb.LeaseRequest(lease=lease.id)]), timeout=60, wait_for_ready=True)) == [lease]
         assert stub.GetLock(pb.KeyRequest(key="printer"), timeout=60) == lock
         with pytest.raises(grpc.RpcError, match="INVALID_ARGUMENT"):
