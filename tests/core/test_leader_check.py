@@ -60,6 +60,7 @@ CASES = {
 
 
 @pytest.mark.parametrize(("answers", "at_once", "later"), CASES.values(), ids=CASES)
+@pytest.mark.essential
 def test_the_listed_node_decides(answers, at_once, later):
     node = empty_node("b:1")
     assert follows(node, answers) == at_once

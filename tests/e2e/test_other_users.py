@@ -173,6 +173,7 @@ def test_a_proxy_under_its_own_account_needs_a_remedy(tmp_path, flags, is_served
     assert ("--tls_mode=off" not in result.stderr) == is_served
 
 
+@pytest.mark.essential
 def test_a_leader_sends_nothing_to_a_different_user_at_a_members_port(tmp_path):
     with Cluster(tmp_path) as cluster:
         cluster.form()

@@ -127,6 +127,7 @@ def test_both_secrets_are_trusted_if_their_encodings_differ(encodings, secrets, 
 
 
 @pytest.mark.parametrize("loss", LOSSES)
+@pytest.mark.essential
 def test_a_file_is_rejected_if_a_block_would_be_lost(loss, secrets, tmp_path):
     join, reason = LOSSES[loss]
     old, both = tmp_path / "old", tmp_path / "both"

@@ -191,6 +191,7 @@ def files_of(directory):
     return {each: (each.stat().st_mtime_ns, each.is_file() and each.read_bytes()) for each in directory.rglob("*")}
 
 
+@pytest.mark.essential
 def test_a_node_whose_id_has_changed_forms_no_cluster_until_the_old_directory_is_renamed():
     addresses = [f"127.0.0.1:{free_ports(1)[0]}"]
     assert add_on("old", addresses=addresses) == 1
@@ -234,6 +235,7 @@ def add_in(data, id):
     return write_on(flags_of(id, f"127.0.0.1:{free_ports(1)[0]}", data=data, bootstrap=True, **QUICK))
 
 
+@pytest.mark.essential
 def test_a_node_does_not_form_a_cluster_inside_its_own_data_directory():
     add_on("a")
     with lock_directory(Path("data/a")):

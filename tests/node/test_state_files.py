@@ -99,6 +99,7 @@ def interrupt(importing):
 
 
 @pytest.mark.parametrize("kind", [InMemory, LmdbFSM])
+@pytest.mark.essential
 async def test_an_interrupted_import_never_stands_in_for_a_changed_file(importing, kind):
     interrupt(importing)
     importing.restore.write_bytes(STATE.replace(b"xy", b"xz"))

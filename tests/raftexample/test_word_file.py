@@ -19,6 +19,7 @@ def rejection_of(content, directory):
 
 
 @pytest.mark.parametrize("text", ["ant\nbee\ncat\ndragonfly\n", "a\nbbbb\nccccc", "\nant", "ant\n\n\n\nbee"])
+@pytest.mark.essential
 def test_a_list_that_would_lose_words_is_rejected(text, tmp_path):
     assert rejection_of(text.encode(), tmp_path).startswith("want at most three words")
 
@@ -33,6 +34,7 @@ def test_a_list_that_would_lose_words_is_rejected(text, tmp_path):
         ("\n", "utf-16", "it is UTF-16"),
     ],
 )
+@pytest.mark.essential
 def test_a_list_whose_words_would_change_is_rejected_with_the_cause(line_end, encoding, cause, tmp_path):
     assert cause in rejection_of(line_end.join(["zevenhonderd", "één", ""]).encode(encoding), tmp_path)
 

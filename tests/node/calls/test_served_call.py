@@ -203,6 +203,7 @@ async def lose_leadership(context, trailers):
         (abort, b"key", (PAUSE,), PAUSE),
     ],
 )
+@pytest.mark.essential
 async def test_no_retry_replaces_the_pushback_of_a_method(tmp_path, fail, key, own, expected, engine):
     async def act(node, context):
         await WRITES["transaction"](node, key and key + os.urandom(8))

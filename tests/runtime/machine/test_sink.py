@@ -209,6 +209,7 @@ def open_tar(sink, mode):
         (partial(keep_open, zipfile.ZipFile, "w"), "left a wrapper"),
     ],
 )
+@pytest.mark.essential
 async def test_incomplete_snapshot_is_not_published(tmp_path, persist, message):
     async with single_node(tmp_path, Stored(persist, read_plain)) as raft:
         with pytest.raises(RaftError, match=message):

@@ -363,6 +363,7 @@ async def test_misuse_is_explained(cluster):
         await store.submit(script("raise"))
 
 
+@pytest.mark.essential
 async def test_the_status_omits_a_value_that_a_failed_migration_quotes(cluster, caplog):
     store = await cluster.form("a")
     await store.submit(script("INSERT INTO parent (name) VALUES ('ada@example.com')"))
