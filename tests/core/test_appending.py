@@ -254,6 +254,33 @@ def test_nothing_changes_by_a_request_no_correct_leader_sends(case: str) -> None
     assert (node.terms(), node.unwritten, node.stopped) == ([1, 3, 3, 3], [], False)
 
 
+def test_a_malformed_request_does_not_count_as_a_lost_write() -> None:
+    node = follower(terms=[3])
+    assert "where 3 should be" in node.refusal(append(2, 3, *commands(4, 8)))
+    assert node.core.contradicted_term is None
+
+
+def test_a_leader_with_a_different_first_entry_is_refused() -> None:
+    node = follower()
+    node.ask(append(1, 1, commit=1))
+    assert "entry 1 of term 2 contradicts" in node.refusal(append(0, 0, *commands(1, 2)))
+
+
+@pytest.mark.parametrize("request_", [append(2, 7, term=7), append(9, 8)], ids=["old term", "mismatch"])
+def test_a_rejection_does_not_wait_for_entries_being_written(request_: AppendEntriesRequest) -> None:
+    node = follower(term=8)
+    node.receive(append(1, 1, *commands(2, 8)))
+    assert not node.response(node.receive(request_)).success
+
+
+def test_a_new_leader_does_not_lower_the_commit_index_that_the_follower_knows_of() -> None:
+    """A node that is catching up would otherwise elect a candidate that lacks committed entries (R22)."""
+    node = follower()
+    node.ask(append(9, 8, commit=9))
+    node.ask(append(1, 1, term=9, who="C"))
+    assert node.core.leader_commit == 9
+
+
 def test_a_leader_refuses_another_leader_of_its_term() -> None:
     node = leader()
     assert "claims to lead term 2, which we lead" in node.refusal(append(0, 0, term=2))

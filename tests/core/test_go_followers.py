@@ -136,6 +136,19 @@ def test_a_failed_probe_is_repeated_and_skips_no_position():
     assert probe(node).prev_index == 13
 
 
+def test_a_failed_probe_does_not_return_the_search_to_the_last_match():
+    node = leader_of_go()
+    node.answer_all("B")
+    commit(node, 5)
+    node.fail(node.appends("B")[0][0])
+    answer_heartbeat(node, end=NOOP + 5)
+    for _ in range(2):
+        reject(node, end=NOOP + 5)
+    node.fail(node.appends("B")[0][0])
+    answer_heartbeat(node, end=NOOP + 5)
+    assert probe(node).prev_index == NOOP + 4
+
+
 def test_after_a_lost_response_the_search_starts_above_the_last_match():
     """The follower has stored the entries, and has compacted the position before them."""
     node = leader_of_go()

@@ -8,7 +8,7 @@ import pytest
 
 from pyraft_lite.core import Settings, State, raw_node
 from pyraft_lite.core.configuration import Change, ChangeCommand, Configuration
-from pyraft_lite.core.effects import Apply, CompactLog, ReceiveSnapshot, RestoreSnapshot
+from pyraft_lite.core.effects import Apply, CompactLog, ReceiveSnapshot, Removed, RestoreSnapshot
 from pyraft_lite.core.events import ChangeMembership, SnapshotReceived, SnapshotReceiveFailed, SnapshotTaken, Stop
 from pyraft_lite.core.messages import (
     AppendEntriesRequest,
@@ -17,7 +17,21 @@ from pyraft_lite.core.messages import (
     RequestPreVoteRequest,
     SnapshotMeta,
 )
-from tests.core.driver import Node, candidate, commands, elect, follower, leader, members, peer, server, snapshot_of
+from tests.core.driver import (
+    Node,
+    candidate,
+    commands,
+    configuration_entry,
+    elect,
+    follower,
+    leader,
+    log_of,
+    members,
+    peer,
+    server,
+    snapshot_of,
+    with_disks,
+)
 
 NEW_MEMBERS = members("ABCD")
 META = snapshot_of(5, 3, NEW_MEMBERS, 4)
@@ -142,6 +156,31 @@ def test_an_interrupted_transfer_leaves_nothing_half_done() -> None:
     node.step(SnapshotReceiveFailed(rpc, "checksum mismatch"))
     assert str(node.refused(rpc)) == "checksum mismatch"
     assert (node.terms(), node.core.snapshot, node.core.commit_index) == ([1, 2], None, 0)
+
+
+@pytest.mark.parametrize(("announced", "known"), [(0, META.index), (9, 9)])
+def test_a_snapshot_shows_that_its_entries_are_committed_even_before_it_arrives(announced: int, known: int) -> None:
+    node = follower()
+    node.ask(AppendEntriesRequest(4, peer("B"), 9, 4, leader_commit=announced))
+    node.receive(install())
+    assert node.core.leader_commit == known
+
+
+def test_a_node_joins_by_a_snapshot_that_ends_with_its_configuration() -> None:
+    """In the first term, and without any later entry, which would trigger the check too."""
+    node = Node(term=0, disk_id="A")
+    meta = snapshot_of(3, 1, with_disks("AB"), 3)
+    rpc = node.receive(install(meta=meta))
+    node.durable()
+    node.step(SnapshotReceived(rpc, meta))
+    assert node.core.own_membership.has_joined
+
+
+def test_a_snapshot_does_not_commit_the_removal_that_follows_it() -> None:
+    node = Node(log=(*log_of(members("ABC"), 3), configuration_entry(3, 3, members("BC"))), term=3, has_joined=True)
+    rpc = node.receive(install(meta=(meta := snapshot_of(2, 3, members("ABC")))))
+    node.step(SnapshotReceived(rpc, meta))
+    assert (node.core.commit_index, node.of(Removed)) == (2, [])
 
 
 def test_a_snapshot_of_an_old_leader_is_refused() -> None:

@@ -64,6 +64,8 @@ def test_further_appends_are_limited_in_bytes():
     node = distant(0.15)
     propose_steadily(node, 20, bytes(1_000_000))
     assert len(node.appends("B")) == 5
+    node.settle()
+    assert node.core.role.replication.peers["B"].bytes_in_flight == 0
 
 
 def test_one_fast_heartbeat_shows_that_a_link_is_short():

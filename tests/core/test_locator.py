@@ -6,6 +6,8 @@ from itertools import permutations
 import pytest
 
 from pyraft_lite.core import State
+from pyraft_lite.core.messages import IntroduceRequest
+from tests.core.driver import Node, log_of, with_disks
 from tests.sim.mutants import moves
 from tests.support.sim.steering import Cluster
 
@@ -231,3 +233,10 @@ def test_two_copies_at_new_addresses_do_not_both_run():
     cluster.start(original, copy)
     cluster.must("the copy stops", lambda: copy.core.state is State.SHUTDOWN)
     cluster.end()
+
+
+def test_a_nonvoter_without_a_leader_searches_for_the_members():
+    """All voters may have moved. Unlike a voter, it starts no election that would find them."""
+    node = Node(log=log_of(with_disks("BC")), disk_id="A")
+    node.tick_at_deadline()
+    assert {send.to.address for send, _ in node.sent(IntroduceRequest)} == {"b:1", "c:1"}

@@ -3,10 +3,12 @@
 import random
 from collections.abc import Callable
 from contextlib import suppress
+from itertools import takewhile
 
 import pytest
 
 from pyraft_lite.core import log as log_module
+from pyraft_lite.core.effects import StoreWrite
 from pyraft_lite.core.entry import Entry, EntryType, Position
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.core.log import MAX_RECENT_BYTES, RaftLog
@@ -249,3 +251,36 @@ def test_trailing_entries_are_counted_after_any_changes_and_restarts(seed, monke
             limit = rng.choice([0, 100, 1100, 3000, PLENTY])
             newest = [store.log[at].size for at in sorted(store.log, reverse=True)][:8]
             assert log.count_trailing(limit) == max(n for n in range(len(newest) + 1) if sum(newest[:n]) <= limit)
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_the_log_matches_a_model_although_its_store_lags(seed, monkeypatch):
+    """An entry is durable exactly if the store has that very entry, and all before it."""
+    monkeypatch.setattr(log_module, "MAX_RECENT_BYTES", 5 * commands(1, 1)[0].size)
+    rng, store = random.Random(seed), DictStore()
+    log, model, unwritten = RaftLog(store), {}, []
+    for seq in range(1, 200):
+        first = log.last_index + 1
+        match rng.choice(["append"] * 3 + ["write"] * 3 + ["truncate", "drop"]):
+            case "append":
+                entries = commands(first, *[seq] * rng.randint(1, 4))
+                log.append(entries, seq)
+                model |= {entry.index: entry for entry in entries}
+                unwritten.append(StoreWrite(seq, entries=entries))
+            case "write" if unwritten:
+                store.write(write := unwritten.pop(0))
+                log.written(write.seq)
+            case "truncate":
+                index = rng.randint(log.first_index, first)
+                log.truncate(index)
+                model = {at: entry for at, entry in model.items() if at < index}
+                unwritten.append(StoreWrite(seq, truncate_from=index))
+            case "drop":
+                start = Position(rng.randint(log.first_index, first + 2), seq)
+                log.drop(*start)
+                model = {}
+                unwritten.append(StoreWrite(seq, truncate_from=start.index + 1, log_start=start))
+        assert {at: log.entries(at, at, 0)[0] for at in range(log.first_index, log.last_index + 1)} == model
+        stored = takewhile(lambda at, model=model: store.log.get(at) is model[at], model)
+        assert log.durable_index == max(stored, default=log.first_index - 1)
+        assert log._recent_bytes == sum(entry.size for entry in log._recent)

@@ -10,7 +10,7 @@ from pyraft_lite.core.errors import CatchUpError, LeadershipLostError, NotLeader
 from pyraft_lite.core.events import ChangeMembership, SnapshotTaken
 from pyraft_lite.core.leader import Leader
 from pyraft_lite.core.messages import AppendEntriesRequest, AppendEntriesResponse, RequestVoteRequest, TimeoutNowRequest
-from tests.core.driver import Node, follower, leader, members, new_leader, peer, server
+from tests.core.driver import Node, elect, follower, leader, members, new_leader, peer, server
 
 ADD_VOTER, ADD_NONVOTER = ChangeCommand.ADD_VOTER, ChangeCommand.ADD_NONVOTER
 DEMOTE, REMOVE = ChangeCommand.DEMOTE_VOTER, ChangeCommand.REMOVE_SERVER
@@ -142,6 +142,63 @@ def test_no_change_before_the_leader_has_committed_in_its_term() -> None:
     assert node.outcomes["change"] == Complete("change", 3)
 
 
+def test_no_change_before_that_commit_even_if_all_have_answered_and_the_configuration_is_committed() -> None:
+    node = follower()
+    node.ask(AppendEntriesRequest(1, peer("B"), 1, 1, leader_commit=1))
+    elect(node)
+    for name in "BC":
+        node.answer(node.heartbeats(name)[0])
+    change(node, REMOVE, "C")
+    assert (latest(node), node.outcomes) == (members("ABC"), {})
+
+
+def test_a_new_leader_does_not_take_a_voter_for_dead_that_has_yet_to_answer() -> None:
+    node = new_leader()
+    node.durable()
+    node.answer_all("B")
+    change(node, REMOVE, "B")
+    assert node.outcomes == {}
+    pass_time(node, 0.2, "B", "C")
+    assert node.outcomes["change"] == Complete("change", 3)
+
+
+@pytest.mark.parametrize(
+    "request_",
+    [Change(REMOVE, "B"), Change(DEMOTE, "B"), Change(ADD_VOTER, "B", "new:1", has_data=False)],
+    ids=["removal", "demotion", "move without data"],
+)
+def test_no_change_takes_a_vote_that_the_quorum_needs(request_: Change) -> None:
+    node = leader()
+    pass_time(node, 2, "B")
+    node.step(ChangeMembership("change", request_))
+    assert "no quorum of the remaining voters" in node.error("change")
+    assert latest(node) == members("ABC")
+
+
+def test_an_only_voter_adds_a_second_one() -> None:
+    node = leader("A")
+    change(node, ADD_VOTER, "B")
+    node.settle()
+    assert latest(node) == members("AB")
+
+
+@pytest.mark.parametrize(
+    ("address", "has_data", "suffrage", "is_learner"),
+    [
+        ("b:1", True, Suffrage.VOTER, False),
+        ("b:1", False, Suffrage.VOTER, True),
+        ("new:1", True, Suffrage.VOTER, False),
+        ("new:1", False, Suffrage.STAGING, False),
+    ],
+)
+def test_only_a_new_disk_at_the_address_of_a_voter_catches_up_first(address, has_data, suffrage, is_learner) -> None:
+    node = leader()
+    node.propose("x")
+    node.step(ChangeMembership("change", Change(ADD_VOTER, "B", address, has_data=has_data)))
+    assert latest(node).get("B") == Server("B", address, suffrage)
+    assert (leader_role(node).membership.learner is not None) == is_learner
+
+
 def test_a_quorum_is_of_the_new_configuration() -> None:
     node = leader("AB")
     change(node, REMOVE, "B")
@@ -215,6 +272,14 @@ def test_a_learner_that_needs_longer_than_an_election_timeout_has_another_round(
     assert latest(node) == members("ABCD"), "the second round was short"
 
 
+def test_a_learner_that_is_fast_enough_is_promoted_although_the_log_keeps_growing() -> None:
+    node = leader()
+    change(node, ADD_VOTER, "D")
+    node.propose("x")
+    node.answer(node.appends("D")[0][0])
+    assert latest(node) == members("ABCD")
+
+
 def pass_the_round(node: Node) -> None:
     """Has D answer after more than an election timeout, while more is proposed."""
     pending = [send for send, _ in node.appends("D")]
@@ -268,6 +333,16 @@ def test_a_learner_without_progress_is_given_up_after_ten_election_timeouts() ->
         node.tick_at_deadline()
     assert "no progress after index 0: disk full" in node.error("change")
     assert 10 <= node.now - began < 10.3
+
+
+def test_a_voter_keeps_its_old_disk_if_the_quorum_is_lost_while_the_new_one_catches_up() -> None:
+    node = leader()
+    node.propose("x")
+    node.step(ChangeMembership("change", Change(ADD_VOTER, "B", "b:1", has_data=False)))
+    leader_role(node).replication.peers["C"].is_stalled = True
+    node.answer_all("B")
+    assert "no quorum of the other voters" in node.error("change")
+    assert latest(node) == members("ABC")
 
 
 def test_a_nonvoter_that_cannot_be_promoted_stays_a_nonvoter() -> None:

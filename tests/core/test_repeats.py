@@ -97,6 +97,15 @@ def test_the_answers_from_a_former_address_keep_no_leader():
     assert not stall(node, former).leads()
 
 
+def test_the_answer_of_a_server_that_was_removed_meanwhile_is_ignored():
+    node = leader()
+    repeat = node.core.repeats["B"]
+    node.step(ChangeMembership("change", Change(ChangeCommand.REMOVE_SERVER, "B")))
+    node.settle()
+    answer(node, repeat)
+    assert (node.effects, node.leads()) == ([], True)
+
+
 def test_the_answers_of_a_stranger_keep_no_leader():
     assert not stall(leader(), sender=Peer("X", "b:1", cluster_id="theirs")).leads()
 

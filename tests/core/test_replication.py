@@ -3,8 +3,9 @@
 import pytest
 
 from pyraft_lite.core import Settings
+from pyraft_lite.core.configuration import Change, ChangeCommand
 from pyraft_lite.core.effects import Apply, CloseStream, SendSnapshot
-from pyraft_lite.core.events import RpcFailed, RpcResponse, SnapshotTaken, TellCommit
+from pyraft_lite.core.events import ChangeMembership, RpcFailed, RpcResponse, SnapshotTaken, TellCommit
 from pyraft_lite.core.messages import (
     AppendEntriesRequest,
     AppendEntriesResponse,
@@ -264,6 +265,43 @@ def test_an_idle_follower_that_restarts_between_two_heartbeats_learns_the_commit
     assert [request.leader_commit for _, request in node.appends("B")] == [node.core.commit_index]
 
 
+def test_an_idle_leader_tests_the_append_stream_after_a_failure() -> None:
+    """A probe uses the connection of the heartbeats, so only a later success on the stream clears the error."""
+    node = leader()
+    progress = node.core.role.replication.peers["B"]
+    node.propose("x")
+    node.fail(node.appends("B")[0][0], "broken")
+    node.settle()
+    answer_heartbeat(node)
+    node.answer(node.appends("B")[0][0])
+    assert progress.last_error == "broken"
+    node.tick(after=COMMIT_NOTICE_DELAY_SECONDS)
+    ((send, _),) = node.appends("B")
+    node.answer(send)
+    assert (send.on_stream, progress.last_error) == (True, "")
+
+
+def test_a_late_response_does_not_set_back_what_a_follower_has_confirmed() -> None:
+    node = leader()
+    progress = node.core.role.replication.peers["B"]
+    node.propose("x")
+    answer_heartbeat(node)
+    known = progress.contact, progress.confirmed
+    node.answer(node.appends("B")[0][0])
+    assert (progress.contact, progress.confirmed) == known
+
+
+def test_a_late_response_of_a_removed_server_is_ignored() -> None:
+    node = leader()
+    node.step(ChangeMembership("change", Change(ChangeCommand.REMOVE_SERVER, "B")))
+    node.durable()
+    node.answer_all("C")
+    assert node.core.repeats.keys() == {"C"}
+    for send, _ in node.appends("B"):
+        assert node.answer(send, rejected(last_log=1)) == []
+    assert node.core.repeats.keys() == {"C"}
+
+
 def test_one_heartbeat_at_a_time() -> None:
     node = leader()
     for _ in range(4):
@@ -412,6 +450,20 @@ def test_after_each_failed_snapshot_the_wait_for_the_next_doubles() -> None:
     assert waits == pytest.approx([1, 2, 4, 8, 16, 32, 32], abs=0.2)
     node.answer(snapshots(node)[0])
     assert spans(node) == [(6, 6)]
+
+
+def test_the_wait_after_a_failed_snapshot_is_short_again_after_a_success() -> None:
+    node = leader_without_log()
+    node.answer(node.appends("B")[0][0], rejected(last_log=3))
+    node.fail(snapshots(node)[0])
+    while not snapshots(node):
+        node.durable()
+        node.answer_all("C")
+        answer_heartbeat(node)
+    node.answer(snapshots(node)[0])
+    node.answer(node.appends("B")[0][0], rejected(last_log=3))
+    node.fail(snapshots(node)[0])
+    assert node.core.role.replication.peers["B"].retry_at == node.now + 1
 
 
 def test_a_server_whose_log_ends_before_ours_begins_is_sent_the_snapshot_at_once() -> None:

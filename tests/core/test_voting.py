@@ -12,7 +12,18 @@ from pyraft_lite.core.messages import (
     RequestVoteRequest,
     RequestVoteResponse,
 )
-from tests.core.driver import Node, VoteRequest, candidate, follower, leader, members, peer, snapshot_of, with_disk
+from tests.core.driver import (
+    Node,
+    VoteRequest,
+    candidate,
+    commands,
+    follower,
+    leader,
+    members,
+    peer,
+    snapshot_of,
+    with_disk,
+)
 
 VOTES = (RequestVoteRequest, RequestPreVoteRequest)
 
@@ -276,3 +287,25 @@ def test_with_lease_reads_a_restarted_node_gives_no_vote_for_a_heartbeat_timeout
     assert not node.ask(vote()).granted
     node.tick(after=1)
     assert node.ask(vote()).granted
+
+
+@pytest.mark.parametrize("kind", VOTES)
+def test_a_refusal_does_not_wait_for_a_write_of_entries(kind: type[VoteRequest]) -> None:
+    node = voter()
+    node.receive(AppendEntriesRequest(3, peer("C"), 3, 3, commands(4, 3)))
+    assert node.unwritten
+    assert node.receive(kind(4, peer("B"), 3, 3)) in node.answers
+
+
+def test_a_voter_that_lags_behind_the_commit_index_elects_an_equal_log() -> None:
+    """Only a node that is catching up is stricter (R22). Otherwise, two lagging voters could block each other."""
+    node = voter()
+    node.ask(AppendEntriesRequest(3, peer("C"), 9, 3, leader_commit=9))
+    node.now += Settings().heartbeat_timeout
+    assert node.ask(vote()).granted
+
+
+def test_a_node_that_is_not_in_its_own_configuration_gives_its_vote() -> None:
+    """The entry that adds it may be the one that the candidate has, and needs this vote to commit."""
+    node = follower("BC", terms=[2, 3])
+    assert node.ask(vote(last_index=4)).granted

@@ -120,6 +120,15 @@ def test_all_bytes_are_synced_before_the_snapshot_gets_its_name(
     ]
 
 
+def test_a_deletion_is_durable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise, a power failure could bring back the snapshot of a restore that has failed."""
+    store, synced = FileSnapshotStore(tmp_path), []
+    snapshot_id = take(store, 1)
+    monkeypatch.setattr(snapshots.files, "sync_directory", lambda path: synced.append((path.name, files(tmp_path))))
+    store.delete(snapshot_id)
+    assert synced == [("snapshots", [])]
+
+
 def test_a_large_snapshot_is_made_durable_piece_by_piece(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshots, "_BYTES_PER_SYNC", 100_000)
     synced: list[int] = []

@@ -8,6 +8,7 @@ from pyraft_lite.core.configuration import Configuration, Server, Suffrage
 from pyraft_lite.core.errors import StorageError
 from pyraft_lite.core.messages import SnapshotMeta
 from pyraft_lite.storage import FileSnapshotStore
+from pyraft_lite.storage.snapshots import DamagedSnapshotError
 
 CONFIGURATION = Configuration(
     (Server("nodeA", "localhost:50051"), Server("nodeB", "localhost:50052", Suffrage.NONVOTER)), "a cluster"
@@ -71,3 +72,34 @@ def test_a_file_in_the_place_of_the_directory_is_named(tmp_path: Path) -> None:
     (tmp_path / "snapshots").write_text("")
     with pytest.raises(StorageError, match=f"cannot use {tmp_path}/snapshots for snapshots"):
         FileSnapshotStore(tmp_path)
+
+
+def test_a_write_that_exceeds_the_interval_of_fsyncs_is_stored_intact(store, monkeypatch):
+    monkeypatch.setattr("pyraft_lite.storage.snapshots._BYTES_PER_SYNC", 4)
+    with store.open(take(store, 1, data=b"0123456789").id) as file:
+        assert file.read() == b"0123456789"
+
+
+@pytest.mark.parametrize("damage", [Path.unlink, lambda file: file.write_text("{")], ids=["missing", "corrupt"])
+def test_a_sole_snapshot_survives_the_loss_of_its_description(tmp_path, damage):
+    meta = take(FileSnapshotStore(tmp_path, retain=1), 1)
+    damage(tmp_path / "snapshots" / meta.id / "meta.json")
+    assert FileSnapshotStore(tmp_path, retain=1).list() == [meta]
+
+
+def test_a_repair_does_not_bring_back_the_configuration_from_before_a_recovery(tmp_path):
+    store, recovered = FileSnapshotStore(tmp_path, retain=1), Configuration(CONFIGURATION.servers[:1])
+    meta = take(store, 1)
+    store.replace_configuration(meta.id, recovered)
+    assert [each.configuration for each in FileSnapshotStore(tmp_path).list()] == [recovered]
+    (tmp_path / "snapshots" / meta.id / "meta.json").unlink()
+    assert FileSnapshotStore(tmp_path).list() == []
+
+
+def test_only_a_missing_file_makes_a_snapshot_corrupt(tmp_path, store):
+    """A node gives up its data if they are corrupt, which a passing fault of the system must not cause."""
+    description = tmp_path / "snapshots" / take(store, 1).id / "meta.json"
+    description.unlink()
+    assert [type(each) for each in store.unreadable()] == [DamagedSnapshotError]
+    description.mkdir()
+    assert [type(each) for each in store.unreadable()] == [StorageError]

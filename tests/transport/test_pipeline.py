@@ -8,6 +8,7 @@ import pytest
 from msgspec import structs
 
 from grpc_lite.server.pipelining import Pipelining
+from pyraft_lite.core.configuration import Server
 from pyraft_lite.core.entry import Entry, EntryType
 from pyraft_lite.core.errors import ShutdownError
 from pyraft_lite.core.messages import AppendEntriesRequest, Request, Response
@@ -17,7 +18,9 @@ from pyraft_lite.runtime.interfaces.transport import TransportError
 from pyraft_lite.transport import codec
 from pyraft_lite.transport.grpc_transport import Deadlines
 from pyraft_lite.transport.service import SMALLEST, WINDOW
-from tests.transport.peers import ALICE, Handler, append, calling, send, serving, serving_node, yes
+from tests.support.engines import chosen_engine
+from tests.support.timing import until
+from tests.transport.peers import ALICE, Handler, append, calling, listening, send, serving, serving_node, yes
 
 LARGE = 3 * 1024 * 1024
 
@@ -125,6 +128,7 @@ async def test_when_the_peer_dies_all_unanswered_and_all_later_requests_fail() -
         for future in (*futures[1:], send(pipeline, append(3))):
             with pytest.raises(TransportError, match="UNAVAILABLE"):
                 await future
+        assert not pipeline.was_just_denied, "the next stream may open at once"
 
 
 async def test_a_pipeline_to_a_peer_that_is_gone_fails_its_requests() -> None:
@@ -158,6 +162,41 @@ async def test_a_stream_that_is_idle_is_not_stalled() -> None:
         await send(pipeline, append(1))
         await asyncio.sleep(0.15)  # Three deadlines without a request.
         assert await send(pipeline, append(2)) == yes(append(2))
+
+
+@pytest.mark.virtual_time
+async def test_a_response_is_overdue_after_an_idle_time_too() -> None:
+    slow = Slow()
+    slow.gate(1).set()
+    async with serving(Handler(answer=slow)) as bob, calling(Deadlines(append=0.1)) as transport:
+        pipeline = transport.pipeline(bob)
+        await send(pipeline, append(1))
+        await asyncio.sleep(0.3)
+        with pytest.raises(TransportError, match=r"no response for 0\.1 s"):
+            await asyncio.wait_for(send(pipeline, append(2)), 10)
+
+
+@pytest.mark.parametrize("is_asked", [True, False], ids=["malformed", "unasked"])
+async def test_a_bad_response_breaks_the_stream(is_asked: bool) -> None:
+    """Otherwise, each later response would acknowledge the entries of a different request."""
+    good = pb.AppendEntriesResponse(term=1, success=True).SerializeToString()
+
+    async def respond(requests, context):
+        async for _ in requests:
+            yield b"\xff" if is_asked else good
+            yield good
+
+    server = chosen_engine()
+    handlers = {"AppendEntriesPipeline": grpc.stream_stream_rpc_method_handler(respond)}
+    server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("RaftTransport", handlers)])
+    async with listening(server) as address, calling() as transport:
+        pipeline = transport.pipeline(Server("bob", address))
+        first = send(pipeline, append(1))
+        await until(lambda: pipeline.is_broken)
+        assert isinstance(first.exception(), TransportError) == is_asked
+        with pytest.raises(TransportError, match="malformed response"):
+            await send(pipeline, append(2))
+        assert not pipeline._connection.accepts_calls
 
 
 async def test_close_fails_unanswered_requests_at_once() -> None:

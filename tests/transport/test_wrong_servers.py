@@ -14,6 +14,7 @@ from pyraft_lite.pb.private.raft_transport_pb2_grpc import add_RaftTransportServ
 from pyraft_lite.runtime.interfaces.transport import TransportError
 from pyraft_lite.testing.processes import free_ports
 from pyraft_lite.transport.grpc_transport import GrpcTransport
+from pyraft_lite.transport.pipeline import is_wrong_node
 from tests.support.certificates import Authority
 from tests.support.names import Name
 from tests.support.platforms import needs_loopback_range
@@ -39,6 +40,11 @@ async def ask(transport, to, way):
 def set_doubt_interval(monkeypatch, seconds):
     for module in "grpc_lite.client.connection", "pyraft_lite.transport.pipeline":
         monkeypatch.setattr(f"{module}.DOUBT_INTERVAL", seconds)
+
+
+@pytest.mark.parametrize(("responder", "asked"), [(Peer(), "bob"), (BOB, "")], ids=["Go", "by address"])
+def test_a_missing_id_is_no_sign_of_a_wrong_node(responder, asked):
+    assert not is_wrong_node(responder, Server(asked, BOB.address), ME)
 
 
 @needs_loopback_range
