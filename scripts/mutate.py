@@ -31,7 +31,6 @@ WRAPPERS = "property", "contextlib.contextmanager", "contextmanager", "asynccont
 
 PYTEST_OPTIONS = (
     "--tb=line",
-    "--override-ini=tmp_path_retention_policy=none",
     "-k=not the_bug and not known_bug",  # These tests edit the source of a function, which mutmut has replaced.
 )
 

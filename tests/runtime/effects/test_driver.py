@@ -151,6 +151,26 @@ async def test_a_follower_keeps_a_deadline_that_comes_nearer_without_early_ticks
     await asyncio.wait_for(core.ticked.wait(), 60)
 
 
+async def test_steady_events_do_not_postpone_the_tick_of_a_leader():
+    """It would send no heartbeats under load."""
+    node, _ = driver(Clock())
+    await asyncio.sleep(0)
+    node.post(DiskSpace(True))
+    due = node._next_tick
+    node.post(DiskSpace(False))
+    assert node._next_tick == due
+
+
+async def test_a_timer_that_fires_too_early_is_set_again():
+    clock = Clock()
+    clock.next = system.boot_time() + 0.05
+    node, _ = driver(clock)
+    await asyncio.sleep(0)
+    node._timer.cancel()
+    node._tick()
+    await asyncio.wait_for(clock.ticked.wait(), 30)
+
+
 async def test_early_timers_do_not_keep_the_loop_busy():
     clock = Clock()
     node, _ = driver(clock)
