@@ -213,6 +213,27 @@ def test_only_a_leader_changes_the_membership(command: ChangeCommand) -> None:
     assert isinstance(node.failure("change"), NotLeaderError)
 
 
+@pytest.mark.parametrize("removed", "AC")
+def test_the_commit_of_an_earlier_entry_does_not_complete_a_change(removed: str) -> None:
+    node = leader()
+    node.propose("x")
+    change(node, REMOVE, removed)
+    node.durable()
+    for name in "BC":
+        node.answer(node.appends(name)[0][0])
+    assert (node.outcomes, node.leads()) == ({"x": 3}, True)
+
+
+def test_the_commit_index_does_not_go_back_with_a_quorum_that_lags() -> None:
+    node = leader()
+    node.propose("x")
+    node.durable()
+    node.answer_all("B")
+    change(node, REMOVE, "B")
+    node.durable()
+    assert node.core.commit_index == 3
+
+
 def test_all_changes_fail_when_leadership_is_lost() -> None:
     node = leader()
     change(node, ADD_NONVOTER, "D", "under way")

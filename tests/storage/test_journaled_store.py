@@ -1,10 +1,12 @@
 """The contract of JournaledStore."""
 
 import itertools
+import random
 import shutil
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from unittest.mock import patch
@@ -17,9 +19,12 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from pyraft_lite.core import HardState
 from pyraft_lite.core.effects import StoreWrite
 from pyraft_lite.core.entry import ENTRY_OVERHEAD_BYTES, ZERO_TIME, Entry, EntryType, Position
-from pyraft_lite.core.errors import StorageError
-from pyraft_lite.storage import JournaledStore, database_file
-from tests.storage.store_model import Model, commands, state, writes
+from pyraft_lite.core.errors import DamagedError, StorageError
+from pyraft_lite.core.recovery import Recovery
+from pyraft_lite.storage import JournaledStore, database_file, journaled_store
+from pyraft_lite.storage.journal import BLOCK_BYTES, JOURNAL_BYTES
+from tests.storage.store_model import Model, all_entries, commands, random_write, state, writes
+from tests.support.sizes import size
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -57,8 +62,8 @@ def test_entries_are_read_as_they_were_written(store: JournaledStore) -> None:
 
 def test_reads_return_at_least_one_entry(store: JournaledStore) -> None:
     store.write(StoreWrite(entries=commands(1, 9)))
-    size = ENTRY_OVERHEAD_BYTES + 1
-    for max_bytes, last in ((3 * size, 5), (3 * size - 1, 4), (0, 3)):
+    three = 3 * (ENTRY_OVERHEAD_BYTES + 1)
+    for max_bytes, last in ((three, 5), (three - 1, 4), (0, 3)):
         assert [*store.entries(3, 9, max_bytes)] == [*commands(3, last)]
 
 
@@ -107,6 +112,88 @@ def test_a_reader_sees_all_entries_during_writes(store: JournaledStore) -> None:
         finally:
             stop.set()
         reader.result()
+
+
+@pytest.mark.parametrize("seed", range(size(3, 50)))
+def test_the_journal_and_the_database_read_as_one_store(tmp_path: Path, seed: int) -> None:
+    """Most writes are small, and change only the entries or only the hard state, so they pile up in the journal."""
+    chance, model, store = random.Random(seed), Model(), JournaledStore(tmp_path, "A")
+    for term in range(1, 120):
+        last = model.last_index
+        match chance.choice(["vote"] * 3 + ["append"] * 6 + ["any", "restart"]):
+            case "vote":
+                write = StoreWrite(hard_state=HardState(term, "b:1", is_catching_up=chance.random() < 0.1))
+            case "append":
+                write = StoreWrite(entries=commands(last + 1, last + chance.randint(1, 4), term))
+            case "any":
+                write = random_write(chance, model)
+            case "restart":
+                store.close()
+                store, write = JournaledStore(tmp_path, "A"), None
+        if write:
+            store.write(write)
+            model.write(write)
+        assert state(store) == model.state()
+        if model.entries:
+            low, high = sorted(chance.choices(range(len(model.entries))[-30:], k=2))
+            wanted, limit = model.entries[low : high + 1], chance.choice([0, 200, 1 << 30])
+            found = store.entries(wanted[0].index, wanted[-1].index, limit)
+            assert [*found] == wanted[: max(len(found), 1)]
+            assert len(found) == 1 or sum(entry.size for entry in found) <= limit
+    store.close()
+
+
+def test_small_writes_continue_when_the_journal_is_full(tmp_path: Path) -> None:
+    entries = commands(1, JOURNAL_BYTES // BLOCK_BYTES + 1)
+    with closing(JournaledStore(tmp_path, "A")) as store:
+        for entry in entries:
+            store.write(StoreWrite(entries=(entry,)))
+    with closing(JournaledStore(tmp_path, "A")) as store:
+        assert all_entries(store) == [*entries]
+
+
+@pytest.mark.parametrize("write", [StoreWrite(entries=commands(1, 1)), StoreWrite(hard_state=HardState(2, "b:1"))])
+def test_a_start_moves_each_kind_of_write_from_the_journal_to_the_database(tmp_path: Path, write: StoreWrite) -> None:
+    """After a failed write, the journal's record may exist only in the page cache (R18)."""
+    with closing(JournaledStore(tmp_path, "A")) as store:
+        store.write(write)
+        expected = state(store)
+    JournaledStore(tmp_path, "A").close()
+    (tmp_path / "journal").write_bytes(bytes(JOURNAL_BYTES))
+    with closing(JournaledStore(tmp_path, "A")) as store:
+        assert state(store) == expected
+
+
+def test_a_new_node_does_not_forget_its_first_vote_with_its_journal(tmp_path: Path) -> None:
+    with closing(JournaledStore(tmp_path, "A")) as store:
+        store.write(StoreWrite(hard_state=HardState(2, "b:1")))
+    (tmp_path / "journal").unlink()
+    with pytest.raises(DamagedError, match="journal is missing"):
+        JournaledStore(tmp_path, "A")
+
+
+def test_a_recovery_replaces_all_configurations_and_outlasts_later_writes(tmp_path: Path) -> None:
+    old, recovery = Entry(1, 1, EntryType.CONFIGURATION, b"old"), Recovery(Position(2, 1), "before")
+    with closing(JournaledStore(tmp_path, "A")) as store:
+        store.write(StoreWrite(entries=(old, *commands(2, 2))))  # Only the journal has it.
+        store.replace_configurations(b"new", recovery)
+        store.write(StoreWrite(truncate_from=2))
+    with closing(JournaledStore(tmp_path, "A")) as store:
+        assert (all_entries(store), store.recovery) == ([old._replace(data=b"new")], recovery)
+
+
+def test_the_reserve_grows_with_the_log_while_the_disk_can_spare_it(store: JournaledStore, monkeypatch) -> None:
+    monkeypatch.setattr(journaled_store, "RESERVE_BYTES", reserve := 1 << 20)
+    monkeypatch.setattr(JournaledStore._extend, "__defaults__", (reserve,))
+    file = store.directory / "data.mdb"
+    assert store.has_room(may_grow=lambda: False), "a small file grows in any case"
+    assert file.stat().st_size > reserve
+    assert store.has_room(may_grow=lambda: False)
+    store.write(StoreWrite(entries=(Entry(1, 1, EntryType.COMMAND, bytes(2 * reserve)),)))
+    assert not store.has_room(may_grow=lambda: False)
+    assert store.has_room(may_grow=lambda: False, needs_reserve=False)
+    assert store.has_room()
+    assert file.stat().st_size > 3 * reserve
 
 
 class StoreAgainstModel(RuleBasedStateMachine):
