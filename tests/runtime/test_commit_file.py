@@ -5,8 +5,10 @@ import random
 
 import pytest
 
+from pyraft_lite.core.entry import Position
 from pyraft_lite.core.messages import AppendEntriesRequest
 from pyraft_lite.runtime.effects import writer
+from pyraft_lite.storage.commit_file import CommitFile
 from pyraft_lite.testing.processes import free_ports
 from tests.core.driver import commands, log_of, members, peer
 from tests.runtime.raft_cluster import QUICK, Member, WatchedStore
@@ -42,3 +44,11 @@ async def test_leaders_replace_entries_while_the_disk_is_busy(tmp_path, monkeypa
     await node.stop()
     assert noted[-1].index == commit
     assert [each for each in noted if log[each.index - 1].term != each.term] == []
+
+
+def test_a_torn_file_or_that_of_a_different_disk_names_no_entry(tmp_path):
+    CommitFile(tmp_path, "disk").write(Position(7, 2))
+    assert [CommitFile(tmp_path, disk).read() for disk in ("disk", "other")] == [Position(7, 2), Position()]
+    data = (tmp_path / "commit").read_bytes()
+    (tmp_path / "commit").write_bytes(b"\1" + data[1:])
+    assert CommitFile(tmp_path, "disk").read() == Position()

@@ -154,3 +154,40 @@ def test_a_disk_that_fails_again_and_again_does_not_fill_up(tmp_path: Path) -> N
     with pytest.raises(StorageError, match=r"corrupt 3 times before: check the disk, then move .*damaged-"):
         set_aside(tmp_path)
     assert (tmp_path / "data.mdb").exists()
+
+
+@pytest.fixture
+def database_volume(node: Path) -> Path:
+    """The volume of a DiskFSM, which has been set aside before."""
+    volume = node.with_name("volume")
+    for name in ("lost+found", "damaged-before"):
+        (volume / name).mkdir(parents=True)
+    (volume / "state.db").touch()
+    (node / "disk-fsm").symlink_to(volume)
+    return volume
+
+
+def test_a_database_on_its_own_volume_is_set_aside_there(node: Path, database_volume: Path) -> None:
+    moved = set_aside(node)
+    assert names(moved / "disk-fsm") == ["state.db"]
+    assert names(database_volume) == [moved.name, "damaged-before", "lost+found"]
+
+
+@pytest.mark.usefixtures("database_volume")
+def test_each_rename_is_durable_before_the_move_counts_as_complete(node: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A killed process does not show the effects of a power failure, so the test checks the order of the steps."""
+    unsynced, at_completion, rename, fsync = set(), [], os.rename, os.fsync
+
+    def noted_rename(source, target):
+        unsynced.update(os.stat(Path(each).parent).st_ino for each in (source, target))
+        rename(source, target)
+
+    def noted_fsync(descriptor):
+        unsynced.discard(os.fstat(descriptor).st_ino)
+        fsync(descriptor)
+
+    monkeypatch.setattr(os, "rename", noted_rename)
+    monkeypatch.setattr(os, "fsync", noted_fsync)
+    monkeypatch.setattr(os, "replace", lambda *paths: (at_completion.append({*unsynced}), noted_rename(*paths)))
+    set_aside(node)
+    assert (at_completion, unsynced) == ([set()], set())

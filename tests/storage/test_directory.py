@@ -11,7 +11,7 @@ from click.testing import CliRunner
 
 from pyraft_lite.admin import raftadmin
 from pyraft_lite.core.errors import DamagedError, StorageError
-from pyraft_lite.storage import FileSnapshotStore, JournaledStore
+from pyraft_lite.storage import FileSnapshotStore, JournaledStore, files
 from tests.support.platforms import needs_linux
 
 
@@ -133,3 +133,16 @@ def test_a_directory_may_have_any_name(tmp_path: Path) -> None:
     """Even one that is not UTF-8."""
     for _ in range(2):
         JournaledStore(tmp_path / os.fsdecode(b"\xff \xc3\xbc"), "A").close()
+
+
+def test_the_names_of_new_directories_are_durable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    synced = []
+    monkeypatch.setattr(files, "sync_directory", synced.append)
+    files.make_directory(tmp_path / "data/node")
+    assert synced == [tmp_path, tmp_path / "data"]
+
+
+def test_a_closed_store_leaves_no_descriptor(tmp_path: Path) -> None:
+    before = os.listdir("/dev/fd")
+    JournaledStore(tmp_path, "A").close()
+    assert os.listdir("/dev/fd") == before

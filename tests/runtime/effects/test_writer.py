@@ -9,13 +9,15 @@ import pytest
 
 from pyraft_lite.core import HardState
 from pyraft_lite.core.effects import StoreWrite
-from pyraft_lite.core.entry import Entry, EntryType
+from pyraft_lite.core.entry import Entry, EntryType, Position
 from pyraft_lite.core.errors import NoRoomError
 from pyraft_lite.core.events import DiskSpace, Event, Stop, Written
 from pyraft_lite.runtime.effects import writer as module
 from pyraft_lite.runtime.effects.mailbox import Mailbox
 from pyraft_lite.runtime.effects.writer import COMPACTION_STEP, Writer
 from tests.runtime.raft_cluster import WatchedStore
+from tests.storage.store_model import commands
+from tests.support.timing import until
 
 
 class Disk(WatchedStore):
@@ -212,3 +214,13 @@ async def test_writes_without_end_do_not_put_off_compaction(reports: Reports) ->
     await compacted.wait()
     assert store.last_index() < last + 20
     await reports.writer.close()
+
+
+async def test_the_commit_file_follows_soon_and_at_once_on_closing(reports: Reports, monkeypatch) -> None:
+    monkeypatch.setattr(module, "NOTE_INTERVAL", 3600)
+    reports.writer.committed = Position(1, 1)
+    reports.writer.submit(StoreWrite(1, entries=commands(1, 2)))
+    await until(lambda: reports.store.commit_file.read() == Position(1, 1))
+    reports.writer.committed = Position(2, 1)
+    await reports.writer.close()
+    assert reports.store.commit_file.read() == Position(2, 1)
