@@ -172,6 +172,7 @@ def test_a_node_joins_by_a_snapshot_that_ends_with_its_configuration() -> None:
     meta = snapshot_of(3, 1, with_disks("AB"), 3)
     rpc = node.receive(install(meta=meta))
     node.durable()
+    assert node.of(ReceiveSnapshot) == [ReceiveSnapshot(rpc, meta)]
     node.step(SnapshotReceived(rpc, meta))
     assert node.core.own_membership.has_joined
 

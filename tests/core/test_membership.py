@@ -9,8 +9,14 @@ from pyraft_lite.core.entry import EntryType
 from pyraft_lite.core.errors import CatchUpError, LeadershipLostError, NotLeaderError, ShutdownError
 from pyraft_lite.core.events import ChangeMembership, SnapshotTaken
 from pyraft_lite.core.leader import Leader
-from pyraft_lite.core.messages import AppendEntriesRequest, AppendEntriesResponse, RequestVoteRequest, TimeoutNowRequest
-from tests.core.driver import Node, elect, follower, leader, members, new_leader, peer, server
+from pyraft_lite.core.messages import (
+    AppendEntriesRequest,
+    AppendEntriesResponse,
+    Peer,
+    RequestVoteRequest,
+    TimeoutNowRequest,
+)
+from tests.core.driver import Node, elect, follower, leader, members, new_leader, peer, server, with_disk
 
 ADD_VOTER, ADD_NONVOTER = ChangeCommand.ADD_VOTER, ChangeCommand.ADD_NONVOTER
 DEMOTE, REMOVE = ChangeCommand.DEMOTE_VOTER, ChangeCommand.REMOVE_SERVER
@@ -400,14 +406,15 @@ def test_the_removal_of_a_learner_cancels_its_addition() -> None:
     assert latest(node) == members("ABC")
 
 
-def add_by_snapshot(node: Node) -> SendSnapshot:
+def add_by_snapshot(node: Node, *, is_go: bool = True) -> SendSnapshot:
     """Begins to add D, which needs a snapshot. Returns the transfer."""
     node.propose("x")
     node.settle()
     node.step(SnapshotTaken(node.core.snapshot_point(3)))
     change(node, ADD_VOTER, "D")
     (send, _), *_ = node.appends("D")
-    node.answer(send, AppendEntriesResponse(2, 0, False, no_retry_backoff=True))
+    sender = Peer() if is_go else with_disk("D")
+    node.answer(send, AppendEntriesResponse(2, 0, False, no_retry_backoff=True, sender=sender))
     return snapshots(node)[0]
 
 
@@ -434,9 +441,10 @@ def test_a_learner_that_fails_to_install_snapshots_is_given_up() -> None:
     assert latest(node) == members("AB")
 
 
-def test_a_learner_that_is_sent_a_snapshot_is_given_the_time_it_needs() -> None:
+@pytest.mark.parametrize("is_go", [True, False])
+def test_a_learner_that_is_sent_a_snapshot_is_given_the_time_it_needs(is_go: bool) -> None:
     node = leader(settings=Settings(trailing_logs=0))
-    snapshot = add_by_snapshot(node)
+    snapshot = add_by_snapshot(node, is_go=is_go)
     for _ in range(150):
         node.answer_all("B", "C")
         node.tick(after=0.1)
@@ -444,7 +452,7 @@ def test_a_learner_that_is_sent_a_snapshot_is_given_the_time_it_needs() -> None:
     node.answer(snapshot)
     node.answer_all("D")
     node.settle()
-    assert latest(node) == members("ABCD")
+    assert latest(node) == Configuration((*members("ABC"), Server("D", "d:1", disk_id="" if is_go else "D")))
 
 
 def test_a_learner_is_forgotten_when_leadership_is_lost() -> None:

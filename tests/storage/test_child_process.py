@@ -23,6 +23,7 @@ assert JournaledStore(Path(sys.argv[1]), "A").last_index() == 9
 
 NOISE = """
 import atexit, os, sys
+import signal
 for write in (lambda: os.write(1, b"settings loaded\\n"), lambda: os.write(2, b"settings loaded\\n")):
     write()
     atexit.register(write)
@@ -119,3 +120,8 @@ def test_the_copy_for_a_node_that_was_killed_is_deleted(node: Path, monkeypatch:
     monkeypatch.setattr(rewrite_database, "rewrite", rewrite_for_nobody)
     rewrite_database.main(str(node / "data.mdb"), str(node / "copy"), str(sending))
     assert {*node.iterdir()} == before
+
+
+def test_the_signals_to_stop_are_unblocked_again_after_the_check(node: Path) -> None:
+    JournaledStore(node, "A").close()
+    assert signal.SIGTERM not in signal.pthread_sigmask(signal.SIG_BLOCK, [])
