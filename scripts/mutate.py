@@ -127,10 +127,15 @@ def main(path: Path, tests: tuple[str, ...], again: bool, jobs: int, timeout: in
 
     TESTS are arguments for pytest. Each mutant runs only those tests that call its function in pytest's own process.
     """
+    if not path.resolve().is_relative_to(Path("src").resolve()):
+        raise click.BadParameter(f"{path} is not a module or a folder in src/", param_hint="PATH")
+    path = path.resolve().relative_to(Path.cwd())
     modules = sorted(path.rglob("*.py")) if path.is_dir() else [path]
-    copy = Path("build/mutants", path).resolve()
+    copy = Path("build/mutants", "-".join(path.parts)).resolve()
     survivors = copy.with_name(f"{copy.name}.survivors")
-    names = survivors.read_text().split() if again else []
+    names = survivors.read_text().split() if again and survivors.exists() else []
+    if again and not names:
+        raise click.UsageError(f"no previous run has left survivors in {path}: omit --again")
     copy_tree(copy, modules, tests, jobs, timeout)
     os.chdir(copy)
     reset_config()  # The import has read the settings of the previous directory.

@@ -1,6 +1,7 @@
 # What .ci/run and scripts/nightly share. Each defines the array "steps", and the function "run_step NAME".
 
-# For a step, the later steps that run in the background from its start. Their output appears when their turn comes.
+# For a step, the later steps that run in the background from its start. Their output appears when their turn comes,
+# and their time in the results is only that of the wait for them.
 declare -A beside=()
 
 # Exits unless each argument is in the array "steps".

@@ -2,6 +2,7 @@
 
 import os
 import pty
+import signal
 import subprocess
 import sys
 from contextlib import closing
@@ -23,7 +24,6 @@ assert JournaledStore(Path(sys.argv[1]), "A").last_index() == 9
 
 NOISE = """
 import atexit, os, sys
-import signal
 for write in (lambda: os.write(1, b"settings loaded\\n"), lambda: os.write(2, b"settings loaded\\n")):
     write()
     atexit.register(write)

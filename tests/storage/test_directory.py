@@ -143,6 +143,6 @@ def test_the_names_of_new_directories_are_durable(tmp_path: Path, monkeypatch: p
 
 
 def test_a_closed_store_leaves_no_descriptor(tmp_path: Path) -> None:
-    before = os.listdir("/dev/fd")
+    before = len(os.listdir("/dev/fd"))
     JournaledStore(tmp_path, "A").close()
-    assert os.listdir("/dev/fd") == before
+    assert len(os.listdir("/dev/fd")) <= before  # The garbage collector may close those of other tests.
