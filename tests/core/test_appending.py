@@ -3,9 +3,9 @@
 import pytest
 
 from pyraft_lite.core import HardState, State
-from pyraft_lite.core.effects import Apply, RoleChanged, Stopped
+from pyraft_lite.core.effects import Apply, Removed, RoleChanged, Stopped
 from pyraft_lite.core.entry import Entry, EntryType
-from pyraft_lite.core.errors import ShutdownError
+from pyraft_lite.core.errors import ShutdownError, StorageError
 from pyraft_lite.core.events import Stop
 from pyraft_lite.core.messages import AppendEntriesRequest, AppendEntriesResponse, Peer, RequestPreVoteRequest
 from tests.core.driver import (
@@ -252,6 +252,19 @@ def test_nothing_changes_by_a_request_no_correct_leader_sends(case: str) -> None
     assert error in node.refusal(request)
     assert (node.core.term, node.core.leader, node.deadline) == (3, peer("C"), deadline)
     assert (node.terms(), node.unwritten, node.stopped) == ([1, 3, 3, 3], [], False)
+
+
+def test_the_last_committed_entry_is_never_truncated() -> None:
+    node = follower(terms=[3])
+    node.ask(append(2, 3, commit=2))
+    with pytest.raises(StorageError, match="committed entry 2 would be truncated"):
+        node.core.truncate(2)
+
+
+def test_the_commit_of_an_earlier_entry_does_not_remove_a_follower() -> None:
+    node = follower(terms=[3], has_joined=True)
+    node.receive(append(2, 3, configuration_entry(3, 8, members("BC")), commit=2))
+    assert (node.core.commit_index, node.of(Removed)) == (2, [])
 
 
 def test_a_malformed_request_does_not_count_as_a_lost_write() -> None:

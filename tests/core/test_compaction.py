@@ -1,5 +1,7 @@
 """A leader can keep the entries that a follower lacks for one more snapshot."""
 
+from dataclasses import replace
+
 import pytest
 
 from pyraft_lite.core import raw_node
@@ -38,3 +40,18 @@ def test_entries_that_all_followers_have_are_deleted(node):
 
 def test_entries_stay_only_on_request(node):
     assert snapshot_after_command(node, "B", spares_followers=False) < node.core.log.first_index
+
+
+def test_a_snapshot_that_ends_after_a_step_down_spares_no_follower(node):
+    point = node.core.snapshot_point(node.core.commit_index)
+    node.core.become_follower(node.core.term)
+    node.step(SnapshotTaken(point, spares_followers=True))
+    assert node.core.log.first_index == point.index + 1
+
+
+def test_a_second_snapshot_at_the_same_index_replaces_the_first(node):
+    """The first may be corrupt."""
+    point = node.core.snapshot_point(node.core.commit_index)
+    for name in ("first", "second"):
+        node.step(SnapshotTaken(replace(point, id=name)))
+    assert node.core.snapshot.id == "second"

@@ -6,8 +6,8 @@ from itertools import permutations
 import pytest
 
 from pyraft_lite.core import State
-from pyraft_lite.core.messages import IntroduceRequest
-from tests.core.driver import Node, log_of, with_disks
+from pyraft_lite.core.messages import IntroduceRequest, RequestVoteRequest
+from tests.core.driver import Node, log_of, with_disk, with_disks
 from tests.sim.mutants import moves
 from tests.support.sim.steering import Cluster
 
@@ -240,3 +240,8 @@ def test_a_nonvoter_without_a_leader_searches_for_the_members():
     node = Node(log=log_of(with_disks("BC")), disk_id="A")
     node.tick_at_deadline()
     assert {send.to.address for send, _ in node.sent(IntroduceRequest)} == {"b:1", "c:1"}
+
+
+def test_a_node_that_checks_for_a_copy_answers_each_request_with_an_error():
+    node = Node(log=log_of(with_disks("ABC")), disk_id="A")
+    assert "checking whether it is a copy" in node.refusal(RequestVoteRequest(2, with_disk("B"), 1, 1))

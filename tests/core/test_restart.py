@@ -30,8 +30,9 @@ def test_a_new_node_is_a_follower_without_a_leader_in_term_0() -> None:
     assert node.unwritten == []
 
 
-def test_term_and_vote_are_as_before() -> None:
-    node = follower(term=7, voted_for="b:1")
+@pytest.mark.parametrize("terms", [(), (7,)], ids=["before the term's first entry", "after it"])
+def test_term_and_vote_are_as_before(terms: tuple[int, ...]) -> None:
+    node = follower(terms=terms, term=7, voted_for="b:1")
     assert (node.core.term, node.core.voted_for) == (7, "b:1")
 
 
@@ -89,6 +90,11 @@ def test_a_log_that_a_crash_kept_from_being_dropped_is_dropped(log: tuple[Entry,
     assert node.store.log == {}
 
 
+def test_a_log_whose_first_entry_contradicts_the_snapshot_is_dropped() -> None:
+    node = Node(log=commands(5, 2, 2), snapshot=snapshot_of(5, 3, members("ABC")))
+    assert (node.core.log.first_index, node.core.log.last_index) == (6, 5)
+
+
 def test_entries_that_follow_a_dropped_log_are_written_with_the_drop() -> None:
     node = Node(log=log_of(members("AB"), 1, 1), term=2, snapshot=snapshot_of(5, 2, members("ABC"), 4))
     node.ask(AppendEntriesRequest(2, peer("B"), 5, 2, commands(6, 2)))
@@ -136,6 +142,12 @@ def test_what_was_committed_before_the_restart_is_applied_at_once(position: Posi
     node = follower(terms=(1, 2, 2))
     node.step(KnownCommit(position))
     assert node.core.commit_index == committed
+
+
+def test_the_commit_file_does_not_set_back_the_commit_index_of_a_snapshot() -> None:
+    node = Node(log=log_of(members("ABC"), 1, 1), snapshot=snapshot_of(3, 1, members("ABC")))
+    node.step(KnownCommit(Position(2, 1)))
+    assert node.core.commit_index == 3
 
 
 def test_the_log_is_committed_again_by_the_leaders_word() -> None:
