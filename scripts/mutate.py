@@ -2,10 +2,13 @@
 
 import os
 import shutil
+import signal
 import subprocess
+import threading
 from collections import Counter
 from collections.abc import Iterator
 from configparser import ConfigParser
+from contextlib import suppress
 from pathlib import Path
 
 import click
@@ -68,6 +71,19 @@ class Undecorate(cst.CSTTransformer):
             return function
         wrapping = cst.parse_statement(f"{function.name.value} = {names[0]}({function.name.value})")
         return cst.FlattenSentinel([function.with_changes(decorators=[]), wrapping])
+
+
+def stop_after(pid: int, seconds: float) -> None:
+    """Limits the time of a mutant. mutmut's own function would also signal a different process that reuses the id."""
+
+    def stop() -> None:
+        with suppress(ChildProcessError):
+            os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)  # Raises unless it is still our child.
+            os.kill(pid, signal.SIGXCPU)
+
+    timer = threading.Timer(seconds, stop)
+    timer.daemon = True
+    timer.start()
 
 
 def copy_tree(copy: Path, modules: list[Path], pytest_arguments: tuple[str, ...], jobs: int, timeout: int) -> None:
@@ -146,8 +162,7 @@ def main(path: Path, tests: tuple[str, ...], again: bool, jobs: int, timeout: in
         (cst.If, "condition", drop_condition),
         (cst.BaseExpression, "operand", drop_operand),
     ]
-    # At each deadline, mutmut would signal a process that has usually exited, and whose id may have been reused.
-    isolation.register_timeout = lambda *_: None
+    isolation.register_timeout = stop_after
     os.environ["PYTHONPATH"] = str(copy / "mutants/src")  # So that the programs that tests start have the mutant too.
     mutmut(["run", f"--max-children={jobs}", *names], standalone_mode=False)
     survivors.write_text("".join(f"{name}\n" for module in modules for name in report(module)))

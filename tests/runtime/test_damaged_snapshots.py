@@ -56,6 +56,20 @@ async def test_a_node_whose_snapshots_are_deleted_refuses_to_start(tmp_path: Pat
     node.store.close()
 
 
+async def test_a_node_does_not_continue_its_log_from_the_snapshot_of_a_different_history(tmp_path: Path) -> None:
+    """The snapshot ends where the log starts, but with a different term, as after a mix-up of backups."""
+    node = await stopped_node(tmp_path, trailing_logs=0)
+    store = FileSnapshotStore(node.directory, retain=1)
+    newest = store.list()[0]
+    sink = store.create(replace(newest, term=newest.term + 1))
+    with store.open(newest.id) as state:
+        sink.write(state.read())
+    sink.close()
+    with pytest.raises(DamagedError, match=f"entries before the log, up to {newest.index}, are lost"):
+        await node.start()
+    node.store.close()
+
+
 async def check_refused(node: Member, reason: str) -> None:
     """Checks an error that is no damage, and advises nothing."""
     with pytest.raises(StorageError, match=f"^{reason}$") as refusal:

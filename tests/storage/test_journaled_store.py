@@ -21,8 +21,9 @@ from pyraft_lite.core.effects import StoreWrite
 from pyraft_lite.core.entry import ENTRY_OVERHEAD_BYTES, ZERO_TIME, Entry, EntryType, Position
 from pyraft_lite.core.errors import DamagedError, StorageError
 from pyraft_lite.core.recovery import Recovery
-from pyraft_lite.storage import JournaledStore, database_file, journaled_store
+from pyraft_lite.storage import JournaledStore, database_file
 from pyraft_lite.storage.journal import BLOCK_BYTES, JOURNAL_BYTES
+from pyraft_lite.storage.journaled_store import RESERVE_BYTES
 from tests.storage.store_model import Model, all_entries, commands, random_write, state, writes
 from tests.support.sizes import size
 
@@ -182,18 +183,15 @@ def test_a_recovery_replaces_all_configurations_and_outlasts_later_writes(tmp_pa
         assert (all_entries(store), store.recovery) == ([old._replace(data=b"new")], recovery)
 
 
-def test_the_reserve_grows_with_the_log_while_the_disk_can_spare_it(store: JournaledStore, monkeypatch) -> None:
-    monkeypatch.setattr(journaled_store, "RESERVE_BYTES", reserve := 1 << 20)
-    monkeypatch.setattr(JournaledStore._extend, "__defaults__", (reserve,))
+def test_the_reserve_grows_with_the_log_while_the_disk_can_spare_it(store: JournaledStore) -> None:
     file = store.directory / "data.mdb"
     assert store.has_room(may_grow=lambda: False), "a small file grows in any case"
-    assert file.stat().st_size > reserve
-    assert store.has_room(may_grow=lambda: False)
-    store.write(StoreWrite(entries=(Entry(1, 1, EntryType.COMMAND, bytes(2 * reserve)),)))
+    assert file.stat().st_size > RESERVE_BYTES
+    store.write(StoreWrite(entries=(Entry(1, 1, EntryType.COMMAND, bytes(2 * RESERVE_BYTES)),)))
     assert not store.has_room(may_grow=lambda: False)
     assert store.has_room(may_grow=lambda: False, needs_reserve=False)
     assert store.has_room()
-    assert file.stat().st_size > 3 * reserve
+    assert store.has_room(may_grow=lambda: False), "the reserve is complete"
 
 
 class StoreAgainstModel(RuleBasedStateMachine):

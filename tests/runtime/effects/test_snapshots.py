@@ -20,6 +20,7 @@ from pyraft_lite.runtime import State
 from pyraft_lite.runtime.effects import snapshots
 from pyraft_lite.runtime.effects.writer import Writer
 from pyraft_lite.runtime.interfaces import fsm
+from pyraft_lite.runtime.interfaces.guard import DivergedError
 from pyraft_lite.runtime.machine.fsm_runner import ENTRY_COST
 from pyraft_lite.storage.journaled_store import RESERVE_BYTES
 from tests.runtime.raft_cluster import SHORT, STEADY, Journal, JournalSnapshot, Member, cluster
@@ -140,6 +141,27 @@ async def test_a_failure_is_known_until_a_snapshot_succeeds(tmp_path, monkeypatc
         await node.raft.snapshot()
         assert node.raft.snapshot_error == ""
         assert began - 0.01 <= node.raft.snapshot_time <= time()
+
+
+@pytest.mark.parametrize("answers", [[DivergedError], [None, DivergedError]], ids=["before freezing", "meanwhile"])
+async def test_a_state_that_has_diverged_is_not_stored(tmp_path, monkeypatch, answers):
+    async with cluster(tmp_path, 1, **NEVER) as members:
+        (node,) = members.values()
+        await node.raft.apply(b"x")
+        monkeypatch.setattr(node.raft.guard, "allow_snapshot", allow := Mock(side_effect=answers))
+        with pytest.raises(DivergedError):
+            await node.raft.snapshot()
+        assert (node.snapshots.list(), allow.call_count) == ([], len(answers))
+
+
+async def test_a_snapshot_whose_persist_fails_leaves_no_file(tmp_path, monkeypatch):
+    async with cluster(tmp_path, 1, **NEVER) as members:
+        (node,) = members.values()
+        await node.raft.apply(b"x")
+        monkeypatch.setattr(JournalSnapshot, "persist", Mock(side_effect=KeyError))
+        with pytest.raises(RaftError):
+            await node.raft.snapshot()
+        assert list((node.directory / "snapshots").iterdir()) == []
 
 
 @pytest.mark.parametrize("kind", [StorageError, ValueError])
