@@ -144,6 +144,11 @@ def test_the_journal_and_the_database_read_as_one_store(tmp_path: Path, seed: in
     store.close()
 
 
+def test_the_log_may_start_far_beyond_its_previous_end(store: JournaledStore) -> None:
+    store.write(StoreWrite(log_start=Position(2**60, 1)))
+    assert store.last_index() == 2**60
+
+
 def test_small_writes_continue_when_the_journal_is_full(tmp_path: Path) -> None:
     entries = commands(1, JOURNAL_BYTES // BLOCK_BYTES + 1)
     with closing(JournaledStore(tmp_path, "A")) as store:
