@@ -4,9 +4,17 @@ from dataclasses import replace
 
 import pytest
 
-from pyraft_lite.core.configuration import Change, ChangeCommand, Configuration, Server, Suffrage, next_configuration
+from pyraft_lite.core.configuration import (
+    Change,
+    ChangeCommand,
+    Configuration,
+    ConfigurationHistory,
+    Server,
+    Suffrage,
+    next_configuration,
+)
 from pyraft_lite.core.errors import ConfigurationError
-from tests.core.driver import members, server
+from tests.core.driver import members, server, with_disks
 
 ADD_VOTER, ADD_NONVOTER = ChangeCommand.ADD_VOTER, ChangeCommand.ADD_NONVOTER
 DEMOTE, REMOVE = ChangeCommand.DEMOTE_VOTER, ChangeCommand.REMOVE_SERVER
@@ -107,3 +115,22 @@ def test_servers_are_found_by_id_and_by_address() -> None:
     assert (configuration.get("X"), configuration.at_address("x:1")) == (None, None)
     assert [configuration.is_voter(one) for one in "ABX"] == [True, False, False]
     assert configuration.voters == (server("A"),)
+
+
+@pytest.mark.parametrize(("address", "disk_id"), [("b:1", "B"), ("new:1", "")])
+def test_a_member_that_is_added_again_keeps_its_disk_only_at_the_same_address(address: str, disk_id: str) -> None:
+    assert next_configuration(with_disks("AB"), Change(ADD_VOTER, "B", address)).get("B").disk_id == disk_id
+
+
+@pytest.mark.parametrize("base_index", [0, 5])
+def test_a_truncation_returns_to_the_configuration_before_it_but_never_beyond_the_base(base_index: int) -> None:
+    history = ConfigurationHistory(members("A"), base_index)
+    for index, voters in enumerate(["AB", "ABC", "ABCD"], 6):
+        history.append(index, members(voters))
+    assert history.committed(0) == [members("A"), members("AB"), members("ABC")]
+    seen = []
+    for from_index in (8, 7, 6, 0):
+        history.truncate(from_index)
+        seen.append((history.previous, history.latest))
+    base = Configuration(), members("A")
+    assert seen == [(members("AB"), members("ABC")), (members("A"), members("AB")), base, base]

@@ -127,6 +127,23 @@ def test_only_the_probe_at_the_end_carries_entries_and_the_others_commit_nothing
     assert node.appends("B")[0][1].entries[0].index == 15
 
 
+def test_the_search_starts_over_if_the_log_of_the_follower_has_changed():
+    node = leader_of_go()
+    for _ in range(3):
+        reject(node, end=10)
+    reject(node, end=15)
+    assert probe(node).prev_index == 15
+
+
+def test_the_search_ends_at_index_0_with_entries():
+    node = leader_of_go()
+    assert [reject(node, end=2) for _ in range(3)] == [NOOP - 1, 2, 1]
+    assert (probe(node).prev_index, probe(node).entries[0].index) == (0, 1)
+    reject(node, end=2)
+    answer_heartbeat(node, end=2)
+    assert probe(node).prev_index == 0
+
+
 def test_a_failed_probe_is_repeated_and_skips_no_position():
     node = leader_of_go()
     for _ in range(3):
