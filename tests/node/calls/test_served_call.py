@@ -15,6 +15,8 @@ from grpc_lite.server.engines import ENGINES
 from grpc_lite.status import NO_RETRY, NOTHING_WRITTEN
 from pyraft_lite import CallError, Deduplicated, LeadershipLostError, NotLeaderError, request_id
 from pyraft_lite.clients.retry_header import RETRY_HEADER
+from pyraft_lite.node.calls.retries import Declarations
+from pyraft_lite.node.calls.served_call import Call, ServedMethod
 from pyraft_lite.sqlite import SqliteFSM
 from tests.parity.servers import NAME, Stub, call, new_node, register, two_nodes
 from tests.runtime.raft_cluster import Journal
@@ -317,14 +319,15 @@ async def test_only_the_unanswered_writes_of_a_stream_count(tmp_path, last, code
         assert (await stream.code(), list(await stream.trailing_metadata())) == (code, [trailer])
 
 
-async def test_a_pipelined_write_counts_until_its_own_request_is_answered(tmp_path):
+@pytest.mark.parametrize("read", [lambda requests, _: anext(requests), lambda _, context: context.read()])
+async def test_a_pipelined_write_counts_until_its_own_request_is_answered(tmp_path, read):
     class ReadsAhead:
         def __init__(self, raft):
             self.raft = raft
 
         async def Chat(self, requests, context):
-            first = await anext(requests)
-            await anext(requests)
+            first = await read(requests, context)
+            await read(requests, context)
             await self.raft.apply(b"second")
             yield first
             raise NotLeaderError
@@ -474,3 +477,16 @@ async def test_a_state_machine_can_declare_that_it_deduplicates(tmp_path):
         for metadata in [ID], [ID, RETRY_HEADER]:
             assert (await call(cluster.follower, metadata=metadata))["raised"] is None
     assert cluster.store.commands == [b"pay"]
+
+
+def test_a_task_may_write_after_the_context_of_its_call_is_freed():
+    class Context:
+        has_ended = False
+
+        def metadata_value(self, name):
+            return RETRY_HEADER[1]
+
+    attempt = Call(ServedMethod("Call", None, Declarations(), {}, False), context := Context())
+    assert attempt.refuses_writes_without_id()
+    del context
+    assert not attempt.refuses_writes_without_id()
