@@ -1,5 +1,8 @@
 """Seeds that reach rare cases. They need unchanged runs, so no fixture such as ``short_runs`` may apply here."""
 
+from concurrent.futures import ProcessPoolExecutor
+from multiprocessing import get_context
+
 import pytest
 
 from pyraft_lite.core.effects import SendSnapshot
@@ -7,8 +10,14 @@ from tests.support.sim.go.cluster import GoCluster
 from tests.support.sim.replicas import run_replicas
 
 
+def count_withheld_snapshots(seed):
+    return run_replicas(seed).counts["withheld snapshot"]
+
+
 def test_replicas_that_split_evenly_may_wait_for_an_operator():
-    assert run_replicas(4194143356).counts["withheld snapshot"]
+    # A thread that an earlier test has left would share the simulation's random numbers.
+    with ProcessPoolExecutor(1, get_context("spawn")) as new_process:
+        assert new_process.submit(count_withheld_snapshots, 4194143356).result()
 
 
 def test_a_rejection_that_a_delayed_append_outdates_may_cause_a_snapshot():

@@ -18,7 +18,7 @@ from tests.support.parts import parse_part
 SLOW_LIST = Path("tests/slow.txt")
 
 SLOW = 1.0
-"""Seconds that the average case of a slow test takes. The other tests then need about five minutes on two cores."""
+"""Seconds that the average case of a slow test takes. The other tests then need about seven minutes on two cores."""
 
 SAMPLE = 5.0
 """Seconds for all cases of a test. A file with only slow tests keeps its fastest one by default, up to this limit."""
