@@ -6,6 +6,7 @@ from multiprocessing import get_context
 import pytest
 
 from pyraft_lite.core.effects import SendSnapshot
+from pyraft_lite.sim import Simulation
 from tests.support.sim.go.cluster import GoCluster
 from tests.support.sim.replicas import run_replicas
 
@@ -31,3 +32,7 @@ def test_a_go_node_that_joins_other_go_nodes_gets_no_snapshot(seed):
     cluster = GoCluster(seed, observer=lambda step: snapshots.extend(step.effects_of(SendSnapshot)))
     assert cluster.run().faults["replacement by Go"]
     assert not snapshots
+
+
+def test_a_quorum_that_needs_a_waiting_go_node_needs_an_operator():
+    assert Simulation(3870293562).run().acknowledged

@@ -4,8 +4,10 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from pyraft_lite.core import State, events
+from pyraft_lite.core.advice import NEEDS_LATER_SNAPSHOT
 from pyraft_lite.core.configuration import Change, ChangeCommand
 from pyraft_lite.core.entry import EntryType
+from pyraft_lite.core.leader import Leader
 from pyraft_lite.sim.node import Cluster, SimulatedNode
 from pyraft_lite.sim.workload import Read, Write
 
@@ -54,6 +56,15 @@ class Clients:
                 leader.step(events.ChangeMembership(self._simulation.oracle.begin(leader), change))
                 return True
         return False
+
+    def upgrade_waiting_nodes(self, leader: SimulatedNode) -> None:
+        """Stands for the runbook "Waiting Go node": no leader can repair such a node if it needs its vote (R15)."""
+        role = leader.core.role
+        assert isinstance(role, Leader)
+        for peer in list(role.replication.peers.values()):
+            if peer.is_stalled and NEEDS_LATER_SNAPSHOT in peer.last_error:
+                self._simulation.node_of(peer.server).upgrade()
+                leader.upgrade()  # Without disk ids, it takes every follower for a Go node.
 
     def _choose_node(self) -> SimulatedNode | None:
         running = [node for node in self._simulation.nodes if node.is_running]

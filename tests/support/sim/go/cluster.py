@@ -216,6 +216,9 @@ class GoClients(Clients):
         if not self._simulation.is_repaired:
             super().run(until)
 
+    def upgrade_waiting_nodes(self, leader):
+        """In these scenarios, the other voters are a quorum, so the leader must need no help."""
+
     def write_barriers(self, node, count):
         for _ in range(count):
             self.write_barrier(node)
