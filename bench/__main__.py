@@ -10,7 +10,6 @@ import sys
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from datetime import date
-from importlib.metadata import version
 from pathlib import Path
 from typing import Any
 
@@ -32,9 +31,11 @@ from bench.systems.clusters import (
 )
 from bench.systems.simulated_network import why_unavailable
 from bench.workloads.calls import engines, reads, streamed, unary
-from bench.workloads.classes import CounterCluster, SyncObjCluster, classes
+from bench.workloads.classes import CounterCluster, classes
 from bench.workloads.failover import failover
+from bench.workloads.feed import FeedCluster, feed
 from bench.workloads.idle_clients import idle_clients
+from bench.workloads.job_queue import LargeBacklog, MediumBacklog, QueueCluster, job_queue
 from bench.workloads.log_size import log_size
 from bench.workloads.metadata import ChannelCluster, ChannelClusterWithoutIds, forwarding, metadata, request_ids
 from bench.workloads.network import SYSTEMS as NETWORK_SYSTEMS
@@ -63,6 +64,8 @@ INTERLEAVED = (
     "streamed",
     "reads",
     "sqlite-writes",
+    "queue",
+    "feed",
 )
 
 WORKLOADS: dict[str, tuple[Workload, Sequence[Any]]] = {
@@ -82,8 +85,10 @@ WORKLOADS: dict[str, tuple[Workload, Sequence[Any]]] = {
     "idle-clients": (idle_clients, [BenchCluster]),
     "log-size": (log_size, [BenchCluster]),
     "sqlite-writes": (sqlite_writes, [SqliteCluster, EtcdCluster, SubmitCluster, TransactionCluster]),
+    "queue": (job_queue, [QueueCluster, MediumBacklog, LargeBacklog]),
+    "feed": (feed, [FeedCluster]),
     "sqlite-size": (sqlite_size, [RowsCluster]),
-    "classes": (classes, [CounterCluster, SyncObjCluster]),
+    "classes": (classes, [CounterCluster]),
 }
 
 COMPARABLE = (
@@ -96,6 +101,8 @@ COMPARABLE = (
     "reads",
     "failover",
     "sqlite-writes",
+    "queue",
+    "feed",
     "classes",
 )
 """The workloads that ``--base`` supports."""
@@ -108,7 +115,7 @@ COMPARABLE = (
 @click.option("--output", type=click.Path(path_type=Path), default=BUILD / "results", help="Directory of the results.")
 @click.option("--base", metavar="COMMIT", help="Compare with this commit instead of other systems, and print ratios.")
 def main(only: tuple[str, ...], rounds: int, seconds: float, output: Path, base: str | None) -> None:
-    """Measures raft-example beside hashicorp/raft and etcd, and a replicated class beside PySyncObj.
+    """Measures raft-example beside hashicorp/raft and etcd, and also services on SQLite and a replicated class.
 
     Prints tables in Markdown. Writes results.json and, if unary writes were measured, unary.svg.
     """
@@ -201,7 +208,6 @@ def describe_run() -> dict[str, str | int]:
         "processor": describe_processor(),
         "cores": os.cpu_count() or 0,
         "Python": platform.python_version(),
-        "PySyncObj": version("pysyncobj"),
         "hashicorp/raft": GoCluster.version(),
         "etcd": subprocess.getoutput("etcd --version | head -1"),
     }

@@ -1,6 +1,6 @@
 """The program that :mod:`bench.workloads.classes` measures: a counter, and threads or tasks that call it.
 
-    python -m bench.programs.counter {threads,tasks,pysyncobj} PEERS [ADDRESS DIRECTORY]
+    python -m bench.programs.counter {threads,tasks} PEERS [ADDRESS DIRECTORY]
 
 With an address, the program has a node inside; otherwise it is a client. It answers each JSON request on stdin with a
 line of JSON. It uses only the public API, so that it also runs on the sources of a different commit.
@@ -104,17 +104,6 @@ def calls_of(counter: Any) -> Calls:
     return {"command": partial(counter.add, 1), "query": counter.read, "local query": counter.peek}
 
 
-def answer_requests(calls: Calls) -> None:
-    """Answers requests until stdin closes."""
-    answer("ready")
-    for line in sys.stdin:
-        match json.loads(line):
-            case ["measure", name, callers, seconds]:
-                answer(call_from_threads(calls[name], callers, seconds))
-            case [name]:
-                answer(calls[name]())
-
-
 def connection_to(peers: str, address: str = "", directory: str = "") -> Any:
     """Returns a connection with a node inside if there is an address, and otherwise that of a client."""
     if address:
@@ -127,7 +116,10 @@ def run_threads(*arguments: str) -> None:
     connection = connection_to(*arguments)
     with connection as counter:
         connection.wait_ready(START_TIMEOUT)
-        answer_requests(calls_of(counter))
+        answer("ready")
+        for line in sys.stdin:
+            name, callers, seconds = json.loads(line)
+            answer(call_from_threads(calls_of(counter)[name], callers, seconds))
 
 
 async def run_tasks(*arguments: str) -> None:
@@ -137,32 +129,8 @@ async def run_tasks(*arguments: str) -> None:
         await connection.ready(START_TIMEOUT)
         answer("ready")
         while line := await asyncio.to_thread(sys.stdin.readline):
-            _, name, callers, seconds = json.loads(line)
+            name, callers, seconds = json.loads(line)
             answer(await call_from_tasks(calls_of(counter)[name], callers, seconds))
-
-
-def run_pysyncobj(peers: str, address: str, directory: str) -> None:
-    """Runs the same counter on PySyncObj. It gets a journal, since by default it keeps the data only in memory."""
-    from pysyncobj import SyncObj, SyncObjConf, replicated
-
-    class SyncCounter(SyncObj):
-        def __init__(self) -> None:
-            conf = SyncObjConf(journalFile=f"{directory}.journal", fullDumpFile=f"{directory}.dump")
-            super().__init__(address, [each for each in peers.split(",") if each != address], conf)
-            self.value = 0
-
-        @replicated
-        def add(self, amount: int) -> int:
-            self.value += amount
-            return self.value
-
-        def peek(self) -> int:
-            return self.value
-
-    counter = SyncCounter()
-    counter.add(0, sync=True, timeout=START_TIMEOUT)
-    add = partial(counter.add, 1, sync=True, timeout=TIMEOUT)
-    answer_requests({"command": add, "local query": counter.peek, "leads": counter._isLeader})
 
 
 if __name__ == "__main__":
@@ -171,7 +139,5 @@ if __name__ == "__main__":
             run_threads(*arguments)
         case ["tasks", *arguments]:
             asyncio.run(run_tasks(*arguments))
-        case ["pysyncobj", *arguments]:
-            run_pysyncobj(*arguments)
         case _:
             sys.exit(__doc__)

@@ -51,7 +51,7 @@ class Samples:
                 cases[case][metric] = (
                     f"{statistics.median(ratios):.2f} × ({ratios[0]:.2f}–{ratios[-1]:.2f})" if ratios else ""
                 )
-        names = next(iter(cases.values()))
+        names = dict.fromkeys(name for cells in cases.values() for name in cells)
         rows = [[case, *(cells.get(name, "") for name in names)] for case, cells in cases.items()]
         return markdown(["", *names], rows)
 

@@ -15,7 +15,7 @@ def cpu_seconds(node: LocalNode) -> float:
 
 
 def memory_mib(node: LocalNode, field: str) -> float:
-    """Memory of the process: ``VmRSS`` is its resident size, ``VmHWM`` the peak of that size."""
+    """Memory of the process: ``VmRSS`` is its resident size, ``VmHWM`` its peak, and ``RssAnon`` omits files."""
     values = dict(line.split(":", 1) for line in _read(node, "status").splitlines())
     return int(values[field].split()[0]) / 1024
 

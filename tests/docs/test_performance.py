@@ -113,7 +113,7 @@ def test_adopting_a_run_replaces_the_figures_and_keeps_the_text(tmp_path, reposi
     def rate(value):
         return {"calls/s": [value, 0, 2 * value]}
 
-    classes = {"only ours": {"Replicated": rate(1)}, "in both": {"Replicated": rate(11), "PySyncObj": rate(22)}}
+    classes = {"only ours": {"Replicated": rate(1)}, "in both": {"Replicated": rate(11), "other": rate(22)}}
     lone_writer = {"raft-example": {"ops/s": [123, 100, 200]}, "hashicorp/raft": {"ops/s": [45_678, 40_000, 50_000]}}
     results = KEPT | {
         "classes": classes,

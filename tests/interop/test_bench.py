@@ -8,9 +8,9 @@ import pytest
 from bench.report.results import Samples
 from bench.systems.base import on_sources
 from bench.systems.clusters import BenchCluster, EchoServer, FollowerCluster, GoCluster, TlsCluster
-from bench.workloads import sqlite_size
+from bench.workloads import feed, job_queue, sqlite_size
 from bench.workloads.calls import engines, unary
-from bench.workloads.classes import CounterCluster, SyncObjCluster, classes
+from bench.workloads.classes import CounterCluster, classes
 from bench.workloads.metadata import CASES as METADATA_CASES
 from bench.workloads.metadata import ChannelCluster, forwarding, metadata, request_ids
 from bench.workloads.sqlite_kv import CASES, SqliteCluster, sqlite_writes
@@ -52,11 +52,10 @@ def test_other_systems_are_measured(workload, system, tmp_path, monkeypatch):
         assert all(value > 0 for value in metrics.values()), case
 
 
-@pytest.mark.parametrize("system", [CounterCluster, SyncObjCluster])
-def test_every_case_of_a_class_is_measured(system, tmp_path):
-    measured = dict(classes(system, tmp_path, seconds=0.02))
+def test_every_case_of_a_class_is_measured(tmp_path):
+    measured = dict(classes(CounterCluster, tmp_path, seconds=0.02))
     assert {"inside the leader, 64 threads, command", "node inside, 1 thread, local query"} <= set(measured)
-    assert ("node inside, 1 task, local query" in measured) == (system is CounterCluster)
+    assert "node inside, 1 task, local query" in measured
     for case, metrics in measured.items():
         assert all(value > 0 for value in metrics.values()), case
 
@@ -77,6 +76,23 @@ def test_the_base_runs_its_own_sources(workload, system, tmp_path):
 def test_writes_of_the_sqlite_example_are_measured(tmp_path):
     measured = [each for _, each in sqlite_writes([SqliteCluster], tmp_path, seconds=1)]
     assert [case for case, metrics in measured if metrics["ops/s"] > 0] == [*CASES]
+
+
+def test_the_queue_is_measured_with_and_without_a_backlog(tmp_path):
+    results = job_queue.job_queue([job_queue.QueueCluster, job_queue.MediumBacklog], tmp_path, seconds=1)
+    measured = {(title, case): metrics for title, (case, metrics) in results}
+    assert [case for title, case in measured if title == "no backlog"] == [*job_queue.IDLE_CASES, *job_queue.CASES]
+    assert [case for title, case in measured if title != "no backlog"] == ["100 B, 1 worker", "100 B, 64 workers"]
+    for case, metrics in measured.items():
+        assert all(value > 0 for value in metrics.values()), case
+
+
+def test_a_feed_is_measured(tmp_path, monkeypatch):
+    monkeypatch.setattr(feed, "CONSUMERS", [20])
+    monkeypatch.setattr(feed, "BACKLOG", 2000)
+    measured = dict(each for _, each in feed.feed([feed.FeedCluster], tmp_path, seconds=1))
+    assert measured["20 consumers"]["median delay ms"] > 0
+    assert measured["2,000 events behind"]["s to catch up"] > 0
 
 
 def test_each_phase_of_a_large_database_is_measured(tmp_path, monkeypatch):
@@ -105,3 +121,6 @@ def test_ratios_pair_the_measurements_of_a_round():
         samples.add("classes", "old", ("case", {"calls/s": old}))
         samples.add("classes", "new", ("case that the base lacks", {"calls/s": new}))
     assert samples.ratios("classes", "new", "old").endswith("| case | 3.00 × (1.00–4.00) |")
+    for system, value in ("new", 1), ("old", 2):
+        samples.add("classes", system, ("different metric", {"ms": value}))
+    assert samples.ratios("classes", "new", "old").endswith("| different metric |  | 0.50 × (0.50–0.50) |")
