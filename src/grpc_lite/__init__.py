@@ -4,6 +4,6 @@
 - ``client``: connects to servers and calls them
 - ``http2``: the protocol below both
 - ``messages``, ``metadata``, ``status``: how gRPC uses HTTP/2
-- ``addresses``, ``tls``, ``tls_secret``: helpers of both
+- ``addresses``, ``durations``, ``tls``, ``tls_secret``: helpers of both
 - ``portable``: the differences between operating systems
 """

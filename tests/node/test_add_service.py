@@ -56,6 +56,8 @@ async def test_a_short_name_keeps_health_limits_and_authorization(tmp_path, capl
 @pytest.mark.parametrize(
     ("keywords", "error", "text"),
     [
+        ({"forward": True}, TypeError, "forward is True: pass the generated stub class, as in forward=ServiceStub"),
+        ({"forward": ExampleServicer}, TypeError, "pass the generated stub class"),
         ({"peers_only": ["call"]}, ValueError, f"peers_only lists 'call', which is not a method of {NAME}"),
         ({"peers_only": [f"/{NAME}/Call"]}, ValueError, "without the service"),
         ({"unrepeatable": ["Cal"]}, ValueError, "unrepeatable lists 'Cal'"),
@@ -71,13 +73,11 @@ async def test_harmful_arguments_are_rejected(tmp_path, keywords, error, text):
             adding(**keywords)(node)
 
 
-@pytest.mark.parametrize("forward", [True, ExampleServicer])
-async def test_arguments_without_an_effect_cause_a_warning(tmp_path, caplog, forward):
-    async with two_nodes(tmp_path, adding(peers_only=["Old"], forward=forward)) as cluster:
+async def test_arguments_without_an_effect_cause_a_warning(tmp_path, caplog):
+    async with two_nodes(tmp_path, adding(peers_only=["Old"])) as cluster:
         assert (await call(cluster.leader))["responses"] == ["edited succeed"]
         assert (await call(cluster.follower))["raised"] is StatusCode.UNAVAILABLE
-    for text in ("peers_only lists 'Old'", f"forward is {forward}"):
-        assert text in caplog.text
+    assert "peers_only lists 'Old'" in caplog.text
 
 
 async def test_the_placeholders_of_generated_code_cause_no_warning(tmp_path, caplog):

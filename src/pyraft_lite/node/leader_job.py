@@ -10,7 +10,7 @@ from datetime import timedelta
 from math import inf
 
 from grpc_lite import system
-from grpc_lite.metadata import in_seconds
+from grpc_lite.durations import in_seconds
 from pyraft_lite.clients.backoff import Backoff
 from pyraft_lite.core.errors import RaftError
 from pyraft_lite.runtime import Raft, State

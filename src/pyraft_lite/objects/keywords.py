@@ -9,6 +9,8 @@ from typing import Any, TypedDict
 
 import durationpy
 
+from grpc_lite.durations import in_seconds
+
 Duration = float | timedelta | str
 type AsyncWork[S] = Callable[[S, int], Awaitable[object]]
 type BlockingWork[S] = Callable[[type[S], int, Event], object]
@@ -19,8 +21,7 @@ MAX_VERSION_LENGTH = 100
 
 def to_seconds(duration: Duration) -> float:
     """Converts a timeout, which may be a timedelta or a text such as ``"1.5s"``."""
-    found = durationpy.from_str(duration) if isinstance(duration, str) else duration
-    return found.total_seconds() if isinstance(found, timedelta) else found
+    return in_seconds(durationpy.from_str(duration) if isinstance(duration, str) else duration)
 
 
 def is_async(work: Work[Any]) -> bool:

@@ -3,6 +3,7 @@
 from dataclasses import dataclass, field
 from numbers import Number
 
+from grpc_lite.durations import store_in_seconds
 from pyraft_lite.core import Settings
 from pyraft_lite.core.arguments import check_type
 
@@ -58,6 +59,7 @@ class Config:
         check_type("local_id", self.local_id, str)
         check_type("local_address", self.local_address, str)
         check_type("settings", self.settings, Settings)
+        store_in_seconds(self, "snapshot_interval")
         check_type("snapshot_interval", self.snapshot_interval, Number)
         if not self.snapshot_interval >= MIN_SNAPSHOT_INTERVAL:
             raise ValueError(

@@ -8,8 +8,8 @@ deliberate, only logs a warning.
 import inspect
 import logging
 import re
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from typing import Any
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 
 import grpc
 
@@ -106,18 +106,14 @@ def checked_interceptors(interceptors: Iterable[ServerInterceptor] | None) -> tu
     return checked
 
 
-def checked_stub(service: str, forward: Callable[[Any], Any] | None) -> Callable[[Any], Any] | None:
-    """Returns the argument ``forward``, or None with a warning if it cannot take a channel."""
-    if forward is None:
-        return None
+def check_stub(service: str, forward: object) -> None:
+    """Raises TypeError unless the argument ``forward`` can take a channel."""
     try:
-        inspect.signature(forward, follow_wrapped=False).bind("channel")
+        with suppress(ValueError):  # A compiled class may have no signature.
+            inspect.signature(forward, follow_wrapped=False).bind("channel")  # type: ignore[arg-type]
     except TypeError:
-        logger.warning("%s forwards no calls, since forward is %r: pass the generated stub class", service, forward)
-        return None
-    except ValueError:  # A compiled class may have no signature.
-        return forward
-    return forward
+        stub = f"{service.rpartition('.')[2]}Stub"
+        raise TypeError(f"forward is {forward!r:.80}: pass the generated stub class, as in forward={stub}") from None
 
 
 def _seems_synchronous(method: object) -> bool:
