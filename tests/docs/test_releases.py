@@ -16,4 +16,7 @@ def test_no_page_names_a_commit() -> None:
 
 
 def test_only_the_steps_for_stored_data_name_ranges_of_releases() -> None:
-    assert pages_that_match(r"\b0\.\d+(\.\d+)?\s+(or|and)\s+(older|newer)|\b[Ss]ince\s+0\.\d+") == {"upgrading.md"}
+    assert pages_that_match(r"\b0\.\d+(\.\d+)?\s+(or|and)\s+(older|newer)|\b[Ss]ince\s+0\.\d+") == {
+        "upgrading.md",
+        "old-data.md",
+    }

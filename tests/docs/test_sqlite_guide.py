@@ -8,6 +8,7 @@ import re
 import sqlite3
 from contextlib import closing, suppress
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 import sqlalchemy as sa
@@ -95,9 +96,9 @@ async def test_the_job_deletes_only_old_orders(tmp_path):
 
 async def test_the_recipes_give_no_cursor_and_no_token_twice_across_a_restore(tmp_path):
     page = (ROOT / "docs/services/recipes.md").read_text()
-    guide = {"os": os, "sqlite3": sqlite3, "Raft": Raft, "Feed": Feed}
+    guide = {"os": os, "sqlite3": sqlite3, "Raft": Raft, "Feed": Feed, "pb": SimpleNamespace(Event=dict)}
     shown = blocks("docs/services/recipes.md", "python")
-    exec("\n".join(each for each in shown if "def add_event" in each or "def next_token" in each), guide)
+    exec("\n".join(each for each in shown if re.search("def add_event|class Events|def next_token", each)), guide)
 
     class Store(SqliteFSM):
         migrations = (";".join(re.findall(r"`(CREATE TABLE (?:events|tokens) .*?)`", page)),)
@@ -108,11 +109,11 @@ async def test_the_recipes_give_no_cursor_and_no_token_twice_across_a_restore(tm
 
     tokens, backup = [], tmp_path / "backup"
     async with leading(options := options_for(tmp_path / "a"), store := Store()) as (node, _):
-        events = guide["new_feed"](node.raft, store).follow(b"")
+        events = guide["Events"](node.raft, store).Follow(SimpleNamespace(cursor=b""), None)
         await write(b"kept")
         assert (await run("raftadmin", options.listen, "backup", str(backup)))[0] == 0
         await write(b"lost")
-        (kept, _), (lost, _) = await anext(events), await anext(events)
+        kept, lost = (await anext(events))["cursor"], (await anext(events))["cursor"]
     async with leading(replace(options_for(tmp_path / "b"), restore=backup), store := Store()) as (node, _):
         feed = guide["new_feed"](node.raft, store)
         await write(b"new")
