@@ -18,6 +18,7 @@ NOT_EXCERPTS = (
     "delete_old_orders",
     "reservations",
     "add_event",
+    "new_feed",
     "next_token",
 )
 
