@@ -1,10 +1,14 @@
 """The signatures in docs/reference/api.md and docs/classes/api.md.
 
 They come from the source text, since ``inspect.signature`` prints annotations differently in each Python version.
+
+A comment gives the unit of an attribute or a result. It comes from the docstring, which the site shows in full, so
+write the unit there in one of the forms of ``UNITS``.
 """
 
 import ast
 import inspect
+import re
 import sys
 from collections.abc import Iterator
 from functools import cache
@@ -12,14 +16,32 @@ from pathlib import Path
 from pkgutil import resolve_name
 from typing import Any
 
-from docs.extensions.api_entries import ENTRY, LIBRARIES, internal_members
+from docs.extensions.api_entries import (
+    ENTRY,
+    EXCERPT,
+    LIBRARIES,
+    described_attributes,
+    internal_members,
+    listed_members,
+    members_of,
+    moved_members,
+)
 from pyraft_lite.core.settings import Default
 
 PAGES = [Path(__file__).parents[2] / "docs" / part / "api.md" for part in ("reference", "classes")]
-PUBLIC = {resolve_name(entry["name"]) for page in PAGES for entry in ENTRY.finditer(page.read_text("utf-8"))}
+REFERENCE = "".join(page.read_text("utf-8") for page in PAGES)
+PUBLIC = {resolve_name(entry["name"]) for entry in ENTRY.finditer(REFERENCE)}
 DECORATORS = ("classmethod", "command", "contextmanager", "asynccontextmanager", "dataclass", "query")
 """The decorators that matter to a caller."""
 SPECIAL_METHODS = ("__init__", "__call__", "__enter__", "__aenter__", "__next__", "__iter__", "__aiter__")
+UNITS = {
+    r"\bUnix time\b": "seconds since the Unix epoch",
+    r"\bin ((?:nano|milli)?seconds(?: since the (?:Unix epoch|test started))?|bytes)\b": r"\1",
+    r"\bthis many seconds\b": "seconds",
+    r"\bper second\b": "per second",
+    r"\bin any unit\b": "any unit of time",
+}
+"""The phrases that state a unit in a docstring, and the comment for each. The first match wins."""
 WIDTH = 116
 
 Function = ast.FunctionDef | ast.AsyncFunctionDef
@@ -140,6 +162,18 @@ def members(body: list[ast.stmt], module: str) -> Iterator[tuple[str, list[str]]
                     yield from instance_attributes(node, module)
 
 
+def unit_comment(kind: type, member: str) -> str:
+    """Returns a comment with the unit that the description of a member states, or an empty string."""
+    description = described_attributes(kind).get(member, "")
+    value = inspect.getattr_static(kind, member, None)
+    if not description and (inspect.isfunction(value) or isinstance(value, property)):
+        description = (value.__doc__ or "").partition("\n")[0]  # The other lines describe the arguments.
+    for pattern, unit in UNITS.items():
+        if found := re.search(pattern, description):
+            return f"  # {found.expand(unit)}"
+    return ""
+
+
 def class_lines(name: str, kind: type, node: ast.ClassDef, hidden: set[str]) -> list[str]:
     """Returns a class with its public members. An internal base class appears as the members that it adds."""
     ancestors = [base for base in kind.__mro__[1:] if base.__module__.startswith(LIBRARIES)]
@@ -157,12 +191,23 @@ def class_lines(name: str, kind: type, node: ast.ClassDef, hidden: set[str]) -> 
         is_public = member in SPECIAL_METHODS or not member.startswith("_")
         if is_public and member not in hidden and member not in inherited:
             lines += [f"    {line}" for line in member_lines]
+            lines[-1] += unit_comment(kind, member)
     return lines
+
+
+def excerpt_lines(excerpt: re.Match[str]) -> list[str]:
+    """Returns a class with only the members that an excerpt names."""
+    kind = resolve_name(excerpt["name"])
+    node = definition(kind)
+    assert isinstance(node, ast.ClassDef)
+    others = {*SPECIAL_METHODS, *members_of(kind)} - set(listed_members(excerpt))
+    heading, *body = class_lines(kind.__name__, kind, node, others)
+    return [f"{heading}  # continued", *body]
 
 
 def render(entries: str) -> str:
     """Returns a code block with the signatures of a list of entries, below the names of their modules."""
-    lines: list[str] = []
+    lines = [line for excerpt in EXCERPT.finditer(entries) for line in excerpt_lines(excerpt)]
     previous_module = ""
     for entry in ENTRY.finditer(entries):
         module, _, name = entry["name"].rpartition(".")
@@ -175,7 +220,8 @@ def render(entries: str) -> str:
         if not callable(value):
             lines.append(f"{name}: Final")
         elif isinstance(node := definition(value), ast.ClassDef):
-            lines += class_lines(name, value, node, internal_members(entry))
+            hidden = internal_members(entry) | moved_members(entry["name"], REFERENCE)
+            lines += class_lines(name, value, node, hidden)
         else:
             lines += function_lines(name, node, value.__module__)
     return "\n".join(["```python", *lines, "```"])

@@ -20,8 +20,8 @@ class Config:
         settings: The timeouts and limits of the Raft protocol. Unless you set its ``trailing_logs``, the trailing
             entries are limited to 64 MiB, or to the size of the snapshot if that is larger and the state machine is not
             a ``SqliteFSM``. If you set it, the node keeps that many entries whatever their size.
-        snapshot_interval: The time between checks whether a snapshot is due. Each wait is randomized to up to twice
-            this value, so that nodes take their snapshots at different times.
+        snapshot_interval: The time between checks whether a snapshot is due, in seconds. Each wait is randomized to up
+            to twice this value, so that nodes take their snapshots at different times.
         snapshot_threshold: The number of new log entries that makes a snapshot due. Regardless of this number and of
             the interval, a snapshot is also due when a restart would replay much more log than it would load state.
             A start therefore replays at most about 100,000 small entries, or as many bytes as a large state holds,

@@ -7,7 +7,12 @@ from itertools import permutations
 
 
 class Kind(Enum):
-    """The kinds of faults: their names in reports, and their relative frequencies in the profile ``mixed``."""
+    """The kinds of faults: their names in reports, and their relative frequencies in the profile ``mixed``.
+
+    Attributes:
+        label: The name of the fault in reports.
+        weight: The default relative frequency of the fault; see ``Profile.kinds``.
+    """
 
     CRASH = ("crash", 15)
     RESTART = ("quick restart", 10)
@@ -35,8 +40,8 @@ class Kind(Enum):
     STALLED_LEADER = ("stalled leader", 0)
 
     def __init__(self, label: str, weight: int) -> None:
-        self.label = label
-        self.weight = weight
+        self.label: str = label
+        self.weight: int = weight
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,5 +11,5 @@ class Violation(Exception):
 
     def __init__(self, invariant: str, description: str) -> None:
         super().__init__(f"{invariant}: {description}")
-        self.invariant = invariant
-        self.at = 0.0
+        self.invariant: str = invariant
+        self.at: float = 0.0

@@ -86,7 +86,7 @@ class RaftStatus:
 
     @property
     def silences(self) -> dict[str, float]:
-        """The seconds since each peer last answered, by id. Empty unless this node is the leader."""
+        """The time in seconds since each peer last answered, by id. Empty unless this node is the leader."""
         now = system.boot_time()
         return {name: now - peer.heard for name, peer in self._peers.items()}
 
@@ -116,13 +116,13 @@ class RaftStatus:
 
     @property
     def snapshot_time(self) -> float | None:
-        """The Unix time of the latest snapshot that this node has stored, or None."""
+        """The Unix time in seconds of the latest snapshot that this node has stored, or None."""
         snapshot = self._core.snapshot
         return snapshot.taken_at if snapshot else None
 
     @property
     def freeze_time(self) -> float:
-        """The estimated seconds for which taking a snapshot keeps this node from applying entries."""
+        """The estimated time for which taking a snapshot keeps this node from applying entries, in seconds."""
         return self._fsm.freeze_time
 
     @property
@@ -176,7 +176,7 @@ class RaftStatus:
 
     @property
     def last_contact(self) -> float | None:
-        """The Unix time of the last contact with a leader, or None. The leader reports the current time."""
+        """The Unix time in seconds of the last contact with a leader, or None. The leader reports the current time."""
         if self.state is State.LEADER:
             return system.unix_time()
         contact = self._core.last_contact
