@@ -74,7 +74,7 @@ async def test_harmful_arguments_are_rejected(tmp_path, keywords, error, text):
 
 
 async def test_arguments_without_an_effect_cause_a_warning(tmp_path, caplog):
-    async with two_nodes(tmp_path, adding(peers_only=["Old"])) as cluster:
+    async with two_nodes(tmp_path, adding(peers_only=["Old"], forward=False)) as cluster:
         assert (await call(cluster.leader))["responses"] == ["edited succeed"]
         assert (await call(cluster.follower))["raised"] is StatusCode.UNAVAILABLE
     assert "peers_only lists 'Old'" in caplog.text

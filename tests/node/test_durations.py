@@ -49,4 +49,5 @@ async def test_replicas_are_compared_at_a_positive_interval(tmp_path):
 
 async def test_a_load_test_lasts_for_its_duration():
     load = Load(lambda _: asyncio.sleep(0), rate=50, duration=timedelta(seconds=0.2), timeout=timedelta(minutes=1))
-    assert (await load.run()).acknowledged == 10
+    result = await load.run()
+    assert result.acknowledged == result.responses.between(timedelta(0), timedelta(hours=1)).count == 10
