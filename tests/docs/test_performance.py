@@ -128,7 +128,7 @@ def test_adopting_a_run_replaces_the_figures_and_keeps_the_text(tmp_path, reposi
     assert "| writes/s, 1 caller | 120 | 46,000 |" in pages["README.md"]
     assert "| get, 1 caller | etcd | 45,678 |" in pages[RESULTS_PAGE]
     assert re.search(r"\| new case \| raft-example [ |]+-1,234 \|\n\n", pages[MAIN_PAGE])
-    assert f".*\n\n{table(classes)}\n\n" in pages[RESULTS_PAGE]
+    assert pages[RESULTS_PAGE].endswith(f".*\n\n{table(classes)}\n")
     assert json.loads((repository / REFERENCE / "results.json").read_text()) == results
     for name, page in pages.items():
         assert rewritten(page, results) == page
