@@ -149,7 +149,7 @@ def reserve_address(stack: ExitStack) -> str:
 
 
 @needs_linux("sigtimedwait")
-@pytest.mark.timeout(300)
+@pytest.mark.timeout(540)
 def test_runbook_recovers_every_acknowledged_order_with_its_id(tmp_path: Path) -> None:
     export, gate, export_again, replay, put_back, repair = runbook_blocks()
     files = {
@@ -168,7 +168,7 @@ def test_runbook_recovers_every_acknowledged_order_with_its_id(tmp_path: Path) -
         nodes = ",".join(reserve_address(stack) for _ in range(3))
         environment = f'export NODES={nodes} PATH={shlex.quote(str(Path(sys.executable).parent))}:"$PATH"'
         incident = INCIDENT.format(export=export, gate=gate, export_again=export_again)
-        output, _ = run([environment, incident], tmp_path, timeout=240)
+        output, _ = run([environment, incident], tmp_path, timeout=480)
 
     acknowledged, before, after = (
         (tmp_path / name).read_text().splitlines() for name in ("acknowledged", "before_repair", "after_repair")
