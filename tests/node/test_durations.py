@@ -1,6 +1,7 @@
 """Every duration of the public API may be a ``timedelta``."""
 
 import asyncio
+from dataclasses import replace
 from datetime import timedelta
 from functools import partial
 
@@ -23,6 +24,12 @@ from tests.support.sim.replicas import Memory
 )
 def test_settings_store_seconds(create, names):
     assert create(**dict.fromkeys(names, timedelta(milliseconds=1500))) == create(**dict.fromkeys(names, 1.5))
+
+
+def test_the_options_of_a_node_store_seconds(tmp_path):
+    options, names = options_for(tmp_path), ["history", "max_command_time", "slow_call_time", "stop_grace"]
+    converted = replace(options, **dict.fromkeys(names, timedelta(milliseconds=1500)))
+    assert [getattr(converted, name) for name in names] == [1.5] * len(names)
 
 
 async def test_a_store_on_sqlite_keeps_its_limits(tmp_path):
