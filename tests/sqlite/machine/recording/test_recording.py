@@ -276,6 +276,18 @@ def test_a_mistake_fails_only_its_call(mistake, message):
         assert database.transaction(run, *after, request_id=b"id") == [("kept",)]
 
 
+def test_a_read_of_the_vocabulary_must_precede_the_write():
+    class Notes(SqliteFSM):
+        migrations = ("CREATE VIRTUAL TABLE t USING fts5(v); CREATE VIRTUAL TABLE terms USING fts5vocab(t, row)",)
+
+    write, read = "INSERT INTO t VALUES ('tea')", "SELECT term FROM terms"
+    with LocalDatabase(Notes()) as database:
+        with pytest.raises(sqlite3.NotSupportedError, match="read an fts5vocab table only before you write"):
+            database.transaction(run, write, read)
+        database.transaction(run, read, write)
+        assert database.query("SELECT term, cnt FROM terms") == [("tea", 1)]
+
+
 def test_the_cache_of_statements_is_bounded_by_bytes(monkeypatch):
     monkeypatch.setattr(classifier, "MAX_CACHED", 10_000)
     statements = classifier.Classifier((), ())
