@@ -89,7 +89,9 @@ class RaftLog:
         return term
 
     def term(self, index: int) -> int | None:
-        """Returns the term of the entry at ``index``; 0 for index 0; None if it is compacted or after the end.
+        """Returns the term of the entry at ``index``, or None if it is compacted or after the end.
+
+        Index 0 has the term 0, but counts as compacted once there is a snapshot.
 
         Raises:
             StorageError: the store has lost the entry.
