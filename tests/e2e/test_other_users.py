@@ -190,15 +190,19 @@ def test_a_leader_sends_nothing_to_a_different_user_at_a_members_port(tmp_path):
 
 
 def without_netlink(error):
-    """Returns the start of a script in which opening a netlink socket fails with this error."""
+    """Returns the start of a script in which netlink fails, as in ``"EPERM"`` or ``"EPERM from send"``."""
+    name, _, step = error.partition(" from ")
     return f"""
 import errno, runpy, socket, sys
 
-def deny(event, arguments):
-    if event == "socket.__new__" and arguments[1] == socket.AF_NETLINK:
-        raise OSError(errno.{error}, "{error}")
+def deny(family):
+    if family == socket.AF_NETLINK:
+        raise OSError(errno.{name}, "{error}")
 
-sys.addaudithook(deny)
+if "{step}" == "send":
+    socket.socket.send = lambda self, *data: deny(self.family) or socket.SocketType.send(self, *data)
+else:
+    sys.addaudithook(lambda event, arguments: event == "socket.__new__" and deny(arguments[1]))
 """
 
 
@@ -226,7 +230,7 @@ def test_a_node_whose_kernel_cannot_tell_users_apart_warns_and_serves(tmp_path):
 
 
 @pytest.mark.essential
-@pytest.mark.parametrize("error", ["EAFNOSUPPORT", "EPERM", "EACCES"])
+@pytest.mark.parametrize("error", ["EAFNOSUPPORT", "EPERM", "EACCES", "EACCES from send"])
 def test_a_node_that_is_denied_netlink_exits_with_its_remedies(tmp_path, error):
     with Sandboxed(tmp_path, ["nodeA"]) as cluster:
         cluster.error, node = error, cluster.nodes["nodeA"]
