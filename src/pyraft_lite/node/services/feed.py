@@ -9,8 +9,8 @@ deleted.
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Sequence
-from contextvars import copy_context
 from dataclasses import dataclass
+from functools import partial
 from itertools import pairwise
 from typing import Any, Protocol
 
@@ -20,7 +20,7 @@ from grpc_lite.logs import LimitedLog
 from grpc_lite.status import CallError
 from pyraft_lite.core import State
 from pyraft_lite.core.errors import NotLeaderError, RaftError
-from pyraft_lite.node.services.shared_reader import SharedReader, as_shared_read
+from pyraft_lite.node.services.shared_reader import SharedReader
 from pyraft_lite.runtime import Raft
 
 BACKLOG_EVENTS = 32
@@ -47,8 +47,8 @@ class _RunningRead[Page]:
 class Feed[C: Cursor, E]:
     """Gives each consumer every event after its cursor, in order. Consumers at the same cursor share one read.
 
-    A slow consumer holds one page, and catches up from the table. Create the feed when the node starts, and use it on
-    the node's event loop. See ``docs/services/recipes.md#a-feed``.
+    A slow consumer holds one page, and catches up from the table. Create the feed when the node starts, since its reads
+    keep the context variables of its creator. Use it on the node's event loop. See ``docs/services/recipes.md#a-feed``.
 
     Store the events in your replicated state, each under a cursor:
 
@@ -76,8 +76,6 @@ class Feed[C: Cursor, E]:
         self._raft = raft
         self._read = read
         self._running_reads: dict[C, _RunningRead[tuple[tuple[C, E], ...]]] = {}
-        with as_shared_read():
-            self._context = copy_context()
         self._log = LimitedLog(logging.getLogger("node"))
         self._reader = SharedReader(raft, self._read_pages, lambda page, _: page == (), lambda _: PAUSE_FACTOR)
 
@@ -123,7 +121,7 @@ class Feed[C: Cursor, E]:
     async def _share_rows(self, cursor: C) -> tuple[tuple[C, E], ...]:
         """Shares a read in progress, since a burst of events or a failover brings all consumers to the same cursor."""
         if (read := self._running_reads.get(cursor)) is None or read.task.done():
-            task = asyncio.create_task(self._read_rows(cursor), context=self._context.copy())
+            task = self._reader.start_read(partial(self._read_rows, cursor))
             read = self._running_reads[cursor] = _RunningRead(task)
         read.consumers += 1
         try:

@@ -3,9 +3,8 @@
 import asyncio
 import time
 from collections import deque
-from collections.abc import Awaitable, Callable, Hashable, Iterator, Mapping
-from contextlib import contextmanager
-from contextvars import ContextVar
+from collections.abc import Awaitable, Callable, Hashable, Mapping
+from contextvars import ContextVar, copy_context
 
 from grpc_lite import system
 from pyraft_lite.core.errors import OverloadedError, RaftError, ShutdownError
@@ -22,17 +21,6 @@ LONGEST_FAILURE = 5.0
 
 reads_for_watches: ContextVar[bool] = ContextVar("reads_for_watches", default=False)
 """Whether the current task reads for all watches, so that its SQL must not see the context variables of one call."""
-
-
-@contextmanager
-def as_shared_read() -> Iterator[None]:
-    """Hides the context variables of the current call from the SQL of a read that a stream makes by itself."""
-    before = reads_for_watches.get()
-    reads_for_watches.set(True)
-    try:
-        yield
-    finally:
-        reads_for_watches.set(before)  # Unlike a token, this also works if a different task closes the stream.
 
 
 class SharedReader[K: Hashable, V]:
@@ -61,9 +49,22 @@ class SharedReader[K: Hashable, V]:
         self._idle: dict[asyncio.Future[tuple[V | None, int]], tuple[K, V | None]] = {}
         self.changes = 0
         self._is_due = asyncio.Event()
+        self._context = copy_context()
         raft.observe_applied(self._note_change)
         raft.observe(lambda _: self._note_change())
         self._reader = raft.supervise("reading for streams", self._keep_reading())
+
+    def start_read[T](self, read: Callable[[], Awaitable[T]]) -> asyncio.Task[T]:
+        """Starts a read outside the rounds, such as a stream's first. Like them, it does not see the caller's context.
+
+        Otherwise, a filter by the caller's context variables would seem to work, but hide only the first value.
+        """
+
+        async def run() -> T:
+            reads_for_watches.set(True)
+            return await read()
+
+        return asyncio.create_task(run(), context=self._context.copy())
 
     async def next_value(self, key: K, value: V | None, changes: int | None) -> tuple[V | None, int]:
         """Waits for a different value, and returns it with the :attr:`changes` that it includes.
