@@ -52,7 +52,7 @@ def test_each_kind_of_command_works(nodes, tmp_path):
         (nodes, f"backup {tmp_path}/backup", "holds the state"),
         (f"{tmp_path}/backup", "check", "is intact"),
         (f"{tmp_path}/backup", f"extract {tmp_path}/state", ""),
-        (HISTORY, f"replay {tmp_path}/shop.db", "verified"),
+        (HISTORY, f"replay {tmp_path}/shop.db", "reproduces the node's state"),
         (tmp_path / "new", "secret", ""),
     ]
     assert {command.split()[0] for _, command, _ in cases} >= MODULES.keys() - CLASS_COMMANDS
