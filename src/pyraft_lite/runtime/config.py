@@ -12,7 +12,7 @@ MIN_SNAPSHOT_INTERVAL = 0.005
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Config:
-    """The configuration of one node. Durations are in seconds, and the defaults follow hashicorp/raft.
+    """The configuration of one node. A duration is in seconds, or a ``timedelta``. The defaults follow hashicorp/raft.
 
     Attributes:
         local_id: The node's id in the cluster. Never change it, and never reuse it for a different node.
