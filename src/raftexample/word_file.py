@@ -5,6 +5,7 @@ list: Go's words may contain any bytes, even newlines, and all replicas must rea
 """
 
 import os
+import re
 import tarfile
 from contextlib import suppress
 from itertools import islice
@@ -16,7 +17,7 @@ from raftexample.application import rank
 
 _STRAY_CHARACTERS = {
     "\0": "it is UTF-16, or has a NUL character",
-    "\ufffd": "it is not valid UTF-8, or has a replacement character (U+FFFD)",
+    "[\udc80-\udcff]": "it is not valid UTF-8",  # The error handler surrogateescape turns invalid bytes into these.
     "\ufeff": "it has a byte order mark (BOM)",
     "\r": "it has a carriage return (CR), as in Windows line ends",
 }
@@ -30,8 +31,8 @@ def check_import(options: NodeOptions) -> None:
     if os.path.exists(options.directory / "commit") or any(options.directory.glob("snapshots/*[0-9]/state.bin")):
         return  # A node with data imports nothing.
     with suppress(OSError), path.open("rb") as file:  # The node reports a file that it cannot read.
-        words = [line.removesuffix(b"\n").decode(errors="replace") for line in islice(file, 3)]
-        if causes := [cause for character, cause in _STRAY_CHARACTERS.items() if character in "".join(words)]:
+        words = [line.removesuffix(b"\n").decode(errors="surrogateescape") for line in islice(file, 3)]
+        if causes := [cause for pattern, cause in _STRAY_CHARACTERS.items() if re.search(pattern, "".join(words))]:
             problem = f"{causes[0]}; save it as UTF-8 without a BOM, and with LF line ends"
         elif words != sorted(words, key=rank) or any(line != b"\n" for line in file):
             problem = (

@@ -46,9 +46,9 @@ def test_a_snapshot_of_go_keeps_such_characters():
 
 def test_three_ordered_words_are_imported_and_a_restart_ignores_the_file(tmp_path):
     words = tmp_path / "words.txt"
-    for text in "dragonfly\nant\nbee\n\n", "a\nbb\nccc\ndddd\n":
+    for text in "dragonfly\ufffd\nant\nbee\n\n", "a\nbb\nccc\ndddd\n":
         words.write_text(text)
         with Cluster(tmp_path / "data", ["a"], ALONE) as cluster:
             cluster.start("a", "--restore", str(words), "--restore_format", "state")
             cluster.leader()
-            assert list(cluster.words("a")) == ["dragonfly", "ant", "bee"]
+            assert list(cluster.words("a")) == ["dragonfly\ufffd", "ant", "bee"]
