@@ -63,8 +63,8 @@ class Feed[C: Cursor, E]:
         read: An ``async`` function that takes a cursor, and returns a page of ``(cursor, event)`` pairs in ascending
             order, such as 100. The page starts with the given cursor's own event, or with the next one if that is
             missing, and has at least one more if any follow. The function should read this node's state, as with
-            ``local=True``. Consumers share the events, so nothing may mutate them, and the function does not see the
-            context variables of any consumer.
+            ``local=True``. It must not write, and does not see the context variables of any consumer. Consumers share
+            the events, so nothing may mutate them.
 
     Raises:
         TypeError: ``read`` is not a function.
