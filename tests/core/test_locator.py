@@ -6,6 +6,7 @@ from itertools import permutations
 import pytest
 
 from pyraft_lite.core import State
+from pyraft_lite.core.configuration import ChangeCommand
 from pyraft_lite.core.messages import IntroduceRequest, RequestVoteRequest
 from tests.core.driver import Node, log_of, with_disk, with_disks
 from tests.sim.mutants import moves
@@ -233,6 +234,21 @@ def test_two_copies_at_new_addresses_do_not_both_run():
     cluster.start(original, copy)
     cluster.must("the copy stops", lambda: copy.core.state is State.SHUTDOWN)
     cluster.end()
+
+
+def test_a_slow_search_does_not_undo_a_move():
+    cluster = Cluster(0, voters=5, listed=5)
+    cluster.wait(lambda: all(map(cluster.has_vote, cluster.nodes)))
+    leader, moved, silent, *_ = cluster.wait_for_leader()
+    cluster.cut(silent)
+    cluster.wait(lambda: [*leader.core.locator.asked.values()] == [silent.address])
+    network, old = cluster.simulation.network, moved.address
+    restart_at(cluster, moved, network.new_address())
+    network.nodes[old] = moved  # The old address is forwarded, so the leader could record it again.
+    cluster.change(ChangeCommand.ADD_VOTER, moved)
+    cluster.wait(lambda: is_recorded(cluster, moved))
+    assert leader.core.locator.asked
+    cluster.must_not("the old address is recorded", lambda: cluster.member(moved).address == old)
 
 
 def test_a_nonvoter_without_a_leader_searches_for_the_members():
