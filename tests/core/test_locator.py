@@ -10,7 +10,7 @@ from pyraft_lite.core.configuration import ChangeCommand
 from pyraft_lite.core.messages import IntroduceRequest, RequestVoteRequest
 from tests.core.driver import Node, log_of, with_disk, with_disks
 from tests.sim.mutants import moves
-from tests.support.sim.steering import Cluster
+from tests.support.sim.steering import SETTINGS, Cluster
 
 TRACES = []
 
@@ -249,6 +249,59 @@ def test_a_slow_search_does_not_undo_a_move():
     cluster.wait(lambda: is_recorded(cluster, moved))
     assert leader.core.locator.asked
     cluster.must_not("the old address is recorded", lambda: cluster.member(moved).address == old)
+
+
+def test_an_old_directory_asks_three_times_at_an_address_that_it_has_only_heard_of():
+    cluster = Cluster(0)
+    _, moved, _ = cluster.wait_for_leader()
+    old = move_and_leave_behind(cluster, moved)
+    cluster.sleep(2)
+    cluster.start(old)
+    cluster.sleep(0.45)
+    cluster.stop(moved)
+    cluster.sleep(0.7)  # The member misses the first two requests.
+    cluster.start(moved)
+    cluster.wait(lambda: old.core.state is State.SHUTDOWN or not old.core.locator.is_checking)
+    assert old.core.state is State.SHUTDOWN
+
+
+def record_proxy(cluster, node, address):
+    """Forwards an address to a member, and records it in place of the member's own."""
+    cluster.simulation.network.nodes[address] = node
+    own, node.address = node.address, address
+    cluster.change(ChangeCommand.ADD_VOTER, node)
+    node.address = own
+    cluster.wait(lambda: cluster.member(node).address == address)
+
+
+def test_a_leader_keeps_its_former_address_once_that_is_forwarded_and_recorded():
+    cluster = Cluster(0)
+    _, moved, _ = cluster.wait_for_leader()
+    former = moved.address
+    move(cluster, moved)
+    cluster.start(moved)
+    cluster.wait(lambda: is_recorded(cluster, moved))
+    cluster.sleep(1)
+    cluster.transfer_leadership(moved)
+    cluster.sleep(2)
+    assert cluster.leader is moved
+    record_proxy(cluster, moved, former)
+    cluster.must_not("the address is replaced", lambda: cluster.member(moved).address != former)
+
+
+def test_a_proxy_that_is_recorded_during_a_slow_search_is_recognized():
+    fast = replace(SETTINGS, heartbeat_timeout=0.3, election_timeout=0.3, leader_lease_timeout=0.3)
+    cluster = Cluster(0, voters=5, listed=5, settings=fast)
+    cluster.wait(lambda: all(map(cluster.has_vote, cluster.nodes)))
+    leader, hidden, silent, *_ = cluster.wait_for_leader()
+    cluster.sleep(2)
+    cluster.cut(silent)
+    cluster.wait(lambda: [*leader.core.locator.asked.values()] == [silent.address])
+    cluster.reconnect(silent)
+    record_proxy(cluster, hidden, "proxy")
+    cluster.sleep(3)
+    del cluster.simulation.network.nodes["proxy"]
+    cluster.must_not("the address is replaced", lambda: cluster.member(hidden).address != "proxy")
 
 
 def test_a_nonvoter_without_a_leader_searches_for_the_members():
