@@ -28,6 +28,7 @@ RECORDED_RELEASES = (
     Release("0.22.0", "1401228"),
     Release("0.23.0", "ceec9d7"),
     Release("0.24.0", "e499538"),
+    Release("0.25.0", "60d837f"),
 )
 
 PREVIOUS_RELEASE = RECORDED_RELEASES[-1]
