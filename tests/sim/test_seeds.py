@@ -15,10 +15,11 @@ def count_withheld_snapshots(seed):
     return run_replicas(seed).counts["withheld snapshot"]
 
 
-def test_replicas_that_split_evenly_may_wait_for_an_operator():
+@pytest.mark.parametrize("seed", [4194143356, 2135386796], ids=["even split", "restarted successor"])
+def test_a_withheld_snapshot_may_wait_for_an_operator(seed):
     # A thread that an earlier test has left would share the simulation's random numbers.
     with ProcessPoolExecutor(1, get_context("spawn")) as new_process:
-        assert new_process.submit(count_withheld_snapshots, 4194143356).result()
+        assert new_process.submit(count_withheld_snapshots, seed).result()
 
 
 def test_a_rejection_that_a_delayed_append_outdates_may_cause_a_snapshot():
