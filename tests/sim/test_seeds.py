@@ -26,6 +26,14 @@ def test_a_rejection_that_a_delayed_append_outdates_may_cause_a_snapshot():
     assert GoCluster(1733876763).run().acknowledged
 
 
+def test_a_transfer_may_elect_a_go_nonvoter():
+    assert GoCluster(1338103347).run().acknowledged
+
+
+def test_a_go_leader_keeps_its_vote_while_a_new_voter_is_empty():
+    assert GoCluster(1338106724).run().acknowledged
+
+
 # Seed 81 needs both halves of may_have_empty_node.
 @pytest.mark.parametrize("seed", [81, 461591944, 461595601])
 def test_a_go_node_that_joins_other_go_nodes_gets_no_snapshot(seed):

@@ -19,13 +19,17 @@ from pyraft_lite.sim import Violation, invariants
 
 
 def _without_go(invariant):
-    """Returns a variant of an invariant about the internals of our core, which ignores the steps of Go nodes."""
+    """Returns a variant of an invariant about the internals of our core, which ignores Go nodes."""
+
+    def on_elected(self, node, term):
+        if not node.is_go:  # A transfer can elect a Go nonvoter, which does not vote for itself (rule 17).
+            invariant.on_elected(self, node, term)
 
     def on_step(self, step):
         if not step.node.is_go:
             invariant.on_step(self, step)
 
-    return type(invariant.__name__, (invariant,), {"on_step": on_step})
+    return type(invariant.__name__, (invariant,), {"on_elected": on_elected, "on_step": on_step})
 
 
 INVARIANTS = (

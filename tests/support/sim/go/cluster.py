@@ -12,6 +12,8 @@ violation is ours. They also avoid the limits of mixed clusters. ``raft.py`` has
   that member's entries and term.
 - A quorum needs a Go follower that waits for a later snapshot. With compaction, our nodes form a quorum. The last phase
   keeps writing until the leader's log has passed that follower's end.
+- A quorum needs an empty node of ours that a Go leader has added as a voter, but such a node does not vote (R2). Until
+  it has entries, a Go leader demotes and removes no voter.
 - Go nodes lack leases for reads, disk ids and a reserve of disk space. There are no lease reads, moves, copies, or full
   or lost disks.
 """
@@ -227,7 +229,9 @@ class GoClients(Clients):
         """Makes each change conditional on the configuration, so that concurrent ones cannot leave too few voters."""
         configurations, server = node.core.configurations, self._random.choice(self._simulation.nodes)
         commands = [ChangeCommand.ADD_VOTER, ChangeCommand.ADD_NONVOTER]
-        if len(configurations.latest.voters) > self._simulation.profile.fewest_voters:
+        voters = [each for each in self._simulation.nodes if configurations.latest.is_voter(each.name)]
+        lacks_a_vote = node.is_go and any(not each.is_go and not each.log_end[1] for each in voters)
+        if len(voters) > self._simulation.profile.fewest_voters and not lacks_a_vote:
             commands += [ChangeCommand.DEMOTE_VOTER, ChangeCommand.REMOVE_SERVER]
         command = self._random.choice(commands)
         address, disk_id = (server.address, server.core.me.disk_id) if command in commands[:2] else ("", "")
