@@ -7,13 +7,14 @@ The line that names its machine is generated with it. Each workload has its full
 import json
 import re
 import shutil
+import statistics
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import click
 
-from bench.report.results import Cases, is_tie, markdown, shown, table
+from bench.report.results import Cases, is_tie, markdown, ratios_by_round, shown, table
 from bench.systems.clusters import ROOT
 
 REFERENCE = Path("bench/results/reference")
@@ -103,7 +104,7 @@ def _rounded(value: float) -> str:
 
 
 def _ratios(workload: str, base: str) -> Summary:
-    """Returns a summary that divides the medians of the other systems by those of ``base``."""
+    """Returns a summary with the median ratios of the other systems to ``base``."""
     titles = {
         "ops/s": "throughput",
         "p50 ms": "p50 latency",
@@ -113,7 +114,7 @@ def _ratios(workload: str, base: str) -> Summary:
 
     def render(results: dict[str, Cases]) -> str:
         rows = [
-            [case, system, *(f"{metrics[name][0] / systems[base][name][0]:.2f} ×" for name in titles)]
+            [case, system, *(_median_ratio(metrics[name], systems[base][name]) for name in titles)]
             for case, systems in results[workload].items()
             for system, metrics in systems.items()
             if system != base
@@ -121,6 +122,12 @@ def _ratios(workload: str, base: str) -> Summary:
         return markdown(["", "", *titles.values()], rows)
 
     return Summary([workload], render)
+
+
+def _median_ratio(figures: Sequence[float], base: Sequence[float]) -> str:
+    _, _, _, *rounds = figures
+    _, _, _, *base_rounds = base
+    return f"{statistics.median(ratios_by_round(rounds, base_rounds)):.2f} ×"
 
 
 SUMMARIES = {

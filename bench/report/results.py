@@ -40,20 +40,23 @@ class Samples:
     def ratios(self, workload: str, system: str, base: str) -> str:
         """Returns a table of the ratios of ``system`` to ``base``: their median and range over the rounds.
 
-        Each ratio is of two measurements in the same round, so a machine whose speed drifts affects both alike.
         Cases that ``base`` lacks are left out.
         """
         cases: defaultdict[str, dict[str, str]] = defaultdict(dict)
         for (name, case, title, metric), values in self._values.items():
             if (name, title) == (workload, system) and (name, case, base, metric) in self._values:
-                pairs = zip(values, self._values[name, case, base, metric], strict=True)
-                ratios = sorted(value / divisor for value, divisor in pairs if divisor)
+                ratios = ratios_by_round(values, self._values[name, case, base, metric])
                 cases[case][metric] = (
                     f"{statistics.median(ratios):.2f} × ({ratios[0]:.2f}–{ratios[-1]:.2f})" if ratios else ""
                 )
         names = dict.fromkeys(name for cells in cases.values() for name in cells)
         rows = [[case, *(cells.get(name, "") for name in names)] for case, cells in cases.items()]
         return markdown(["", *names], rows)
+
+
+def ratios_by_round(values: Sequence[float], divisors: Sequence[float]) -> list[float]:
+    """Returns the ratio of each round, sorted. A machine whose speed drifts affects both sides of a round alike."""
+    return sorted(value / divisor for value, divisor in zip(values, divisors, strict=True) if divisor)
 
 
 def is_tie(ours: Sequence[float], theirs: Sequence[float]) -> bool:

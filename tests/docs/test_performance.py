@@ -56,11 +56,17 @@ def test_a_table_names_the_machine_of_each_of_its_workloads():
         assert f"\n*Machine: {machine}.*\n" in rewritten(f"<!-- bench: {name} -->\n", results)
 
 
-def test_ratios_divide_by_the_base_system():
-    leader = {"ops/s": [400], "p50 ms": [2], "p99 ms": [4], "leader CPU µs/op": [100]}
-    follower = {"ops/s": [100], "p50 ms": [6], "p99 ms": [8], "leader CPU µs/op": [110]}
-    results = KEPT | {"forwarding": {"1 caller": {"to the leader": leader, "through a follower": follower}}}
-    page = rewritten("<!-- bench: forwarding ratios -->\n", results)
+def test_ratios_divide_by_the_base_system_in_the_same_round():
+    samples = Samples()
+    rounds = {"to the leader": [400, 800, 500], "through a follower": [100, 200, 400]}
+    others = {
+        "to the leader": {"p50 ms": 2, "p99 ms": 4, "leader CPU µs/op": 100},
+        "through a follower": {"p50 ms": 6, "p99 ms": 8, "leader CPU µs/op": 110},
+    }
+    for system, rates in rounds.items():
+        for rate in rates:
+            samples.add("forwarding", system, ("1 caller", {"ops/s": rate, **others[system]}))
+    page = rewritten("<!-- bench: forwarding ratios -->\n", KEPT | samples.summary())
     assert page.endswith("--- |\n| 1 caller | through a follower | 0.25 × | 3.00 × | 2.00 × | 1.10 × |\n")
 
 
