@@ -127,6 +127,8 @@ def _ratios(workload: str, base: str) -> Summary:
 def _median_ratio(figures: Sequence[float], base: Sequence[float]) -> str:
     _, _, _, *rounds = figures
     _, _, _, *base_rounds = base
+    if len(rounds) != len(base_rounds):
+        raise click.ClickException("a round of the run has failed, so its ratios do not pair up; repeat scripts/bench")
     return f"{statistics.median(ratios_by_round(rounds, base_rounds)):.2f} ×"
 
 

@@ -70,6 +70,14 @@ def test_ratios_divide_by_the_base_system_in_the_same_round():
     assert page.endswith("--- |\n| 1 caller | through a follower | 0.25 × | 3.00 × | 2.00 × | 1.10 × |\n")
 
 
+def test_ratios_refuse_a_run_with_a_failed_round():
+    samples = Samples()
+    for system in ("to the leader", "through a follower", "to the leader"):
+        samples.add("forwarding", system, ("1 caller", {"ops/s": 100}))
+    with pytest.raises(click.ClickException, match="a round of the run has failed"):
+        rewritten("<!-- bench: forwarding ratios -->\n", KEPT | samples.summary())
+
+
 def test_the_method_gives_the_rounds_of_each_workload():
     rows = re.findall(r"(?m)^\| (`[^|]+`|all others) \| (\d+) \|$", (ROOT / MAIN_PAGE).read_text())
     stated = {name.strip("`"): int(rounds) for names, rounds in rows for name in names.split(", ")}
