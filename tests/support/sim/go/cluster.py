@@ -13,7 +13,7 @@ violation is ours. They also avoid the limits of mixed clusters. ``raft.py`` has
 - A quorum needs a Go follower that waits for a later snapshot. With compaction, our nodes form a quorum. The last phase
   keeps writing until the leader's log has passed that follower's end.
 - A quorum needs an empty node of ours that a Go leader has added as a voter, but such a node does not vote (R2). Until
-  it has entries, a Go leader demotes and removes no voter.
+  it has entries, the clients do not ask a Go leader to demote or remove a voter.
 - Go nodes lack leases for reads, disk ids and a reserve of disk space. There are no lease reads, moves, copies, or full
   or lost disks.
 """
